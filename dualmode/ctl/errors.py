@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from enum import IntEnum
 
+from dualmode.backups.errors import LocationError
 from dualmode.errors import AUTH_FAILED, NO_PASSWORD_USER, DualmodeError, RpcError, StartError
 
 
@@ -50,6 +51,8 @@ def as_command_error(error: DualmodeError) -> CommandError:
         return CommandError(error.message, Exit.BAD_CONNECTION if is_login_failure(error) else Exit.ERROR)
     if isinstance(error, StartError):
         return CommandError(str(error), Exit.BAD_ARGUMENTS)
+    if isinstance(error, LocationError) and isinstance(error.__cause__, OSError):
+        return CommandError(str(error), Exit.IO)
     return CommandError(str(error))
 
 

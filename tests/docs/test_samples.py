@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dualmode.ctl.backups.taking import BackupResult, metrics_text
+from dualmode.backups.taking import BackupResult, metrics_text
 from dualmode.status.catalogue import FAMILIES
 
 CONF = Path(__file__).parents[2] / "conf"

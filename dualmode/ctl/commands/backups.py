@@ -2,28 +2,25 @@
 
 from __future__ import annotations
 
-import os
-import tempfile
 import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.backups import encryption
+from dualmode.backups.catalogue import Backup, list_backups, newest_backup
+from dualmode.backups.errors import DamagedBackupError
+from dualmode.backups.fetching import fetched, newest_intact, plaintext
+from dualmode.backups.interface import Location
+from dualmode.backups.locations import open_location, single_file
+from dualmode.backups.retention import KeepRule, parse_rule
+from dualmode.backups.taking import METRICS_FILE_NAME, BackupResult, Plan, command_line, metrics_text, take
+from dualmode.backups.verification import check_name, check_not_truncated, newest_revision_in, verify_backup
 from dualmode.client.core.link import finish
 from dualmode.client.status import CallError
 from dualmode.config.durations import SECOND, format_duration
-from dualmode.ctl.backups import encryption
-from dualmode.ctl.backups.directory import Backup, list_backups, newer_with_suffix
-from dualmode.ctl.backups.retention import KeepRule, parse_rule
-from dualmode.ctl.backups.taking import METRICS_FILE_NAME, BackupResult, Plan, command_line, metrics_text, take
-from dualmode.ctl.backups.verification import (
-    name_mismatch_error,
-    newest_intact,
-    newest_revision_in,
-    truncation_error,
-    verification_error,
-)
+from dualmode.ctl.backup_source import require_identity
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, duration, path, text
@@ -32,7 +29,7 @@ from dualmode.ctl.commands.snapshots import restore_command, restore_snapshot
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.table import table
-from dualmode.ctl.progress import print_status
+from dualmode.ctl.progress import Progress, print_status
 from dualmode.ctl.session import BLOCKING_LINK, Session
 from dualmode.ctl.snapshot_save import save
 from dualmode.ctl.termination import clean_up_on_signal
@@ -45,26 +42,27 @@ _MAX_CLOCK_SKEW_SECONDS: Final = 3600.0
 _STATUS: Final = "/etcdserverpb.Maintenance/Status"
 
 
-def _directory(words: Sequence[str]) -> Path:
+def _location(words: Sequence[str]) -> Location:
     if len(words) != 1:
-        raise UsageError("expected one argument: the backup DIRECTORY")
-    return Path(words[0])
+        raise UsageError("expected one argument: the backup DIRECTORY, or an s3://, gs:// or az:// URL")
+    return open_location(words[0])
 
 
 @clean_up_on_signal()
 def _take(call: Call, words: tuple[str, ...], to_command: str, every: float, keep: KeepRule, encrypt_for: str) -> None:
-    directory = _directory(words) if words else None
-    if directory is None and not to_command:
-        raise bad_arguments("no destination for the backup: specify a DIRECTORY, --to-command, or both")
+    location = _location(words) if words else None
+    directory = location.path if location else None
+    if location is None and not to_command:
+        raise bad_arguments("no destination for the backup: specify a DIRECTORY or URL, --to-command, or both")
     session = Session(call.options)
     if directory is not None:
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-    plan = Plan(directory, to_command, keep, encryption.read_recipients(encrypt_for) if encrypt_for else ())
+    plan = Plan(location, to_command, keep, encryption.read_recipients(encrypt_for) if encrypt_for else ())
     while True:
         started = time.monotonic()
         pause_seconds = every
         try:
-            taken = take(plan, lambda path: _save(session, path))
+            taken = take(plan, lambda path: _save(session, path), Progress())
         except (DualmodeError, OSError) as error:
             if not every:
                 raise
@@ -136,14 +134,12 @@ def _write_metrics(taken: BackupResult, directory: Path | None) -> None:
 
 
 def _list(call: Call, words: tuple[str, ...]) -> None:
-    directory = _directory(words)
-    backups = list_backups(directory)
+    location = _location(words)
+    backups = list_backups(location)
     if not backups:
-        print(f"{directory} has no backups.")
+        print(f"{location} has no backups.")
         return
-    rows = [
-        [backup.path.name, str(backup.revision), format_size(backup.size_bytes), _age(backup)] for backup in backups
-    ]
+    rows = [[backup.name, str(backup.revision), format_size(backup.size_bytes), _age(backup)] for backup in backups]
     print(table(("NAME", "REVISION", "SIZE", "AGE"), rows))
 
 
@@ -153,81 +149,67 @@ def _age(backup: Backup) -> str:
 
 @clean_up_on_signal()
 def _check(call: Call, words: tuple[str, ...], max_age: float, read_all: bool, identity: Path | None) -> None:
-    directory = _directory(words)
-    backups = list_backups(directory) if directory.is_dir() else []
+    location = _location(words)
+    backups = list_backups(location) if location.path is None or location.path.is_dir() else []
     if not backups:
-        raise CommandError(f"{directory} has no backups")
-    if time.time() - backups[0].taken_at > max_age:
-        raise CommandError(f"the newest backup is {_age(backups[0])} old: {backups[0].path.name}")
-    if backups[0].taken_at - time.time() > _MAX_CLOCK_SKEW_SECONDS:
+        raise CommandError(f"{location} has no backups")
+    newest = backups[0]
+    if time.time() - newest.taken_at > max_age:
+        raise CommandError(f"the newest backup is {_age(newest)} old: {newest.name}")
+    if newest.taken_at - time.time() > _MAX_CLOCK_SKEW_SECONDS:
         raise CommandError(
-            f"{backups[0].path.name} is dated ahead of this machine's clock, so its age is unknown. Correct the "
+            f"{newest.name} is dated ahead of this machine's clock, so its age is unknown. Correct the "
             "clock, or rename the file to the time at which it was taken"
         )
-    if read_all and backups[0].is_encrypted and identity is None:
-        raise bad_arguments(
-            f"{backups[0].path.name} is encrypted: --read-all needs the secret key file, given with --identity"
-        )
-    if problem := truncation_error(backups[0]) or (verification_error(backups[0], identity) if read_all else ""):
-        raise CommandError(f"the newest backup is damaged: {problem}")
-    print(f"{backups[0].path.name} is {_age(backups[0])} old")
+    if read_all and newest.is_encrypted and identity is None:
+        raise bad_arguments(f"{newest.name} is encrypted: --read-all needs the secret key file, given with --identity")
+    try:
+        check_not_truncated(newest)
+        if read_all:
+            with fetched(newest, identity, progress=Progress()):
+                pass
+    except DamagedBackupError as error:
+        raise CommandError(f"the newest backup is damaged: {error}") from None
+    print(f"{newest.name} is {_age(newest)} old")
 
 
 @clean_up_on_signal()
 def _restore(call: Call, words: tuple[str, ...], identity: Path | None, **flags: Any) -> None:
     if len(words) != 1:
-        raise UsageError("backup restore takes one argument: a backup directory or a backup file")
-    source = Path(words[0])
-    if not source.is_dir():
-        _restore_file(call, source, identity, **flags)
+        raise UsageError("backup restore takes one argument: a backup directory, URL or file")
+    if file := single_file(words[0]):
+        _restore_file(call, *file, identity, **flags)
         return
-    backups = list_backups(source)
-    if changed := newer_with_suffix(source):
-        other = f", or restore {backups[0].path} by name" if backups else ""
-        raise CommandError(
-            f"{changed} is the newest backup, but it is compressed or incomplete: decompress it, or wait for the "
-            f"copy to finish{other}"
-        )
-    if not backups:
-        raise CommandError(f"{source} has no backups")
-    newest = backups[0]
+    location = open_location(words[0])
+    newest = newest_backup(location)
     try:
-        _restore_file(call, newest.path, identity, newest, **flags)
-    except StorageError:
-        if not os.access(newest.path, os.R_OK):
-            raise
-        problem = verification_error(newest, identity)
-        if not problem:
-            raise
-        intact = newest_intact(backups[1:], identity)
+        _restore_file(call, location, newest.name, identity, newest, **flags)
+    except DamagedBackupError as error:
+        older = [backup for backup in list_backups(location) if backup.name != newest.name]
+        intact = newest_intact(older, identity, Progress())
         if intact is None:
-            raise CommandError(f"{newest.path} is damaged ({problem}), and {source} has no intact backup") from None
+            raise CommandError(f"{newest} is damaged ({error}), and {location} has no intact backup") from None
         raise CommandError(
-            f"{newest.path} is damaged ({problem}). The newest intact backup is {intact.path}, {_age(intact)} old: "
+            f"{newest} is damaged ({error}). The newest intact backup is {intact}, {_age(intact)} old: "
             "restore all members from that file"
         ) from None
 
 
 def _restore_file(
-    call: Call, source: Path, identity: Path | None, expected: Backup | None = None, **flags: Any
+    call: Call, location: Location, file_name: str, identity: Path | None, expected: Backup | None = None, **flags: Any
 ) -> None:
-    """Restore `source`, decrypting it if necessary. If `expected` is given, the contents must match its revision."""
-    print_status(f"restoring {source}")
-    if source.suffix != ".age":
-        _restore_plaintext(call, source, expected, **flags)
-        return
-    if identity is None:
-        raise bad_arguments(f"{source.name} is encrypted: specify the secret key file with --identity")
-    with tempfile.TemporaryDirectory(prefix="dualmode-") as scratch:
-        plaintext = Path(scratch) / source.stem
-        encryption.decrypt(source, plaintext, identity)
-        _restore_plaintext(call, plaintext, expected, **flags)
-
-
-def _restore_plaintext(call: Call, plaintext: Path, expected: Backup | None, **flags: Any) -> None:
-    if expected is not None and (problem := name_mismatch_error(expected, newest_revision_in(plaintext))):
-        raise StorageError(problem)
-    restore_snapshot(call, (str(plaintext),), **flags)
+    """Restore one file. If `expected` is given, the contents must match it, and damage raises DamagedBackupError."""
+    print_status(f"restoring {location.address_of(file_name)}")
+    require_identity(file_name, identity)
+    with plaintext(location, file_name, identity, progress=Progress()) as snapshot:
+        try:
+            if expected is not None:
+                check_name(expected, newest_revision_in(snapshot))
+            restore_snapshot(call, (str(snapshot),), **flags)
+        except StorageError:
+            if expected is not None:  # The backup and the data dir fail with the same exception.
+                verify_backup(expected, snapshot, Progress())
+            raise
 
 
 BACKUP: Final = Command(
@@ -237,8 +219,9 @@ BACKUP: Final = Command(
         Command(
             "take",
             _take,
-            "[DIRECTORY]",
-            help="Take a snapshot of a running member, verify it, and store it in DIRECTORY.",
+            "[LOCATION]",
+            help="Take a snapshot of a running member, verify it, and store it in LOCATION: a directory, or "
+            "an s3://, gs:// or az:// URL.",
             flags=[
                 duration("every", "Keep running and take a backup at this interval, such as 1h."),
                 Flag(
@@ -258,14 +241,14 @@ BACKUP: Final = Command(
         Command(
             "list",
             _list,
-            "DIRECTORY",
-            help="List the backups in DIRECTORY.",
+            "LOCATION",
+            help="List the backups in LOCATION.",
         ),
         Command(
             "check",
             _check,
-            "DIRECTORY",
-            help="Fail if the newest backup in DIRECTORY is missing, too old or truncated. Intended for monitoring.",
+            "LOCATION",
+            help="Fail if the newest backup in LOCATION is missing, too old or truncated. Intended for monitoring.",
             flags=[
                 duration("max-age", "Maximum age of the newest backup.", 26 * 3600.0),
                 boolean("read-all", "Read the newest backup completely and verify its hash."),
@@ -276,8 +259,8 @@ BACKUP: Final = Command(
         Command(
             "restore",
             _restore,
-            "DIRECTORY|FILE",
-            help="Create a data dir from the newest backup in DIRECTORY, or from FILE. Accepts the flags of "
+            "LOCATION|FILE",
+            help="Create a data dir from the newest backup in LOCATION, or from FILE. Accepts the flags of "
             "`dualmode snapshot restore`.",
             flags=[path("identity", "File with the age secret key of an encrypted backup."), *restore_command().flags],
         ),

@@ -9,12 +9,12 @@ from json import detect_encoding
 from pathlib import Path
 from typing import Any, Final
 
-from dualmode.errors import DualmodeError, StartError, StorageError
+from dualmode.backups.errors import DamagedBackupError, WrongKeyError
+from dualmode.errors import StartError, StorageError
 
 _MAGIC: Final = b"age-encryption.org/v1\n"
 #: The last line of the header. It follows one or two lines per recipient.
 _HEADER_END: Final = re.compile(rb"\n--- [^\n]*\n")
-_MAX_HEADER_BYTES: Final = 1 << 16
 #: The payload is a nonce followed by chunks, each of which ends with an authentication tag.
 _NONCE_BYTES: Final = 16
 _CHUNK_BYTES: Final = 1 << 16
@@ -22,14 +22,12 @@ _TAG_BYTES: Final = 16
 
 #: pyrage's message for a file that was encrypted for other recipients.
 _NO_MATCHING_KEY: Final = "No matching keys found"
+#: How pyrage marks a failed system call, which it raises as the same exception as damage.
+_SYSTEM_ERROR: Final = "(os error "
 _SECRET_KEY_PREFIX: Final = "AGE-SECRET-KEY-"  # noqa: S105
 #: Keys contain none of these: separators, quotes, and invisible characters that editors and copying add.
 _SEPARATORS: Final = re.compile("[\\s,;\"'\u2018\u2019\u201c\u201d\u200b\ufeff\x00\x1a]+")
 _MAX_KEY_FILE_BYTES: Final = 1 << 20
-
-
-class WrongKeyError(DualmodeError):
-    """The backup was encrypted for a different key. The file itself may be intact."""
 
 
 def _pyrage() -> Any:
@@ -102,11 +100,8 @@ def encrypt(source: Path, target: Path, recipients: Sequence[Any]) -> None:
     _pyrage().encrypt_file(str(source), str(target), list(recipients))
 
 
-def plaintext_size(path: Path) -> int | None:
-    """Return the decrypted size in bytes, which needs no key, or None if `path` is not an age file."""
-    with open(path, "rb") as file:
-        head = file.read(_MAX_HEADER_BYTES)
-        size_bytes = file.seek(0, os.SEEK_END)
+def plaintext_size(head: bytes, size_bytes: int) -> int | None:
+    """Return the decrypted size of a file of `size_bytes` that starts with `head`, or None if it is not an age file."""
     end = _HEADER_END.search(head)
     if not head.startswith(_MAGIC) or end is None:
         return None
@@ -115,11 +110,11 @@ def plaintext_size(path: Path) -> int | None:
     return payload_bytes - chunks * _TAG_BYTES
 
 
-def decrypt(source: Path, target: Path, identity_file: Path) -> None:
-    """Decrypt `source` into `target`.
+def decrypt(source: Path, target: Path, identity_file: Path, address: str) -> None:
+    """Decrypt `source`, which messages call `address`, into `target`.
 
-    Raises StartError if `identity_file` has no valid key, WrongKeyError if none of its keys matches, and StorageError
-    if `source` is damaged.
+    Raises StartError if `identity_file` has no valid key, WrongKeyError if none of its keys matches, DamagedBackupError
+    if `source` is damaged, and StorageError if a file cannot be read or written.
     """
     pyrage = _pyrage()
     identities = _read_identities(identity_file)
@@ -127,5 +122,6 @@ def decrypt(source: Path, target: Path, identity_file: Path) -> None:
         pyrage.decrypt_file(str(source), str(target), identities)
     except (OSError, pyrage.DecryptError) as error:
         if str(error) == _NO_MATCHING_KEY:
-            raise WrongKeyError(f"{source} was encrypted for another key than those in {identity_file}") from None
-        raise StorageError(f"{source} cannot be decrypted: {error}") from None
+            raise WrongKeyError(f"{address} was encrypted for another key than those in {identity_file}") from None
+        kind = StorageError if _SYSTEM_ERROR in str(error) else DamagedBackupError
+        raise kind(f"{address} cannot be decrypted: {error}") from None

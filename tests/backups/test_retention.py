@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode.ctl.backups.retention import KeepRule, parse_rule
+from dualmode.backups.retention import KeepRule, parse_rule
 
 HOUR, DAY = 3600, 86400
 

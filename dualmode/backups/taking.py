@@ -1,6 +1,6 @@
 """Take one backup: download a snapshot, verify it, encrypt it, and store it.
 
-A backup succeeds once its hash and structure are verified and it has reached its destinations: the directory, a command
+A backup succeeds once its hash and structure are verified and it has reached its destinations: the location, a command
 that exits with status 0, or both. Older backups are deleted only after that.
 """
 
@@ -8,28 +8,26 @@ from __future__ import annotations
 
 import os
 import shlex
-import shutil
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from dualmode.ctl.backups.directory import backup_name, next_timestamp, prune, publish
-from dualmode.ctl.backups.encryption import encrypt
-from dualmode.ctl.backups.retention import KeepRule
+from dualmode.backups.catalogue import next_timestamp, prune
+from dualmode.backups.directory import SCRATCH_PREFIX
+from dualmode.backups.encryption import encrypt
+from dualmode.backups.errors import LocationError
+from dualmode.backups.interface import Location, Progress, no_progress
+from dualmode.backups.names import backup_name
+from dualmode.backups.retention import KeepRule
+from dualmode.backups.verification import verify_snapshot
 from dualmode.errors import StorageError
-from dualmode.storage.bbolt.check import check
-from dualmode.storage.bbolt.files import open_mapped
-from dualmode.storage.bbolt.summary import summarise
 
 METRICS_FILE_NAME: Final = "backup.prom"
-_SCRATCH: Final = ".taking-"
-#: A temporary directory older than this was left by a process that was killed.
-_STALE_SECONDS: Final = 24 * 3600.0
 
 #: Saves a snapshot of a running member to the given path.
 Save = Callable[[Path], object]
@@ -39,7 +37,7 @@ Save = Callable[[Path], object]
 class Plan:
     """The destinations, retention and encryption of backups."""
 
-    directory: Path | None
+    location: Location | None
     #: A command that receives each backup on its standard input, or "".
     command: str
     keep: KeepRule
@@ -59,63 +57,49 @@ class BackupResult:
     pruning_error: str = ""
 
 
-def take(plan: Plan, save: Save) -> BackupResult:
+def take(plan: Plan, save: Save, progress: Progress = no_progress) -> BackupResult:
     """Take a backup according to `plan`.
 
     Raises StorageError or the errors of `save`; existing backups are then kept.
     """
     taken_at, started = time.time(), time.monotonic()
-    if plan.directory is not None:
-        taken_at = next_timestamp(plan.directory, taken_at)
-        _remove_stale_scratch(plan.directory)
+    directory = None
+    if plan.location is not None:
+        directory = plan.location.path
+        taken_at = next_timestamp(plan.location, taken_at)
+        plan.location.remove_abandoned(time.time())
     with ExitStack() as scratches:
 
-        def scratch(directory: Path | None) -> Path:
-            return Path(scratches.enter_context(tempfile.TemporaryDirectory(prefix=_SCRATCH, dir=directory)))
+        def scratch(parent: Path | None) -> Path:
+            return Path(scratches.enter_context(tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=parent)))
 
         # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
-        snapshot = scratch(None if plan.recipients else plan.directory) / "snapshot"
+        snapshot = scratch(None if plan.recipients else directory) / "snapshot"
         save(snapshot)
-        revision = verify_snapshot(snapshot)
+        revision = verify_snapshot(snapshot, progress)
         name = backup_name(taken_at, revision, bool(plan.recipients))
         if plan.recipients:
-            encrypted = scratch(plan.directory) / "encrypted"
+            encrypted = scratch(directory) / "encrypted"
             encrypt(snapshot, encrypted, plan.recipients)
             snapshot.unlink()
             snapshot = encrypted
         size_bytes = snapshot.stat().st_size
         if plan.command:
             _pipe_to(snapshot, plan.command)
-        if plan.directory is not None:
-            publish(plan.directory, snapshot, name)
+        if plan.location is not None:
+            plan.location.store(snapshot, name, progress)
     pruning_error = _prune(plan)
     return BackupResult(name, revision, size_bytes, time.monotonic() - started, pruning_error)
 
 
 def _prune(plan: Plan) -> str:
     """Prune older backups, and return an error message or "". A failure does not invalidate the new backup."""
-    if plan.directory is not None:
+    if plan.location is not None:
         try:
-            prune(plan.directory, plan.keep)
-        except OSError as error:
-            return f"{error.filename}: {error.strerror}"
+            prune(plan.location, plan.keep)
+        except LocationError as error:
+            return str(error)
     return ""
-
-
-def _remove_stale_scratch(directory: Path) -> None:
-    """Delete the temporary directories that killed processes left in `directory`."""
-    for path in directory.glob(f"{_SCRATCH}*"):
-        with suppress(OSError):
-            if time.time() - path.stat().st_mtime > _STALE_SECONDS:
-                shutil.rmtree(path)
-
-
-def verify_snapshot(snapshot: Path) -> int:
-    """Verify the hash and the structure of a snapshot, and return its latest revision. Raises StorageError."""
-    with open_mapped(snapshot) as mapped:
-        mapped.check_hash()
-        check(mapped.bbolt)
-        return summarise(mapped.bbolt).revision
 
 
 def command_line(text: str) -> str:

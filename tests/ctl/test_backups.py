@@ -11,9 +11,12 @@ import time
 import pytest
 
 import dualmode
-from dualmode.ctl.backups.directory import backup_name, list_backups, prune
-from dualmode.ctl.backups.retention import KeepRule
-from dualmode.ctl.backups.taking import Plan, take
+from dualmode.backups.catalogue import list_backups, prune
+from dualmode.backups.directory import Directory
+from dualmode.backups.errors import LocationError
+from dualmode.backups.names import backup_name
+from dualmode.backups.retention import KeepRule
+from dualmode.backups.taking import Plan, take
 from dualmode.ctl.snapshot_save import save
 from dualmode.errors import StorageError
 from dualmode.main import main
@@ -29,6 +32,14 @@ def member():
 
 def backup(*words):
     return main(["backup", *map(str, words)], {})
+
+
+def listed(directory):
+    return list_backups(Directory(directory))
+
+
+def path_of(found):
+    return found.location.path / found.name
 
 
 def restored_value(tmp_path):
@@ -50,23 +61,23 @@ def test_the_newest_backup_is_restored(member, tmp_path, capsys):
 def test_a_damaged_backup_is_reported_with_the_next_intact_one(member, tmp_path, capsys):
     folder = tmp_path / "b"
     assert backup("take", folder, "--endpoints", member.url) == 0
-    (good,) = list_backups(folder)
-    whole = good.path.read_bytes()
+    (good,) = listed(folder)
+    whole = path_of(good).read_bytes()
     for age, content in ((60, whole[:40000]), (120, whole[:-1] + bytes([whole[-1] ^ 1]))):
         (folder / backup_name(time.time() + 3600 - age, 9, False)).write_bytes(content)
     assert backup("check", folder) == 1
     assert "the newest backup is damaged" in capsys.readouterr().err
     assert backup("restore", folder, "--data-dir", tmp_path / "restored") == 1
     told = capsys.readouterr().err
-    assert f"The newest intact backup is {good.path}, " in told
+    assert f"The newest intact backup is {good}, " in told
     assert not (tmp_path / "restored").exists()
-    cut, flipped, _ = list_backups(folder)
-    cut.path.unlink()
+    cut, flipped, _ = listed(folder)
+    path_of(cut).unlink()
     assert backup("check", folder) == 0
     assert backup("check", folder, "--read-all") == 1
-    good.path.unlink()
+    path_of(good).unlink()
     assert backup("restore", folder, "--data-dir", tmp_path / "restored") == 1
-    assert f"{flipped.path} is damaged (" in capsys.readouterr().err
+    assert f"{flipped} is damaged (" in capsys.readouterr().err
 
 
 def test_an_encrypted_backup_needs_its_key(member, tmp_path, capsys):
@@ -77,11 +88,11 @@ def test_an_encrypted_backup_needs_its_key(member, tmp_path, capsys):
     wrong.write_text(f"{other}\n")
     public = str(secret.to_public())
     assert backup("take", tmp_path / "b", "--encrypt-for", public, "--endpoints", member.url) == 0
-    (one,) = list_backups(tmp_path / "b")
+    (one,) = listed(tmp_path / "b")
     assert one.is_encrypted
-    assert one.path.read_bytes().startswith(b"age-encryption.org")
-    assert backup("restore", one.path, "--data-dir", tmp_path / "restored") == 128
-    assert backup("restore", one.path, "--identity", wrong, "--data-dir", tmp_path / "restored") == 1
+    assert path_of(one).read_bytes().startswith(b"age-encryption.org")
+    assert backup("restore", path_of(one), "--data-dir", tmp_path / "restored") == 128
+    assert backup("restore", path_of(one), "--identity", wrong, "--data-dir", tmp_path / "restored") == 1
     assert backup("restore", tmp_path / "b", "--identity", key, "--data-dir", tmp_path / "restored") == 0
     assert restored_value(tmp_path) == "1"
 
@@ -94,19 +105,19 @@ def test_a_wrong_key_is_distinguished_from_corruption(member, tmp_path, capsys):
     wrong.write_text(f"{other}\n")
     for _ in range(2):
         assert backup("take", folder, "--encrypt-for", secret.to_public(), "--endpoints", member.url) == 0
-    newest, older = list_backups(folder)
+    newest, older = listed(folder)
     capsys.readouterr()
     assert backup("restore", folder, "--identity", wrong, "--data-dir", tmp_path / "r") == 1
     assert "was encrypted for another key" in capsys.readouterr().err
     assert backup("check", folder, "--read-all") == 128
     assert backup("check", folder, "--read-all", "--identity", key) == 0
-    whole = newest.path.read_bytes()
+    whole = path_of(newest).read_bytes()
     for content in (whole[:-1000], whole[:-1] + bytes([whole[-1] ^ 1])):
-        newest.path.write_bytes(content)
+        path_of(newest).write_bytes(content)
         assert backup("check", folder, "--read-all", "--identity", key) == 1
         capsys.readouterr()
         assert backup("restore", folder, "--identity", key, "--data-dir", tmp_path / "r") == 1
-        assert f"The newest intact backup is {older.path}, " in capsys.readouterr().err
+        assert f"The newest intact backup is {older}, " in capsys.readouterr().err
 
 
 def test_no_plaintext_is_written_to_the_backup_directory(member, tmp_path, monkeypatch):
@@ -120,7 +131,7 @@ def test_no_plaintext_is_written_to_the_backup_directory(member, tmp_path, monke
         raise StorageError("it ends here")
 
     with pytest.raises(StorageError):
-        take(Plan(tmp_path, "", KeepRule(), [whom]), save)
+        take(Plan(Directory(tmp_path), "", KeepRule(), [whom]), save)
     assert not seen[0].is_relative_to(tmp_path)
     assert not seen[0].parent.exists()
 
@@ -129,24 +140,24 @@ def test_a_new_backup_is_the_newest_despite_clock_skew(member, tmp_path, capsys)
     ahead = tmp_path / backup_name(time.time() + 120, 1, False)
     ahead.write_bytes(b"x")
     assert backup("take", tmp_path, "--keep", "24h", "--endpoints", member.url) == 0
-    newest = list_backups(tmp_path)[0]
-    assert newest.path != ahead
-    assert newest.path.name in capsys.readouterr().out
+    newest = listed(tmp_path)[0]
+    assert path_of(newest) != ahead
+    assert newest.name in capsys.readouterr().out
     assert backup("check", tmp_path, "--max-age", "1m") == 0
     assert " is 0s old" in capsys.readouterr().out
-    newest.path.rename(tmp_path / backup_name(time.time() + 1e6, 2, False))
+    path_of(newest).rename(tmp_path / backup_name(time.time() + 1e6, 2, False))
     assert backup("check", tmp_path) == 1
     assert "ahead of this machine's clock" in capsys.readouterr().err
 
 
 def test_a_backup_is_kept_even_if_pruning_fails(member, tmp_path, capsys, monkeypatch):
-    def refuse(folder, rule):
-        raise PermissionError(1, "Operation not permitted", str(folder / "old"))
+    def refuse(location, rule):
+        raise LocationError(f"cannot delete {location}/old: Operation not permitted")
 
-    monkeypatch.setattr("dualmode.ctl.backups.taking.prune", refuse)
+    monkeypatch.setattr("dualmode.backups.taking.prune", refuse)
     assert backup("take", tmp_path, "--keep", "1h", "--endpoints", member.url) == 1
     assert "the backup was taken, but" in capsys.readouterr().err
-    assert len(list_backups(tmp_path)) == 1
+    assert len(listed(tmp_path)) == 1
     assert (tmp_path / "backup.prom").exists()
 
 
@@ -175,7 +186,7 @@ def test_a_backup_is_piped_to_a_command(member, tmp_path, capfd):
     capfd.readouterr()
     assert backup("take", tmp_path / "b", "--to-command", "false", "--endpoints", member.url) == 1
     assert "false exited with status 1" in capfd.readouterr().err
-    assert list_backups(tmp_path / "b") == []
+    assert listed(tmp_path / "b") == []
 
 
 def test_a_command_that_reads_only_part_of_the_backup_is_a_failure(member, tmp_path, capfd):
@@ -195,8 +206,8 @@ def test_a_damaged_backup_is_discarded_and_nothing_is_pruned(tmp_path):
     old = tmp_path / backup_name(time.time() - 1e7, 1, False)
     old.write_bytes(b"the one that there is")
     with pytest.raises(StorageError):
-        take(Plan(tmp_path, "", KeepRule(hours=1)), lambda path: path.write_bytes(b"\0" * 65536))
-    assert [it.path for it in list_backups(tmp_path)] == [old]
+        take(Plan(Directory(tmp_path), "", KeepRule(hours=1)), lambda path: path.write_bytes(b"\0" * 65536))
+    assert [path_of(it) for it in listed(tmp_path)] == [old]
     assert [path.name for path in tmp_path.iterdir()] == [old.name]
 
 
@@ -204,8 +215,8 @@ def test_old_backups_are_pruned(tmp_path):
     for hour in range(5):
         (tmp_path / backup_name(3600.0 * hour, hour, False)).write_bytes(b"x")
     (tmp_path / "notes.txt").write_text("not a backup")
-    assert len(prune(tmp_path, KeepRule(hours=2))) == 3
-    assert [it.revision for it in list_backups(tmp_path)] == [4, 3]
+    assert len(prune(Directory(tmp_path), KeepRule(hours=2))) == 3
+    assert [it.revision for it in listed(tmp_path)] == [4, 3]
     assert (tmp_path / "notes.txt").exists()
 
 
@@ -232,34 +243,34 @@ def test_a_backup_is_kept_even_if_its_result_cannot_be_written(member, tmp_path,
         backup("take", tmp_path, "--every", "1h", "--endpoints", member.url)
     assert "the backup failed" not in capsys.readouterr().err
     assert pauses[0] > 3000
-    assert len(list_backups(tmp_path)) == 2
+    assert len(listed(tmp_path)) == 2
 
 
 def test_a_file_name_with_an_invalid_date_does_not_prevent_a_backup(member, tmp_path, capsys):
     (tmp_path / "20261399T163700Z-r82.db").write_bytes(b"x")
     assert backup("take", tmp_path, "--endpoints", member.url) == 0
-    assert len(list_backups(tmp_path)) == 1
+    assert len(listed(tmp_path)) == 1
 
 
 def test_backups_with_swapped_names_are_detected(member, tmp_path, capsys):
     assert backup("take", tmp_path / "b", "--endpoints", member.url) == 0
-    (taken,) = list_backups(tmp_path / "b")
-    taken.path.rename(tmp_path / "b" / backup_name(taken.taken_at, taken.revision + 7, False))
+    (taken,) = listed(tmp_path / "b")
+    path_of(taken).rename(tmp_path / "b" / backup_name(taken.taken_at, taken.revision + 7, False))
     capsys.readouterr()
     assert backup("check", tmp_path / "b", "--read-all") == 1
     assert "the file name does not match its contents" in capsys.readouterr().err
     assert backup("restore", tmp_path / "b", "--data-dir", tmp_path / "restored") == 1
     assert "the file name does not match its contents" in capsys.readouterr().err
     assert not (tmp_path / "restored").exists()
-    (renamed,) = list_backups(tmp_path / "b")
-    assert backup("restore", renamed.path, "--data-dir", tmp_path / "restored") == 0  # chosen explicitly
+    (renamed,) = listed(tmp_path / "b")
+    assert backup("restore", path_of(renamed), "--data-dir", tmp_path / "restored") == 0  # chosen explicitly
 
 
 @pytest.mark.parametrize("addition", [".gz", ".partial", ".age.zst"])
 def test_restore_does_not_skip_a_compressed_or_incomplete_newest_backup(member, tmp_path, capsys, addition):
     assert backup("take", tmp_path, "--endpoints", member.url) == 0
-    (whole,) = list_backups(tmp_path)
-    whole.path.with_name(f"{whole.path.name}.sha256").write_text("a sum")
+    (whole,) = listed(tmp_path)
+    path_of(whole).with_name(f"{whole.name}.sha256").write_text("a sum")
     assert backup("restore", tmp_path, "--data-dir", tmp_path / "first") == 0
     changed = tmp_path / f"{backup_name(whole.taken_at + 60, 9, False)}{addition}"
     changed.write_bytes(b"x")
@@ -267,7 +278,7 @@ def test_restore_does_not_skip_a_compressed_or_incomplete_newest_backup(member, 
     assert backup("restore", tmp_path, "--data-dir", tmp_path / "second") == 1
     told = capsys.readouterr().err
     assert f"{changed} is the newest backup, but it is compressed or incomplete" in told
-    assert f"restore {whole.path} by name" in told
+    assert f"restore {whole} by name" in told
     assert not (tmp_path / "second").exists()
 
 
@@ -276,10 +287,10 @@ def test_check_detects_a_truncated_encrypted_backup(member, tmp_path, capsys):
     whom = pyrage.x25519.Identity.generate().to_public()
     assert backup("take", tmp_path, "--encrypt-for", whom, "--endpoints", member.url) == 0
     assert backup("check", tmp_path) == 0
-    (taken,) = list_backups(tmp_path)
-    whole = taken.path.read_bytes()
+    (taken,) = listed(tmp_path)
+    whole = path_of(taken).read_bytes()
     for size in (len(whole) - 1, 70_000, 4096, 300, 100):
-        taken.path.write_bytes(whole[:size])
+        path_of(taken).write_bytes(whole[:size])
         capsys.readouterr()
         assert backup("check", tmp_path) == 1, size
         assert "the newest backup is damaged" in capsys.readouterr().err
@@ -297,7 +308,7 @@ def test_a_signal_leaves_no_decrypted_or_partial_files(member, tmp_path, number)
     scratch.mkdir()
     program = f"""
 import os, signal, sys
-from dualmode.ctl.backups import verification
+from dualmode.backups import verification
 from dualmode.member.snapshots import restoring
 from dualmode.main import console
 
@@ -342,4 +353,4 @@ def test_an_invalid_recipient_is_refused_with_its_line(member, tmp_path, capsys,
     error = capsys.readouterr().err
     assert f"{recipients}, line 2: " in error
     assert str(secret) not in error
-    assert list_backups(tmp_path / "b") == []
+    assert listed(tmp_path / "b") == []

@@ -1,0 +1,57 @@
+"""Reduce obstore's errors, which span many lines, to one line with the cause and the remedy.
+
+obstore raises the same exception for most failures, so they are recognised by the providers' error codes in its text.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+
+class _Settings(NamedTuple):
+    """The environment variables that a provider's users must check."""
+
+    credentials: str
+    endpoint: str
+
+
+_SETTINGS: Final = {
+    "s3": _Settings("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", "AWS_ENDPOINT_URL and AWS_REGION"),
+    "gs": _Settings("GOOGLE_APPLICATION_CREDENTIALS", "the URL"),
+    "az": _Settings("AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_ACCOUNT_NAME"),
+}
+#: The first pattern that matches selects the explanation.
+_EXPLANATIONS: Final = (
+    ("NoSuchBucket|ContainerNotFound", "the bucket does not exist; create it, or correct its name"),
+    (
+        "InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|InvalidToken|AuthenticationFailed|401 Unauthorized",
+        "the credentials were rejected; check {credentials}",
+    ),
+    ("RequestTimeTooSkewed", "this machine's clock differs from the server's; correct it"),
+    ("403 Forbidden", "permission denied; allow {credentials} to list, read, write and delete objects there"),
+    ("404 Not Found", "it does not exist; `dualmode backup list` shows the backups"),
+    (
+        "redirect without LOCATION|PermanentRedirect|AuthorizationHeaderMalformed",
+        "the bucket is in another region; check {endpoint}",
+    ),
+    ("BadScheme", "the endpoint does not use TLS; use https://, or set AWS_ALLOW_HTTP=true or AZURE_ALLOW_HTTP=true"),
+    (
+        "/latest/api/token|/computeMetadata/|/metadata/identity/|Account must be specified",
+        "no credentials were found; set {credentials}",
+    ),
+    ("InvalidCertificate", "the server's certificate is not trusted; set SSL_CERT_FILE to its CA certificate"),
+    ("ConnectionRefused", "the server refused the connection; check that it is running, and {endpoint}"),
+    ("dns error", "the server's name cannot be resolved; check {endpoint}"),
+    ("TimedOut|kind: Timeout", "the server did not respond in time; check the network, and {endpoint}"),
+    ("HttpError", "the connection to the server failed; check that it is running, and {endpoint}"),
+)
+_MAX_CHARACTERS: Final = 400
+
+
+def explain(scheme: str, message: str) -> str:
+    """Return one line that explains the obstore error `message` for a URL with `scheme`."""
+    for pattern, explanation in _EXPLANATIONS:
+        if re.search(pattern, message):
+            return explanation.format(**_SETTINGS[scheme]._asdict())
+    return " ".join(message.partition("Debug source:")[0].split())[:_MAX_CHARACTERS]

@@ -1,0 +1,68 @@
+"""Backups in a directory. A file is written under a temporary name, and renamed when it is complete."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from pathlib import Path
+from typing import Final
+
+from dualmode.backups.errors import LocationError
+from dualmode.backups.interface import ABANDONED_SECONDS, Progress
+from dualmode.backups.names import parse_name
+from dualmode.runtime import platform
+from dualmode.storage.wal.files import sync_directory
+
+#: The start of the name of a temporary directory in which a backup is being taken.
+SCRATCH_PREFIX: Final = ".taking-"
+
+
+class Directory:
+    """A `Location` in the file system."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self.path: Path | None = path
+
+    def __str__(self) -> str:
+        return str(self._path)
+
+    def address_of(self, name: str) -> str:
+        return str(self._path / name)
+
+    def sizes(self) -> dict[str, int]:
+        with _translated(f"list the backups in {self}"):
+            return {path.name: path.stat().st_size for path in self._path.iterdir() if parse_name(path.name)}
+
+    def read_start(self, name: str, size_bytes: int) -> bytes:
+        with _translated(f"read {self.address_of(name)}"), open(self._path / name, "rb") as file:
+            return file.read(size_bytes)
+
+    def local_file(self, name: str, scratch: Path | None, progress: Progress) -> AbstractContextManager[Path]:
+        return nullcontext(self._path / name)
+
+    def store(self, source: Path, name: str, progress: Progress) -> None:
+        with _translated(f"write {self.address_of(name)}"):
+            with open(source, "rb") as file:
+                platform.sync_file(file.fileno())
+            source.replace(self._path / name)
+            sync_directory(self._path)
+
+    def delete(self, name: str) -> None:
+        with _translated(f"delete {self.address_of(name)}"):
+            (self._path / name).unlink()
+
+    def remove_abandoned(self, now: float) -> None:
+        for path in self._path.glob(f"{SCRATCH_PREFIX}*"):
+            with suppress(OSError):
+                if now - path.stat().st_mtime > ABANDONED_SECONDS:
+                    shutil.rmtree(path)
+
+
+@contextmanager
+def _translated(operation: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise LocationError(f"cannot {operation}: {error.strerror}") from error

@@ -1,0 +1,46 @@
+"""The operations that backups need from the place where they are stored."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Final, Protocol
+
+#: Receives the name of a step and the number of bytes or items that it has processed.
+Progress = Callable[[str, int], None]
+
+#: An unfinished backup older than this was left by a process that was killed.
+ABANDONED_SECONDS: Final = 24 * 3600.0
+
+
+def no_progress(stage: str, count: int) -> None:
+    """Discard a progress report."""
+
+
+class Location(Protocol):
+    """A directory, or a prefix in a bucket. `str()` returns its path or URL. Failures raise LocationError."""
+
+    #: The directory, or None for a bucket.
+    path: Path | None
+
+    def address_of(self, name: str) -> str:
+        """Return the path or URL of the file `name`, for messages."""
+
+    def sizes(self) -> dict[str, int]:
+        """Return the size in bytes of each complete file whose name starts like a backup's."""
+
+    def read_start(self, name: str, size_bytes: int) -> bytes:
+        """Return the first `size_bytes` of a file."""
+
+    def local_file(self, name: str, scratch: Path | None, progress: Progress) -> AbstractContextManager[Path]:
+        """Provide the file `name` on disk. A download is kept in the directory `scratch` until the block ends."""
+
+    def store(self, source: Path, name: str, progress: Progress) -> None:
+        """Store the file `source` durably, possibly by moving it. `sizes` lists it only when it is complete."""
+
+    def delete(self, name: str) -> None:
+        """Delete the file `name`."""
+
+    def remove_abandoned(self, now: float) -> None:
+        """Delete the remains of backups that were interrupted long before the Unix time `now`, if possible."""

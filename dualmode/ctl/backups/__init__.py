@@ -1,1 +1,0 @@
-"""Scheduled backups: taking, verifying, encrypting and pruning snapshots."""

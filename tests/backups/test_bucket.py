@@ -1,0 +1,133 @@
+"""Backups in a real S3 server."""
+
+from __future__ import annotations
+
+import random
+import time
+
+import pytest
+
+import dualmode
+from dualmode.backups.catalogue import find_backup, list_backups, newest_backup, prune
+from dualmode.backups.errors import DamagedBackupError, LocationError, NoBackupsError, WrongKeyError
+from dualmode.backups.fetching import fetched
+from dualmode.backups.interface import no_progress
+from dualmode.backups.locations import open_location
+from dualmode.backups.names import backup_name
+from dualmode.backups.retention import KeepRule
+from dualmode.main import main
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def member():
+    with dualmode.Member() as member:
+        with member.client() as etcd:
+            etcd.put("a", "1")
+        yield member
+
+
+def backup(*words):
+    return main(["backup", *map(str, words)], {})
+
+
+def test_an_encrypted_backup_is_listed_checked_and_restored(s3, member, tmp_path, capsys):
+    secret = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'").x25519.Identity.generate()
+    key = tmp_path / "key"
+    key.write_text(str(secret))
+    assert backup("take", s3.url, "--encrypt-for", secret.to_public(), "--endpoints", member.url) == 0
+    (stored,) = s3.files.iterdir()
+    assert stored.read_bytes().startswith(b"age-encryption.org")
+    capsys.readouterr()
+    assert backup("list", f"{s3.url}/") == 0
+    assert stored.name in capsys.readouterr().out
+    assert backup("check", s3.url) == 0
+    assert backup("check", s3.url, "--read-all", "--identity", key) == 0
+    assert backup("restore", f"{s3.url}/{stored.name}", "--identity", key, "--data-dir", tmp_path / "named") == 0
+    assert backup("restore", s3.url, "--identity", key, "--data-dir", tmp_path / "newest") == 0
+    with dualmode.Member(data_dir=tmp_path / "newest") as restored, restored.client() as etcd:
+        assert etcd.get("a").text == "1"
+    with pytest.raises(WrongKeyError), fetched(newest_backup(open_location(s3.url))):
+        pass
+
+
+def test_errors_distinguish_no_backups_damage_and_an_unreachable_server(s3, member, tmp_path, capsys):
+    location = open_location(s3.url)
+    with pytest.raises(NoBackupsError):
+        newest_backup(location)
+    for _ in range(2):
+        assert backup("take", s3.url, "--endpoints", member.url) == 0
+    newest, older = list_backups(location)
+    data = (s3.files / newest.name).read_bytes()
+    (s3.files / newest.name).write_bytes(data[:-1] + bytes([data[-1] ^ 1]))
+    with pytest.raises(DamagedBackupError, match=str(newest)), fetched(newest, scratch=tmp_path):
+        pass
+    with fetched(find_backup(location, older.name), scratch=tmp_path) as snapshot:
+        assert snapshot.read_bytes() == (s3.files / older.name).read_bytes()
+    assert list(tmp_path.iterdir()) == []
+    assert backup("restore", s3.url, "--data-dir", tmp_path / "restored") == 1
+    assert f"The newest intact backup is {older}, " in capsys.readouterr().err
+    s3.stop()
+    with pytest.raises(LocationError, match="refused the connection; check that it is running"), fetched(older):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("url", "variables", "expected"),
+    [
+        ("s3://backups", {"AWS_SECRET_ACCESS_KEY": "wrong"}, "credentials were rejected; check AWS_ACCESS_KEY_ID"),
+        ("s3://backups", {"AWS_ACCESS_KEY_ID": "wrong"}, "credentials were rejected; check AWS_ACCESS_KEY_ID"),
+        ("s3://missing/cluster", {}, "the bucket does not exist; create it"),
+        ("s3://backups", {"AWS_ALLOW_HTTP": "false"}, "set AWS_ALLOW_HTTP=true"),
+    ],
+)
+def test_a_misconfiguration_gets_one_line(s3, member, monkeypatch, capsys, url, variables, expected):
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    for words in (["take", url, "--endpoints", member.url], ["list", url], ["check", url], ["restore", url]):
+        assert backup(*words) == 1
+        (line,) = capsys.readouterr().err.splitlines()
+        assert url in line
+        assert expected in line
+
+
+def test_a_file_of_several_parts_survives_under_an_unusual_prefix(s3, tmp_path):
+    data = random.Random(1).randbytes((17 << 20) + 1)
+    (tmp_path / "source").write_bytes(data)
+    location, name, reports = open_location(f"{s3.url}/a b#c?é"), backup_name(0, 1, False), []
+    location.store(tmp_path / "source", name, lambda stage, count: reports.append(count))
+    assert [path.name for path in (s3.files / "a b#c?é").iterdir()] == [name]
+    assert reports[-1] == len(data)
+    with location.local_file(name, tmp_path, no_progress) as path:
+        assert path.read_bytes() == data
+
+
+def test_pruning_reads_every_page_and_deletes_only_backups(s3):
+    others = [f"1-{number}" for number in range(1100)]  # They sort before the backups and fill the first page.
+    others += [f"{backup_name(0, 1, False)}.sha256", f"nested/{backup_name(0, 1, False)}"]
+    names = [backup_name(1e9 + 3600 * hour, hour, False) for hour in range(4)]
+    (s3.files / "nested").mkdir()
+    for name in others + names:
+        (s3.files / name).write_bytes(b"x")
+    assert [found.name for found in prune(open_location(s3.url), KeepRule(hours=2))] == [names[1], names[0]]
+    left = {str(path.relative_to(s3.files)) for path in s3.files.rglob("*") if path.is_file()}
+    assert left == {*others, *names[2:]}
+
+
+def test_an_interrupted_upload_is_hidden_and_removed_a_day_later(s3, tmp_path):
+    def interrupt(stage, count):
+        raise KeyboardInterrupt
+
+    location, now = open_location(s3.url), time.time()
+    partial, complete = backup_name(now, 2, False), backup_name(now - 1, 1, False)
+    (tmp_path / "source").write_bytes(b"0123456789")
+    for name, stored in ((partial, b"01234"), (complete, b"0123456789")):
+        with pytest.raises(KeyboardInterrupt):
+            location.store(tmp_path / "source", name, interrupt)
+        (s3.files / name).write_bytes(stored)  # What a server may have written before it was killed.
+    assert newest_backup(location).name == complete
+    location.remove_abandoned(now + 3600)
+    assert (s3.files / partial).exists()
+    location.remove_abandoned(now + 25 * 3600)
+    assert [path.name for path in s3.files.iterdir()] == [complete]
