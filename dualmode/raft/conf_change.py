@@ -146,10 +146,9 @@ def _field(tag: int, payload: bytes) -> bytes:
 
 def _read_varint(data: bytes, position: int) -> tuple[int, int]:
     try:
-        number, end = read_varint(data, position)
+        return read_varint(data, position)
     except IndexError:
         raise ChangeDecodeError("configuration change: broken varint") from None
-    return number & (2**64 - 1), end
 
 
 def _fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:

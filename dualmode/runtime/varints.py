@@ -41,7 +41,8 @@ def varint(number: int) -> bytes:
 def read_varint(data: bytes, position: int) -> tuple[int, int]:
     """Decode the varint at `position` and return its value and the position after it.
 
-    Raises `IndexError` if the varint is truncated or longer than ten bytes.
+    As in protobuf, bits beyond the 64th are dropped. Raises `IndexError` if the varint is truncated or longer than
+    ten bytes.
     """
     first = data[position]
     if first < 0x80:
@@ -55,7 +56,7 @@ def read_varint(data: bytes, position: int) -> tuple[int, int]:
         position += 1
         number |= (byte & 0x7F) << shift
         if byte < 0x80:
-            return number, position
+            return (number & _UINT64 if shift == 63 else number), position
         shift += 7
         if shift > 63:
             raise IndexError("a varint is longer than ten bytes")

@@ -47,10 +47,17 @@ def translate(data: bytes) -> tuple[Any | None, int]:
     return _meaning(request), request.ID
 
 
+def _is_text(value: object) -> bool:
+    """Return whether a string field is valid UTF-8. The library returns `bytes` for a proto2 string that is not."""
+    return isinstance(value, str)
+
+
 def _meaning(request: etcdserverpb.Request) -> Any | None:
-    if request.Method != "PUT":
+    if request.Method != "PUT" or not _is_text(request.Path):
         return None
     if request.Path == _VERSION:
+        if not _is_text(request.Val):
+            raise DecodeError("malformed cluster version in a v2 request")
         return membershippb.ClusterVersionSetRequest(ver=request.Val)
     if not (request.Path.startswith(_MEMBERS) and request.Path.endswith(_ATTRIBUTES)):
         return None

@@ -92,7 +92,7 @@ def read(data: bytes) -> tuple[int, int] | None:
     try:
         length, start = read_varint(data, 4)
         request_id, end = read_varint(data, start + 1)
-        if end != start + length or data[end : end + len(_TAG)] != _TAG:
+        if data[start] != 0x08 or end != start + length or data[end : end + len(_TAG)] != _TAG:
             return None
         checks, end = read_varint(data, end + len(_TAG))
     except IndexError:
