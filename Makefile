@@ -16,7 +16,7 @@ SEEDS ?= 100
 FIRST ?= 0
 PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 
-.PHONY: member proxy wheel release can-compile test test-slow test-all test-compiled lint guard sim judge bench bench-workloads bench-proxies bench-large bench-all protos clean help
+.PHONY: member proxy wheel release can-compile test test-slow test-all test-compiled lint guard sim judge fuzz bench bench-workloads bench-proxies bench-large bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -76,6 +76,10 @@ sim: $(READY_DEV) ## simulate clusters with injected faults, for SEEDS=100 seeds
 
 judge: $(READY_DEV) ## check linearizability for an hour while members fail (ARGS="--members 1 --seconds 600")
 	$(BIN)/python -m tests.judge $(ARGS)
+
+fuzz: $(READY_DEV) ## fuzz each parser for five minutes with atheris (ARGS="--seconds 20 peer_codec")
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check 'atheris>=3'
+	$(BIN)/python -m tests.fuzz $(ARGS)
 
 guard: $(READY_DEV) ## compare the CPU cost of the hot path with the recorded values
 	$(BIN)/python -m benchmarks.guard $(ARGS)

@@ -1,0 +1,26 @@
+"""The inputs with which fuzzing found bugs, each run through the harness that found it."""
+
+from __future__ import annotations
+
+import importlib
+
+import pytest
+
+FINDINGS = {
+    "protobuf_paths": {
+        "a key's lease has more than 64 bits": b"\x02\x18v0\xfb\xff\xff\xff\xff\xa2\xef\xff\xff(",
+        "a revision has more than 64 bits": b"\x02\n\x01k\x10\x02\x18\xff\xff\xff\xff\xff\xff\xac\xdd\xff\x02 \x01",
+        "a lease ID has more than 64 bits": b"\x03\x08\xff\xff\xff\xff\xff\xff\xff\xff\xff\x05",
+        "another header field stands in for the request ID": b"\x01Z\x00\xa2\x06\x04H\x80\x80@\x80\xb5\x18\x05",
+        "a v2 path is not UTF-8": b"\x01\x08\x01\x12\x03PUT\x1a\x02/\x92",
+        "a v2 cluster version is not UTF-8": b'\x01\x08\x01\x12\x03PUT\x1a\x0a/0/version"\x01\x92',
+    },
+}
+
+
+@pytest.mark.parametrize(
+    ("harness", "data"),
+    [pytest.param(harness, data, id=name) for harness, found in FINDINGS.items() for name, data in found.items()],
+)
+def test_a_finding_stays_fixed(harness: str, data: bytes) -> None:
+    importlib.import_module(f"tests.fuzz.{harness}").check(data)

@@ -1,0 +1,19 @@
+"""The fuzzing harnesses on their seeds, without atheris."""
+
+from __future__ import annotations
+
+import importlib
+
+import pytest
+
+from tests.fuzz import HARNESSES
+
+
+@pytest.mark.parametrize("name", HARNESSES)
+def test_a_harness_passes_on_its_seeds(name: str) -> None:
+    harness = importlib.import_module(f"tests.fuzz.{name}")
+    seeds = harness.seeds()
+    assert seeds
+    for seed in seeds:
+        harness.check(seed)
+        harness.check(seed[: len(seed) // 2])
