@@ -57,12 +57,13 @@ def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], ru
     platform.require_posix("run a member or a proxy")
     choice = choose(loaded)
     with collector_paused():
-        from dualmode.runtime import log  # structlog takes longer to import than all of the above.
+        from dualmode.runtime import log, python_reports  # structlog takes longer to import than all of the above.
 
     log.configure(choice.settings.log.level, choice.settings.log.form, choice.settings.log.outputs)
     for notice in choice.notices:
         log.log.warning(notice)
-    code = run_mode(choice.settings)
+    with python_reports.logged():
+        code = run_mode(choice.settings)
     if code and not _is_on_terminal(choice.settings.log.outputs):
         print(f"dualmode: exited with an error; see {', '.join(choice.settings.log.outputs)}", file=sys.stderr)
     return code

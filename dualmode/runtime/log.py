@@ -5,12 +5,15 @@
     _log.info("ready to serve client requests", address="127.0.0.1:2379")
 
 `configure` is called once at start-up. A program that embeds parts of this package may configure structlog itself.
+Every field is truncated and escaped here (see `log_text`), so callers may pass a client's text as it is.
 """
 
 from __future__ import annotations
 
+import io
 import json
 import logging
+import os
 import sys
 import time
 import traceback
@@ -22,6 +25,7 @@ import structlog
 from structlog.typing import FilteringBoundLogger
 
 from dualmode.errors import StartError
+from dualmode.runtime import log_text, reloading
 
 #: etcd's (zap's) level names. Logging never panics in dualmode, so "panic" and "fatal" are only thresholds.
 LEVELS: Final = {
@@ -61,11 +65,23 @@ def configure(level: str = "info", form: str = "json", outputs: Sequence[str] = 
     elif form == "console":
         render = _console(has_colours=all(stream.isatty() for stream in streams))
     structlog.configure(
-        processors=[render],
+        processors=[_bound_fields, render],
         wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
         logger_factory=lambda name="": _Lines(streams, name),
         cache_logger_on_first_use=True,
     )
+
+
+def _bound_fields(logger: Any, method: str, event: MutableMapping[str, Any]) -> dict[str, Any]:
+    """Limit the size of each field, and replace `exc_info` with the fields `error` and `stacktrace`."""
+    failure = _failure(event.pop("exc_info", None))
+    if failure is not None:
+        event.setdefault("error", f"{type(failure).__name__}: {failure}")
+    fields = {name: log_text.bounded(value) for name, value in event.items()}
+    if failure is not None:
+        stacktrace = "".join(traceback.format_exception(failure))
+        fields["stacktrace"] = log_text.bounded(stacktrace, log_text.STACKTRACE_CHARACTERS)
+    return fields
 
 
 def to_json(logger: Any, method: str, event: MutableMapping[str, Any]) -> str:
@@ -77,12 +93,8 @@ def to_json(logger: Any, method: str, event: MutableMapping[str, Any]) -> str:
         "caller": caller(sys._getframe()),
         "msg": event.pop("event"),
     }
-    failure = _failure(event.pop("exc_info", None))
     line.update(event)
-    if failure is not None:
-        line.setdefault("error", f"{type(failure).__name__}: {failure}")
-        line["stacktrace"] = "".join(traceback.format_exception(failure))
-    return json.dumps(line, default=_to_text, ensure_ascii=False, separators=(",", ":"))
+    return log_text.escaped(json.dumps(line, default=log_text.as_text, ensure_ascii=False, separators=(",", ":")))
 
 
 def timestamp(seconds: float) -> str:
@@ -98,9 +110,14 @@ def caller(frame: FrameType | None) -> str:
     while frame is not None:
         module = frame.f_globals.get("__name__", "")
         if module != __name__ and not module.startswith("structlog"):
-            return f"{'/'.join(frame.f_code.co_filename.split('/')[-2:])}:{frame.f_lineno}"
+            return location(frame.f_code.co_filename, frame.f_lineno)
         frame = frame.f_back
     return ""
+
+
+def location(path: str, line: int) -> str:
+    """Return a position in the source as `directory/file.py:line`."""
+    return f"{'/'.join(path.split('/')[-2:])}:{line}"
 
 
 def _failure(exc_info: Any) -> BaseException | None:
@@ -109,18 +126,20 @@ def _failure(exc_info: Any) -> BaseException | None:
     return sys.exc_info()[1] if exc_info else None
 
 
-def _to_text(value: object) -> str:
-    return value.decode(errors="backslashreplace") if isinstance(value, bytes) else str(value)
+def _to_console(renderer: Callable[..., str], logger: Any, method: str, event: MutableMapping[str, Any]) -> str:
+    message, stacktrace = event.pop("event"), event.pop("stacktrace", "")
+    fields = log_text.escaped_fields(event)
+    fields.update(event=log_text.indented(str(message)), level=_LEVEL_OF_METHOD.get(method, method))
+    return renderer(logger, method, fields) + log_text.indented(f"\n{stacktrace}")
 
 
 def _console(has_colours: bool) -> Callable[..., str]:
     renderer = structlog.dev.ConsoleRenderer(colors=has_colours)
 
     def render(logger: Any, method: str, event: MutableMapping[str, Any]) -> str:
-        event["level"] = _LEVEL_OF_METHOD.get(method, method)
         event["logger"] = logger.name
         event["timestamp"] = timestamp(time.time())
-        return renderer(logger, method, event)
+        return _to_console(renderer, logger, method, event)
 
     return render
 
@@ -130,9 +149,8 @@ def _terminal() -> Callable[..., str]:
     renderer = structlog.dev.ConsoleRenderer(pad_event_to=0, pad_level=False)
 
     def render(logger: Any, method: str, event: MutableMapping[str, Any]) -> str:
-        event["level"] = _LEVEL_OF_METHOD.get(method, method)
         event["timestamp"] = time.strftime("%H:%M:%S")
-        return renderer(logger, method, event)
+        return _to_console(renderer, logger, method, event)
 
     return render
 
@@ -146,11 +164,31 @@ def _open(outputs: Sequence[str]) -> list[TextIO]:
             streams.append(sys.stdout)
         else:
             try:
-                # Append mode lets logrotate's copytruncate work without notifying this process.
-                streams.append(open(output, "a", encoding="utf-8"))  # noqa: SIM115  # Open until the process exits.
+                streams.append(_LogFile(output))
             except OSError as error:
                 raise StartError(f"cannot open {output!r} of --log-outputs: {error.strerror}") from error
     return streams
+
+
+class _LogFile(io.TextIOWrapper):
+    """A log file that stays open until the process exits, and that SIGHUP reopens under its name."""
+
+    def __init__(self, path: str) -> None:
+        # Append mode lets logrotate's copytruncate work without notifying this process.
+        super().__init__(open(path, "ab"), encoding="utf-8")  # noqa: SIM115
+        reloading.register(self)
+
+    def reload(self) -> None:
+        """Switch to the file that now has this name. The descriptor is replaced atomically, as threads also log."""
+        try:
+            # Without O_NONBLOCK, opening a named pipe would wait for a reader indefinitely.
+            descriptor = os.open(self.name, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK, 0o666)
+        except OSError as error:
+            get("server").error("cannot reopen the log; keeping the old file", path=self.name, error=error.strerror)
+            return
+        os.set_blocking(descriptor, True)
+        os.dup2(descriptor, self.fileno(), inheritable=False)
+        os.close(descriptor)
 
 
 class _Lines:

@@ -6,13 +6,15 @@ import io
 import json
 import re
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from dualmode.errors import StartError
-from dualmode.runtime import log
+from dualmode.runtime import log, reloading
+from dualmode.runtime.log_text import FIELD_CHARACTERS, STACKTRACE_CHARACTERS
 
 
 def _lines(text: str) -> list[dict[str, Any]]:
@@ -130,3 +132,63 @@ def test_timestamps_do_not_round_up_into_the_next_second(seconds: float, ending:
 
 def test_the_caller_is_empty_without_a_frame() -> None:
     assert log.caller(None) == ""
+
+
+@pytest.fixture(params=["json", "console", "auto"])
+def any_format(request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str]) -> Callable[[], None]:
+    """Return a function that configures each of the three formats in turn."""
+
+    def configure() -> None:
+        sys.stderr.isatty = lambda: request.param == "auto"
+        log.configure(form=request.param)
+
+    return configure
+
+
+@pytest.mark.parametrize("value", ["x" * 10**6, b"x" * 10**6, ["x"] * 10**5, {"k": "x" * 10**6}], ids=type)
+def test_every_field_is_bounded(value: Any, any_format: Callable[[], None], capsys: pytest.CaptureFixture[str]) -> None:
+    any_format()
+    log.get("test").error(f"about {value}", field=value, exc_info=ValueError(value), short="kept")
+    text = capsys.readouterr().err
+    assert len(text) < 3 * FIELD_CHARACTERS + STACKTRACE_CHARACTERS + 500
+    assert text.count(" in all)") == 4
+    assert "kept" in text
+
+
+@pytest.mark.parametrize(
+    "unsafe", ["\n", "\r", "\x1b[2J", "\x00", "\x85", "\x9b2J", "\u2028", "\u202e", "\udcff"], ids=ascii
+)
+def test_text_cannot_forge_a_line_or_control_a_terminal(
+    unsafe: str, any_format: Callable[[], None], capsys: pytest.CaptureFixture[str]
+) -> None:
+    any_format()
+    value = f"a{unsafe}forged"
+    log.get("test").error(value, text=value, items=[value], path=Path(value), exc_info=ValueError(value))
+    first, *others = re.sub(r"\x1b\[\d+m", "", capsys.readouterr().err).removesuffix("\n").split("\n")
+    assert all(line.isprintable() for line in (first, *others))
+    assert all(line.startswith("    ") for line in others)
+    if first.startswith("{"):
+        assert (json.loads(first)["text"], others) == (value, [])
+
+
+def test_reloading_reopens_a_rotated_file(tmp_path: Path) -> None:
+    file = tmp_path / "log"
+    log.configure(outputs=[str(file)])
+    logger = log.get("test")
+    rotated = file.rename(tmp_path / "log.1")
+    logger.info("before")
+    reloading.reload_all()
+    logger.info("after")
+    assert [line["msg"] for line in _lines(rotated.read_text()) if line["logger"] == "test"] == ["before"]
+    assert [line["msg"] for line in _lines(file.read_text()) if line["logger"] == "test"] == ["after"]
+
+
+def test_a_file_that_cannot_be_reopened_stays_in_use(tmp_path: Path) -> None:
+    file = tmp_path / "log"
+    log.configure(outputs=[str(file)])
+    rotated = file.rename(tmp_path / "log.1")
+    file.mkdir()
+    reloading.reload_all()
+    log.get("test").info("after")
+    assert _lines(rotated.read_text())[-1]["msg"] == "after"
+    assert {"path": str(file), "error": "Is a directory"}.items() <= _lines(rotated.read_text())[-2].items()
