@@ -1,13 +1,18 @@
-"""Password hashing with bcrypt, in worker threads. A hash takes about 50 ms of CPU time and releases the GIL."""
+"""Password hashing with bcrypt, in worker threads. A hash takes about 50 ms of CPU time and releases the GIL.
+
+The cache of verified passwords is consulted only by a check that holds a thread's slot. Otherwise a client could tell a
+cached password from a wrong one without paying for bcrypt, by filling the queue or by cancelling checks that wait.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from dualmode import errors
+from dualmode.member.auth.password_queue import PasswordQueue
 from dualmode.member.auth.verified_passwords import VerifiedPasswords
 from dualmode.runtime.lazy_imports import lazily
 
@@ -16,17 +21,11 @@ if TYPE_CHECKING:
 else:
     bcrypt = lazily("bcrypt")
 
-#: Threads that compute hashes. There are few, so that logins cannot starve the event loop of CPU time.
-BCRYPT_THREADS: Final = 2
 #: bcrypt ignores the rest of a longer password.
 BCRYPT_PASSWORD_BYTES: Final = 72
-#: Logins and password changes that may wait for a thread; more are rejected. The last one waits about 6 seconds.
-WAITING_PASSWORDS: Final = 256
 
 #: The version prefix that Go's bcrypt writes, so that stored hashes look the same as etcd's.
 _PREFIX = b"2a"
-
-Result = TypeVar("Result")
 
 
 def hash_now(password: str, cost: int) -> bytes:
@@ -54,33 +53,30 @@ class Passwords:
         self,
         cost: int,
         verified: VerifiedPasswords,
-        most_waiting: int = WAITING_PASSWORDS,
+        queue: PasswordQueue | None = None,
         matches_now: Callable[[bytes, bytes], bool] = matches_now,
     ) -> None:
         self._cost = cost
         self._verified = verified
-        self._most_waiting = most_waiting
+        self._queue = queue or PasswordQueue()
         self._matches_now = matches_now
-        self._threads = trio.CapacityLimiter(BCRYPT_THREADS)
 
-    async def hash(self, password: str) -> bytes:
-        """Return the hash of a new password. Raises PASSWORD_TOO_LONG or TOO_MANY_REQUESTS."""
+    async def hash(self, password: str, client: str = "") -> bytes:
+        """Return the hash of a new password that `client` sent. Raises PASSWORD_TOO_LONG or TOO_MANY_REQUESTS."""
         if len(password.encode()) > BCRYPT_PASSWORD_BYTES:
             raise errors.PASSWORD_TOO_LONG
-        return await self._in_thread(hash_now, password, self._cost)
+        async with self._queue.slot(client):
+            return await trio.to_thread.run_sync(hash_now, password, self._cost)
 
-    async def matches(self, password: str, hashed: bytes) -> bool:
-        """Return whether a password matches a stored hash. Raises TOO_MANY_REQUESTS."""
+    async def matches(self, password: str, hashed: bytes, client: str = "") -> bool:
+        """Return whether a password that `client` sent matches a stored hash. Raises TOO_MANY_REQUESTS."""
         significant = _significant(password)
-        if self._verified.knows(significant, hashed):
+        async with self._queue.slot(client):
+            await trio.lowlevel.checkpoint_if_cancelled()  # A cancelled miss would not start its thread.
+            if self._verified.knows(significant, hashed):
+                return True
+            # A cancelled call waits for its thread, so that the slot stays taken.
+            if not await trio.to_thread.run_sync(self._matches_now, significant, hashed):
+                return False
+            self._verified.add(significant, hashed)
             return True
-        if not await self._in_thread(self._matches_now, significant, hashed):
-            return False
-        self._verified.add(significant, hashed)
-        return True
-
-    async def _in_thread(self, function: Callable[..., Result], *arguments: object) -> Result:
-        if self._threads.statistics().tasks_waiting >= self._most_waiting:
-            raise errors.TOO_MANY_REQUESTS
-        # A cancelled call does not wait for its thread, which keeps its slot until it finishes.
-        return await trio.to_thread.run_sync(function, *arguments, limiter=self._threads, abandon_on_cancel=True)

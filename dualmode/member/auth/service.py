@@ -11,13 +11,15 @@ import secrets
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+import trio
 from google.protobuf.message import Message
 
 from dualmode import errors
 from dualmode.api import authpb, etcdserverpb
+from dualmode.edge.log_limiter import LogLimiter
 from dualmode.errors import RpcError
 from dualmode.member.auth.call_access import Access
-from dualmode.member.auth.passwords import Passwords
+from dualmode.member.auth.passwords import BCRYPT_PASSWORD_BYTES, Passwords
 from dualmode.member.auth.simple_tokens import LETTERS, PREFIX_LETTERS
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import names, requests
@@ -29,6 +31,7 @@ from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
+from dualmode.runtime.log_text import FIELD_CHARACTERS
 from dualmode.storage.mvcc.interval import FROM_KEY
 
 _log = log.get("auth")
@@ -69,6 +72,7 @@ class AuthService:
         self._access = access
         self._tokens = tokens
         self._passwords = passwords
+        self._failures = LogLimiter()
         self.has_old_members = has_old_members
 
     def methods(self) -> list[Method]:
@@ -146,7 +150,7 @@ class AuthService:
         password: str,
         call: UnaryCall,
     ) -> None:
-        request.hashedPassword = base64.b64encode(await self._passwords.hash(password)).decode()
+        request.hashedPassword = base64.b64encode(await self._passwords.hash(password, _host_of(call))).decode()
         if await self.has_old_members():
             # An etcd 3.4 member ignores the hash and computes its own. Newer members prefer the hash.
             request.password = password
@@ -164,17 +168,18 @@ class AuthService:
     def authenticate(self, call: UnaryCall, message: bytes) -> None:
         """Check a password and respond with a token."""
         request = decode(etcdserverpb.AuthenticateRequest, message)
-        call.spawn(self._log_in, request.name, request.password, call)
+        # A waiting login keeps no more of the password than bcrypt reads.
+        call.spawn(self._log_in, request.name, request.password[:BCRYPT_PASSWORD_BYTES], call)
 
     async def _log_in(self, name: str, password: str, call: UnaryCall) -> None:
         await self._replica.pending.wait_until_readable()
         while True:
             checked = self._accounts.revision
             try:
-                await self._check_password(name, password)
+                await self._check_password(name, password, _host_of(call))
             except RpcError as error:
                 if error != errors.AUTH_NOT_ENABLED:
-                    _log.warning("invalid authentication was requested", user=name, error=error.message)
+                    self._log_failure(name, call, error)
                 raise
             response = await self._token_for(name, checked)
             # The password may have changed during the check, or while the entry was being committed.
@@ -182,7 +187,15 @@ class AuthService:
                 call.reply(response)
                 return
 
-    async def _check_password(self, name: str, password: str) -> None:
+    def _log_failure(self, name: str, call: UnaryCall, error: RpcError) -> None:
+        suppressed = self._failures.take(trio.current_time(), f"{_host_of(call)} {name[:FIELD_CHARACTERS]}")
+        if suppressed is not None:
+            more = {"others_before": suppressed} if suppressed else {}
+            _log.warning(
+                "invalid authentication was requested", user=name, peer=call.peer.address, error=error.message, **more
+            )
+
+    async def _check_password(self, name: str, password: str, host: str) -> None:
         if not self._accounts.is_enabled:
             raise errors.AUTH_NOT_ENABLED
         user = self._accounts.user(name)
@@ -190,7 +203,7 @@ class AuthService:
             raise errors.AUTH_FAILED
         if user.options.no_password:
             raise errors.NO_PASSWORD_USER
-        if not await self._passwords.matches(password, user.password):
+        if not await self._passwords.matches(password, user.password, host):
             raise errors.AUTH_FAILED
 
     async def _token_for(self, name: str, auth_revision: int) -> bytes:
@@ -269,6 +282,10 @@ class AuthService:
             lambda: self._respond(call, etcdserverpb.AuthRoleListResponse(roles=_names(self._accounts.roles()))),
             call,
         )
+
+
+def _host_of(call: UnaryCall) -> str:
+    return call.peer.address.rpartition(":")[0]
 
 
 def _check_length(name: str) -> None:

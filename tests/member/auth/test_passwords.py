@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
 import bcrypt
 import pytest
 import trio
+import trio.testing
 
 from dualmode import errors
 from dualmode.errors import RpcError
-from dualmode.member.auth.passwords import BCRYPT_THREADS, Passwords, hash_now
+from dualmode.member.auth.password_queue import BCRYPT_THREADS, PasswordQueue
+from dualmode.member.auth.passwords import Passwords, hash_now
 from dualmode.member.auth.verified_passwords import VerifiedPasswords
+from tests.edge.peers import until
 
 COST = 4
 KEY = b"k" * 32
@@ -81,7 +87,7 @@ async def test_hashing_does_not_block_the_loop_and_its_queue_is_bounded() -> Non
         trio.from_thread.run(release.wait)
         return True
 
-    passwords = Passwords(COST, VerifiedPasswords(KEY), most_waiting=3, matches_now=slow)
+    passwords = Passwords(COST, VerifiedPasswords(KEY), PasswordQueue(per_client=3), matches_now=slow)
     refused: list[RpcError] = []
     right: list[bool] = []
 
@@ -100,6 +106,90 @@ async def test_hashing_does_not_block_the_loop_and_its_queue_is_bounded() -> Non
             release.set()
     assert refused == [errors.TOO_MANY_REQUESTS] * 2
     assert right == [True] * (BCRYPT_THREADS + 3)
+
+
+class Guessing:
+    """Logins of a user whose password is cached. Each bcrypt check lasts until `finish` allows it to end."""
+
+    def __init__(self, nursery: trio.Nursery, queue: PasswordQueue) -> None:
+        verified = VerifiedPasswords(KEY)
+        verified.add(b"right", b"hash")
+        self._passwords = Passwords(COST, verified, queue, self._check)
+        self._nursery = nursery
+        self._may_end = trio.Semaphore(0)
+        self.results: list[tuple[str, object]] = []
+
+    def _check(self, password: bytes, hashed: bytes) -> bool:
+        trio.from_thread.run(self._wait)
+        return False
+
+    async def _wait(self) -> None:
+        with trio.CancelScope(shield=True):
+            await self._may_end.acquire()
+
+    async def start(self, password: str, count: int = 1, client: str = "a") -> trio.CancelScope:
+        """Start logins, and return a scope that cancels them."""
+        scope = await self._nursery.start(self._run, password, count, client)
+        await trio.testing.wait_all_tasks_blocked()
+        return scope
+
+    async def _run(self, password: str, count: int, client: str, task_status: trio.TaskStatus) -> None:
+        async with trio.open_nursery() as nursery:
+            for _ in range(count):
+                nursery.start_soon(self._log_in, password, client)
+            task_status.started(nursery.cancel_scope)
+
+    async def _log_in(self, password: str, client: str) -> None:
+        try:
+            self.results.append((password, await self._passwords.matches(password, b"hash", client)))
+        except RpcError as error:
+            self.results.append((password, error))
+
+    def finish(self, checks: int) -> None:
+        for _ in range(checks):
+            self._may_end.release()
+
+
+@asynccontextmanager
+async def guessing(**limits: int) -> AsyncIterator[Guessing]:
+    async with trio.open_nursery() as nursery:
+        logins = Guessing(nursery, PasswordQueue(**limits))
+        try:
+            yield logins
+        finally:
+            logins.finish(100)
+
+
+@pytest.mark.parametrize(("limits", "client"), [({"per_client": 3}, "a"), ({"in_all": 3}, "b")])
+async def test_a_full_queue_refuses_right_and_wrong_passwords_alike(limits: dict[str, int], client: str) -> None:
+    async with guessing(**limits) as logins:
+        await logins.start("early", BCRYPT_THREADS + 3)
+        await logins.start("wrong", client=client)
+        await logins.start("right", client=client)
+        assert logins.results == [("wrong", errors.TOO_MANY_REQUESTS), ("right", errors.TOO_MANY_REQUESTS)]
+
+
+async def test_cancelling_wrong_guesses_does_not_make_room_for_the_next() -> None:
+    async with guessing() as logins:
+        (await logins.start("wrong", BCRYPT_THREADS)).cancel()
+        await logins.start("right")
+        assert logins.results == []
+    assert ("right", True) in logins.results
+
+
+async def test_a_client_that_fills_its_queue_delays_another_by_one_check() -> None:
+    async with guessing(per_client=20) as logins:
+        await logins.start("wrong", BCRYPT_THREADS + 20)
+        await logins.start("right", client="b")
+        logins.finish(1)
+        await until(lambda: len(logins.results) == 2)
+        assert logins.results == [("wrong", False), ("right", True)]
+
+
+async def test_a_burst_of_cached_logins_is_not_refused() -> None:
+    async with guessing(per_client=3) as logins:
+        await logins.start("right", 50)
+        assert logins.results == [("right", True)] * 50
 
 
 # --- The cache of verified passwords -----------------------------------------------------------------------------

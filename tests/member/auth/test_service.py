@@ -22,6 +22,7 @@ from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.methods import METHODS, Caller
 from dualmode.config.settings import AuthSettings
+from dualmode.edge.log_limiter import LINES_PER_PERIOD
 from dualmode.errors import Code, RpcError
 from dualmode.member.auth.method_rules import caller_of, guarded
 from dualmode.member.server import MemberServer
@@ -30,6 +31,7 @@ from dualmode.peer.member import Member
 from dualmode.rpc.calls import Kind, Method
 from dualmode.rpc.local_calls import LOCAL, LocalCall
 from dualmode.rpc.metadata import CallMetadata
+from dualmode.runtime import log
 from tests.member.auth.town import READ, READWRITE, WRITE, permission
 from tests.member.conftest import running_member
 from tests.member.watch.fakes import FakeStream
@@ -106,6 +108,18 @@ async def test_a_login_returns_a_valid_token(root: Client) -> None:
     assert await alice.error("KV.Put", key=b"r1") == DENIED
 
 
+async def test_failed_logins_are_logged_briefly_and_at_a_limited_rate(
+    root: Client, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log.configure()
+    monkeypatch.setattr("dualmode.member.auth.service._log", log.get("auth"))
+    for number in range(3 * LINES_PER_PERIOD):
+        assert await root.error("Auth.Authenticate", name=f"{number}" + "x" * 100_000) == errors.AUTH_FAILED
+    lines = [line for line in capsys.readouterr().err.splitlines() if "invalid authentication" in line]
+    assert len(lines) == LINES_PER_PERIOD
+    assert max(map(len, lines)) < 3000
+
+
 async def test_a_cached_response_requires_read_permission(root: Client) -> None:
     alice = await root.as_(None).log_in("alice", "wonder")
     for low, high in ((b"r", b"s"), (b"w", b"x")):
@@ -145,7 +159,7 @@ async def test_a_login_is_rechecked_if_the_password_changes_during_verification(
     ask = service._passwords.matches
     asked = []
 
-    async def change_meanwhile(password: str, hashed: bytes) -> bool:
+    async def change_meanwhile(password: str, hashed: bytes, client: str) -> bool:
         asked.append(hashed)
         is_right = await ask(password, hashed)
         if len(asked) == 1:
