@@ -63,8 +63,6 @@ class Core:
         self.randomized_election_timeout = config.election_ticks
         #: The target of the leadership transfer in progress, or NONE.
         self.transferee = NONE
-        #: The latest term whose election is known to have been started by a leadership transfer.
-        self.transfer_term = 0
         #: Whether this node is a pre-candidate because its leader was reported down, ahead of the election timeout.
         self.is_early_candidate = False
         #: No further configuration change may be proposed until the log has been applied up to this index.

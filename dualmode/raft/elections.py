@@ -81,8 +81,6 @@ def campaign(core: Core, *, pre_election: bool, transfer: bool = False) -> None:
         request, response, term = MessageType.PRE_VOTE, MessageType.PRE_VOTE_RESPONSE, core.term + 1
     else:
         core.become_candidate()
-        if transfer:
-            core.transfer_term = core.term
         request, response, term = MessageType.VOTE, MessageType.VOTE_RESPONSE, core.term
     last_index, last_term = core.log.last_index(), core.log.last_term()
     for voter in core.tracker.configuration.voters():
@@ -106,8 +104,6 @@ def handle_vote_request(core: Core, message: Message) -> None:
             _request_pre_vote(core, message.sender)
             return
         core.become_follower(core.term, NONE)
-    if message.context == CAMPAIGN_TRANSFER:
-        core.transfer_term = message.term
     may_vote = (
         core.vote == message.sender
         or (core.vote == NONE and core.leader == NONE)

@@ -10,7 +10,7 @@ from dualmode.raft.config import ReadOnlyOption
 from dualmode.raft.core import Core
 from dualmode.raft.errors import ProposalDropped
 from dualmode.raft.tracker import Tracker
-from dualmode.raft.types import NONE, Message, MessageType, ReadState, Snapshot, StateType
+from dualmode.raft.types import NONE, Entry, Message, MessageType, ReadState, Snapshot, StateType
 
 
 def handle_snapshot(core: Core, message: Message) -> None:
@@ -86,14 +86,33 @@ def _forward(core: Core, message: Message) -> None:
 
 
 def handle_proposal(core: Core, message: Message) -> None:
-    """Forward a proposal to the leader. Raises `ProposalDropped` if there is none or forwarding is disabled."""
+    """Forward a proposal to the leader. Raises `ProposalDropped` if there is none or forwarding is disabled.
+
+    A proposal with a term is only for the node that it was sent to (see `forward_in_term`).
+    """
+    _check_may_forward(core)
+    if message.term != 0:
+        raise ProposalDropped
+    _forward(core, message)
+
+
+def forward_in_term(core: Core, entries: list[Entry]) -> None:
+    """Send `entries` to the leader in a proposal that carries the current term. Raises `ProposalDropped`.
+
+    A former leader passes a proposal without a term on to its successor, however late it arrives. With a term, it is
+    discarded like any other outdated message, by etcd too, so the entries are appended in this term or never.
+    """
+    _check_may_forward(core)
+    core.messages.append(Message(MessageType.PROPOSAL, to=core.leader, sender=core.id, term=core.term, entries=entries))
+
+
+def _check_may_forward(core: Core) -> None:
     if core.leader == NONE:
         core.logger.info(f"{core.id:x} no leader at term {core.term}; dropping proposal")
         raise ProposalDropped
     if core.config.disable_proposal_forwarding:
         core.logger.info(f"{core.id:x} not forwarding to leader {core.leader:x} at term {core.term}; dropping proposal")
         raise ProposalDropped
-    _forward(core, message)
 
 
 def _from_leader(handler: Callable[[Core, Message], None]) -> Callable[[Core, Message], None]:

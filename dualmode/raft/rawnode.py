@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from dualmode.raft import elections, membership, proposals
+from dualmode.raft import elections, follower, membership, proposals
 from dualmode.raft.conf_change import AnyConfChange
 from dualmode.raft.config import Config
 from dualmode.raft.core import Core, RandomTimeout
@@ -41,7 +41,7 @@ from dualmode.raft.types import (
 )
 
 _LOCAL_THREADS: Final = frozenset({APPEND_THREAD, APPLY_THREAD})
-#: Messages that may lack a term: forwarded requests never have one, and an application may send its own snapshot.
+#: Messages that may lack a term: forwarded requests need none, and an application may send its own snapshot.
 _TERMLESS: Final = frozenset(
     {
         MessageType.PROPOSAL,
@@ -146,11 +146,6 @@ class RawNode:
         """The index up to which entries have been reported as applied."""
         return self.core.log.applied
 
-    @property
-    def transfer_term(self) -> int:
-        """The latest term that is known to have begun with a leadership transfer, or 0."""
-        return self.core.transfer_term
-
     def status(self) -> Status:
         core = self.core
         leading = core.state == StateType.LEADER
@@ -213,6 +208,12 @@ class RawNode:
         if self.core.state != StateType.LEADER or not batch:
             raise ProposalDropped
         return proposals.propose_many(self.core, batch)
+
+    def forward_many(self, batch: Sequence[bytes]) -> None:
+        """Send entries to the leader, to be appended in the current term or never. Raises `ProposalDropped`."""
+        if self.core.state != StateType.FOLLOWER or not batch:
+            raise ProposalDropped
+        follower.forward_in_term(self.core, [Entry(data=data) for data in batch])
 
     def read_index(self, context: bytes) -> None:
         """Request the index that must be applied before a read is linearizable.

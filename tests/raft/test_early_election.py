@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from dualmode.raft import MessageType, StateType
+from dualmode.raft import StateType
 from tests.raft.group import ELECTION_TICKS, Group
 
 
@@ -92,18 +92,3 @@ def test_a_report_about_another_follower_changes_nothing() -> None:
     node = led_by_one().members[2].node
     node.report_down(3)
     assert (node.state, node.leader, node.has_ready()) == (StateType.FOLLOWER, 1, False)
-
-
-def test_a_transfer_is_distinguished_from_a_failover() -> None:
-    group = led_by_one()
-    group.members[1].node.transfer_leader(2)
-    exchange(group)
-    assert views(group) == {(2, 2)}
-    assert {one.node.transfer_term for one in group.members.values()} == {2}
-    group.cut_off = {2}
-    for number in (1, 3):
-        group.members[number].node.report_down(2)
-    assert [one.type for one in group.members[1].node.core.messages] == [MessageType.PRE_VOTE] * 2
-    exchange(group)
-    assert views(group) == {(1, 3)}
-    assert {one.node.transfer_term for one in group.members.values()} == {2}

@@ -44,7 +44,8 @@ _log = log.get("raft")
 class HeldProposals:
     """Other members' proposals that were dropped during a leader change. They are retried each tick, for `ticks` ticks.
 
-    No log contains them yet, so passing them to the next leader is safe.
+    No log contains them yet, so passing them to the next leader is safe. One that has a term is kept in case a
+    leadership transfer is aborted, and Raft discards it in any later term.
     """
 
     def __init__(self, ticks: int, limit: int = HELD_PROPOSALS) -> None:
@@ -107,8 +108,8 @@ class PeerMessages:
         self._down: list[int] = []
         self._peers = peers
         self._snapshots = snapshots
-        #: Requeues this member's own entries of an undelivered proposal, and returns the other members' entries.
-        self.take_back: Callable[[Sequence[Entry]], Sequence[Entry]] = lambda entries: entries
+        #: Requeues this member's own entries, given the term in which they were forwarded in vain.
+        self.take_back: Callable[[int, Sequence[Entry]], None] = lambda term, entries: None
         self.dropped = 0
         #: The term and index last acknowledged to each member since the last tick.
         self._acknowledged: dict[int, tuple[int, int]] = {}
@@ -134,8 +135,13 @@ class PeerMessages:
 
     def return_proposal(self, message: Message) -> None:
         """Take back a forwarded proposal that is certain not to have reached the leader."""
-        entries = self.take_back(message.entries)
-        if entries and not self._held.hold(replace(message, sender=self._node.id, entries=entries)):
+        if message.term:  # Only this member's own writes are sent with a term.
+            self.take_back(message.term, message.entries)
+        else:
+            self._hold(message)
+
+    def _hold(self, message: Message) -> None:
+        if not self._held.hold(replace(message, sender=self._node.id)):
             self.dropped += 1
 
     def report_unreachable(self, member_id: int) -> None:
@@ -173,7 +179,7 @@ class PeerMessages:
                 if message.type is _PROPOSAL:
                     self._notices.note_forwarded(message.sender, node.last_index)
             except ProposalDropped:
-                self.return_proposal(message)
+                self._hold(message)
             except RaftError as error:
                 _log.debug("rejected a message from a peer", error=str(error), sender=f"{message.sender:x}")
             except BrokenInvariant as error:

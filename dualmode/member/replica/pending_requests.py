@@ -28,7 +28,7 @@ from dualmode.member.replica.reads import LinearizableReads, Read
 from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
-from dualmode.raft import ConfChange, Entry, EntryType
+from dualmode.raft import ConfChange, Entry
 from dualmode.rpc.calls import Reply
 from dualmode.rpc.local_calls import AwaitableReply
 
@@ -217,21 +217,25 @@ class PendingRequests:
         self.fail(given_up, errors.REQUEST_CANCELED)
         return awaited
 
-    def take_back(self, entries: Sequence[Entry]) -> list[Entry]:
-        """Requeue this member's proposals among undelivered `entries`, and return the entries of other members."""
-        proposals: list[Proposal] = []
-        others: list[Entry] = []
-        for entry in entries:
-            request_id = requests.decode(entry.data).request_id if entry.type == EntryType.NORMAL else 0
-            proposal = self.waiting.take_forwarded(request_id)
-            if proposal is None:
-                others.append(entry)
-            else:
-                proposals.append(proposal)
+    def take_back(self, term: int, entries: Sequence[Entry]) -> None:
+        """Requeue the proposals of `entries`, which were forwarded in `term` and are certain not to have arrived."""
+        proposals = self.waiting.take_undelivered(term, [requests.decode(entry.data).request_id for entry in entries])
         if proposals:
-            self.incoming.put_back(proposals)
+            self._requeue(proposals)
             self._leadership.refused()
-        return others
+
+    def settle_earlier_terms(self, term: int) -> None:
+        """Repeat or fail the proposals of earlier terms, once an entry of `term` has been applied."""
+        lost = self.waiting.take_lost(term)
+        if lost:
+            self._requeue(lost)
+            self._wake()
+        # A snapshot may have included these, so they get the error of a timeout, which clients do not retry.
+        self.fail(self.waiting.take_abandoned(term), errors.TIMEOUT_LEADER_FAIL)
+
+    def _requeue(self, proposals: list[Proposal]) -> None:
+        self.incoming.put_back(proposals)
+        self.incoming.may_be_given_up = True
 
     def fail(self, proposals: list[Proposal], error: RpcError) -> None:
         """Fail `proposals` with `error`."""

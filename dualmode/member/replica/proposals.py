@@ -3,13 +3,16 @@
 A proposal made on the leader is looked up by its index, and its term shows whether the committed entry is really its
 own. A forwarded proposal is looked up by the request ID in its entry. Both tables are ordered by age.
 
+Either kind can only be appended in one term. Once an entry of a later term has been applied, a proposal that has not
+appeared never will. Only then may it fail before its timeout, or be proposed again.
+
 A decision that a leader made by its own clock, such as a lease expiry, is valid only in its term. Such a proposal is
 dropped when the term ends, and is never forwarded to the next leader, which may know better.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -31,7 +34,18 @@ PROPOSED_BYTES_PER_BATCH: Final = 4 * 1024 * 1024
 class Proposal:
     """A write request in flight. The class is kept small, because one is created per write."""
 
-    __slots__ = ("caller", "data", "deadline", "forwarded_term", "kind", "reply", "request", "request_id", "term")
+    __slots__ = (
+        "caller",
+        "data",
+        "deadline",
+        "forwarded_term",
+        "kind",
+        "may_be_repeated",
+        "reply",
+        "request",
+        "request_id",
+        "term",
+    )
 
     def __init__(
         self,
@@ -56,10 +70,12 @@ class Proposal:
         self.term = term
         #: The term of the leader that it was last forwarded to.
         self.forwarded_term = 0
+        #: Whether it is proposed again if that term ends without its entry.
+        self.may_be_repeated = False
 
 
 class IncomingProposals:
-    """Proposals that no log or peer has seen yet, and that are therefore safe to propose again."""
+    """Proposals of which no copy can be committed, and that are therefore safe to propose."""
 
     def __init__(
         self,
@@ -122,13 +138,15 @@ class IncomingProposals:
 class WaitingProposals:
     """Proposals that have been appended or forwarded, and not yet applied."""
 
-    __slots__ = ("_by_index", "_forwarded", "_kept")
+    __slots__ = ("_by_index", "_forwarded", "_kept", "_unordered_until")
 
     def __init__(self) -> None:
         self._by_index: dict[int, Proposal] = {}
         self._forwarded: dict[int, Proposal] = {}
         #: The index and proposal of the entry that is being prepared.
         self._kept: tuple[int, Proposal] | None = None
+        #: The latest deadline of the proposals that may follow younger ones in a table, or 0 if there are none.
+        self._unordered_until = 0.0
 
     def __len__(self) -> int:
         return len(self._by_index) + len(self._forwarded) + (self._kept is not None)
@@ -139,24 +157,50 @@ class WaitingProposals:
         if proposal is not None:
             self._kept = index, proposal
 
-    def enter(self, first_index: int, term: int, batch: list[Proposal]) -> list[Proposal]:
-        """Track a batch that was appended at `first_index`, and return the earlier proposals that it overwrote."""
+    def enter(self, first_index: int, term: int, batch: list[Proposal]) -> None:
+        """Track a batch that was appended at `first_index`."""
         by_index = self._by_index
-        lost = self._remove_from(first_index) if by_index and next(reversed(by_index)) >= first_index else []
+        if by_index and next(reversed(by_index)) >= first_index:
+            # This member's earlier entries were overwritten here, but another member may still commit its copies.
+            self._track_by_id([by_index.pop(index) for index in list(by_index) if index >= first_index])
         for index, proposal in enumerate(batch, first_index):
             proposal.term = term
             by_index[index] = proposal
-        return lost
 
-    def _remove_from(self, first_index: int) -> list[Proposal]:
-        by_index = self._by_index
-        return [by_index.pop(index) for index in list(by_index) if index >= first_index]
+    def _track_by_id(self, proposals: list[Proposal]) -> None:
+        self._note_unordered(proposals)
+        for proposal in proposals:
+            proposal.forwarded_term = proposal.term or proposal.forwarded_term
+            proposal.may_be_repeated = False
+            self._forwarded[proposal.request_id] = proposal
+
+    def _note_unordered(self, proposals: list[Proposal]) -> None:
+        for proposal in proposals:
+            self._unordered_until = max(self._unordered_until, proposal.deadline)
 
     def enter_forwarded(self, term: int, batch: list[Proposal]) -> None:
         """Track a batch that was forwarded to the leader of `term`."""
         for proposal in batch:
             proposal.forwarded_term = term
+            proposal.may_be_repeated = True
             self._forwarded[proposal.request_id] = proposal
+
+    def note_snapshot(self) -> None:
+        """Record that a snapshot has replaced entries. It may include any proposal, so none may be repeated."""
+        for proposal in self._forwarded.values():
+            proposal.may_be_repeated = False
+        if self._kept is not None:
+            self._track_by_id([self._kept[1]])
+            self._kept = None
+
+    def take_undelivered(self, term: int, request_ids: list[int]) -> list[Proposal]:
+        """Remove and return the proposals with these IDs, except those that were forwarded again after `term`."""
+        forwarded = self._forwarded
+        found = [
+            forwarded.pop(one) for one in request_ids if one in forwarded and forwarded[one].forwarded_term == term
+        ]
+        self._note_unordered(found)
+        return found
 
     def take_forwarded(self, request_id: int) -> Proposal | None:
         """Remove and return the forwarded proposal with this request ID, if there is one."""
@@ -182,26 +226,41 @@ class WaitingProposals:
         """Remove and return the proposal at `index`, where another leader's entry was committed."""
         return self._by_index.pop(index, None)
 
-    def take_abandoned(self, term: int, is_transfer: bool) -> list[Proposal]:
-        """Remove and return the proposals of earlier terms, once an entry of `term` has been applied.
+    def take_lost(self, term: int) -> list[Proposal]:
+        """Remove and return the forwarded proposals that have not been applied and never will be.
 
-        Whatever the new leader inherited precedes that entry, so waiting longer is pointless. The exception is a
-        leadership transfer, after which the former leader passes forwarded proposals on to the new one.
+        `term` is that of the last applied entry, which follows every committed entry of an earlier term.
+        """
+        forwarded = self._forwarded
+        keys = [key for key, one in forwarded.items() if one.forwarded_term < term and one.may_be_repeated]
+        lost = [forwarded.pop(key) for key in keys]
+        self._note_unordered(lost)
+        return lost
+
+    def take_abandoned(self, term: int) -> list[Proposal]:
+        """Remove and return all proposals of terms before `term`, that of the last applied entry.
+
+        They can no longer be applied, but a snapshot may have included them.
         """
         by_index, forwarded = self._by_index, self._forwarded
         found = [by_index.pop(index) for index, one in list(by_index.items()) if one.term < term]
-        if not is_transfer:
-            found += [forwarded.pop(key) for key, one in list(forwarded.items()) if one.forwarded_term < term]
-        return found
+        return found + [forwarded.pop(key) for key, one in list(forwarded.items()) if one.forwarded_term < term]
 
-    def expired(self, now: float) -> Iterator[Proposal]:
-        """Remove and yield the proposals that have timed out. They may still be applied later."""
+    def expired(self, now: float) -> list[Proposal]:
+        """Remove and return the proposals that have timed out. They may still be applied later."""
+        is_ordered = not self._unordered_until
+        if now >= self._unordered_until:
+            self._unordered_until = 0.0
+        late: list[Proposal] = []
         for table in (self._by_index, self._forwarded):
-            while table:
-                oldest = next(iter(table))
-                if table[oldest].deadline > now:
+            keys: list[int] = []
+            for key, proposal in table.items():
+                if proposal.deadline <= now:
+                    keys.append(key)
+                elif is_ordered:
                     break
-                yield table.pop(oldest)
+            late += [table.pop(key) for key in keys]
+        return late
 
     def all(self) -> list[Proposal]:
         """Remove and return all proposals."""

@@ -38,8 +38,6 @@ from dualmode.member.state.requests import is_key_value_request
 from dualmode.raft import (
     ConfState,
     Entry,
-    Message,
-    MessageType,
     ProgressState,
     ProposalDropped,
     RawNode,
@@ -360,10 +358,9 @@ class Replica:
         try:
             if node.state is StateType.LEADER:
                 first_index = node.propose_many([proposal.data for proposal in batch])
-                pending.fail(pending.waiting.enter(first_index, node.term, batch), errors.LEADER_CHANGED)
+                pending.waiting.enter(first_index, node.term, batch)
             else:
-                entries = [Entry(data=proposal.data) for proposal in batch]
-                node.step(Message(MessageType.PROPOSAL, sender=node.id, entries=entries))
+                node.forward_many([proposal.data for proposal in batch])
                 pending.waiting.enter_forwarded(node.term, batch)
         except ProposalDropped:
             pending.incoming.put_back(batch)
@@ -414,6 +411,7 @@ class Replica:
         ready = batch.ready
         if not batch.is_written:
             if ready.snapshot is not None:
+                self.pending.waiting.note_snapshot()
                 await self.install(ready, ready.snapshot)
                 self.node.resume_applying()  # The snapshot includes any entry that was being prepared.
             else:
@@ -473,8 +471,7 @@ class Replica:
         pending.can_read_now = node.leader == node.id and term == node.term and self.has_sole_voter
         if term != self._applied_term:
             self._applied_term = term
-            # Their outcome is unknown, so they get the error of a timeout, which clients do not retry.
-            pending.fail(pending.waiting.take_abandoned(term, node.transfer_term == term), errors.TIMEOUT_LEADER_FAIL)
+            pending.settle_earlier_terms(term)
         if self.leadership.look(pending.now):
             self.counters.leader_changes += self.leadership.leader != 0  # Losing a leader does not count as a change.
             pending.reads.retry()

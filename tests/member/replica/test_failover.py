@@ -14,8 +14,7 @@ from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.edge.peers import until
-from tests.member.cluster.group import ask, outcome, running
+from tests.member.cluster.group import Group, ask, outcome, running, until
 
 PUT = pb.PutRequest(key=b"a")
 
@@ -26,7 +25,13 @@ def propose(member: MemberServer) -> AwaitableReply:
     return reply
 
 
-async def test_a_lost_write_fails_and_a_read_succeeds_once_there_is_a_new_leader(tmp_path: Path) -> None:
+async def response(reply: AwaitableReply) -> bytes:
+    found = await outcome(reply)
+    assert isinstance(found, bytes), found
+    return found
+
+
+async def test_a_lost_write_and_a_lost_read_succeed_once_there_is_a_new_leader(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
         await ask(follower, requests.PUT, PUT)
@@ -45,9 +50,7 @@ async def test_a_lost_write_fails_and_a_read_succeeds_once_there_is_a_new_leader
         for member in group.members.values():
             member.replica.peer_messages.report_down(leader_id)
         assert await outcome(read) == b"read"
-        assert write.is_over
-        assert await outcome(write) == errors.TIMEOUT_LEADER_FAIL
-        assert pb.PutResponse.FromString(await ask(follower, requests.PUT, PUT)).header.revision == 3
+        assert pb.PutResponse.FromString(await response(write)).header.revision == 3
 
 
 @pytest.mark.slow
@@ -70,4 +73,74 @@ async def test_a_write_that_was_forwarded_during_a_transfer_succeeds(tmp_path: P
             leader.replica.transfer_leadership(follower.replica.node.id)
             await until(lambda: follower.store.applied_term > term)
         leader.replica.peer_messages.receive(delayed[0])
-        assert isinstance(await outcome(write), bytes)
+        assert pb.PutResponse.FromString(await response(write)).header.revision == 3
+        await ask(leader, requests.PUT, PUT)
+        assert leader.store.revision == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("moves", [["failure"], ["transfer"], ["restart"], ["transfer", "failure"], ["restart"] * 2])
+async def test_a_delayed_write_is_applied_once_and_before_its_response(tmp_path: Path, moves: list[str]) -> None:
+    """All forwarded copies are held up until leadership has moved, and reach their recipients after a newer write."""
+    async with running(tmp_path) as group:
+        follower, delayed = await group.follower(), list[Message]()
+        await ask(follower, requests.PUT, PUT)
+
+        def passes(message: Message) -> bool:
+            if message.type is MessageType.PROPOSAL and not delayed:
+                delayed.append(message)
+                return False
+            return True
+
+        group.passes = passes
+        write = propose(follower)
+        await until(lambda: delayed)
+        for move in moves:
+            await move_leadership(group, move, follower)
+        await response(write)
+        await ask(follower, requests.PUT, pb.PutRequest(key=b"a", value=b"new"))
+        recipient = group.by_id(delayed[0].to)
+        assert recipient is not None
+        await ask(recipient, requests.PUT, pb.PutRequest(key=b"before"))
+        recipient.replica.peer_messages.receive(delayed[0])
+        await ask(recipient, requests.PUT, pb.PutRequest(key=b"after"))
+        assert recipient.store.revision == 6
+        assert b"new" in (recipient.store.get(b"a") or b"")
+
+
+async def move_leadership(group: Group, move: str, follower: MemberServer) -> None:
+    """Replace the leader, by the member that is not `follower` unless the leader fails."""
+    leader = await group.leader()
+    if move == "failure":
+        group.cut(leader)
+    else:
+        successor = next(one for one in group.members.values() if one not in (leader, follower))
+        leader.replica.transfer_leadership(successor.replica.node.id)
+    await group.leader(but=leader)
+    group.heal()
+    if move == "restart":
+        name = group.name_of(leader)
+        await group.stop(name)
+        await group.start(name)
+    await group.leader()
+
+
+@pytest.mark.slow
+async def test_a_write_that_arrives_in_a_snapshot_is_not_repeated(tmp_path: Path) -> None:
+    async with running(tmp_path, snapshot_count=5, snapshot_catch_up_entries=1) as group:
+        leader, follower = await group.leader(), await group.follower()
+        await ask(follower, requests.PUT, PUT)
+        group.passes = lambda message: message.to != follower.replica.node.id
+        write = propose(follower)
+        await until(lambda: leader.store.revision == 3)
+        group.cut(follower)
+        await move_leadership(group, "transfer", follower)
+        group.cut(follower)
+        successor, index = await group.leader(), leader.store.applied_index
+        while successor.opened.raft_storage.first_index() <= index + 2:
+            await ask(successor, requests.PUT, pb.PutRequest(key=b"other"))
+        revision, group.passes = successor.store.revision, lambda message: True
+        group.heal()
+        assert await outcome(write) in (errors.TIMEOUT_LEADER_FAIL, errors.TIMEOUT)
+        await ask(follower, requests.PUT, pb.PutRequest(key=b"other"))
+        assert (group.snapshots_sent > 0, follower.store.revision) == (True, revision + 1)

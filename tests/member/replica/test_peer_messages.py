@@ -143,18 +143,14 @@ def test_a_proposal_of_another_member_waits_until_there_is_a_leader() -> None:
 
 def test_local_proposals_are_returned_to_their_clients() -> None:
     peers, node, _ = exchange()
-    returned: list[Entry] = []
-
-    def take_back(entries: Sequence[Entry]) -> list[Entry]:
-        returned.extend(entries[:1])
-        return list(entries[1:])
-
-    peers.take_back = take_back
+    returned: list[tuple[int, Sequence[Entry]]] = []
+    peers.take_back = lambda term, entries: returned.append((term, entries))
     ours, theirs = Entry(data=b"ours"), Entry(data=b"theirs")
-    peers.return_proposal(Message(MessageType.PROPOSAL, sender=1, to=2, entries=[ours, theirs]))
+    peers.return_proposal(Message(MessageType.PROPOSAL, sender=1, to=2, term=4, entries=[ours]))
+    peers.return_proposal(Message(MessageType.PROPOSAL, sender=3, to=2, entries=[theirs]))
     peers.tick()
     peers.take_in()
-    assert returned == [ours]
+    assert returned == [(4, [ours])]
     assert [message.entries for message in node.told] == [[theirs]]
 
 

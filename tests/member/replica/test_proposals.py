@@ -12,8 +12,8 @@ class Nobody:
     def fail(self, error: RpcError) -> None: ...
 
 
-def proposal(deadline: float = 10.0) -> Proposal:
-    return Proposal(b"data", 4, None, Nobody(), deadline)
+def proposal(deadline: float = 10.0, request_id: int = 0) -> Proposal:
+    return Proposal(b"data", 4, None, Nobody(), deadline, request_id=request_id)
 
 
 def test_a_proposal_is_found_once_at_its_index_and_term() -> None:
@@ -40,17 +40,51 @@ def test_only_overdue_proposals_expire_oldest_first() -> None:
     assert len(waiting) == 0
 
 
-def test_a_batch_displaces_older_proposals_at_the_same_indexes() -> None:
+def test_an_overwritten_proposal_waits_while_another_member_may_commit_it() -> None:
     """This member led, had entries overwritten by another leader, and now leads again with a shorter log."""
-    waiting, lost = WaitingProposals(), [proposal() for _ in range(3)]
-    kept, fresh = proposal(), [proposal(), proposal()]
-    assert waiting.enter(6, 2, [kept]) == []
-    assert waiting.enter(7, 2, lost) == []
-    assert waiting.enter(8, 4, fresh) == lost[1:]
-    assert waiting.take(8, 4) is fresh[0]
-    assert waiting.take(9, 4) is fresh[1]
-    assert waiting.displaced(7) is lost[0]
-    assert waiting.all() == [kept]
+    waiting, overwritten, fresh = WaitingProposals(), [proposal(request_id=one) for one in (1, 2, 3)], proposal()
+    waiting.enter(7, 2, overwritten)
+    waiting.enter(8, 4, [fresh])
+    assert waiting.take(8, 4) is fresh
+    assert waiting.take_abandoned(2) == []
+    assert waiting.take_forwarded(2) is overwritten[1]
+    assert waiting.take_lost(4) == []
+    assert waiting.take_abandoned(4) == [overwritten[0], overwritten[2]]
+
+
+def test_a_forwarded_proposal_is_lost_once_a_later_term_is_applied() -> None:
+    waiting, old, new = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
+    waiting.enter_forwarded(2, [old])
+    waiting.enter_forwarded(3, [new])
+    assert waiting.take_lost(2) == []
+    assert waiting.take_lost(3) == [old]
+    assert waiting.all() == [new]
+
+
+def test_a_proposal_that_a_snapshot_may_include_is_not_repeated() -> None:
+    waiting, forwarded, prepared = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
+    waiting.enter_forwarded(2, [forwarded, prepared])
+    waiting.keep(9, 2)
+    waiting.note_snapshot()
+    assert waiting.take_lost(3) == []
+    assert waiting.take_abandoned(3) == [forwarded, prepared]
+
+
+def test_a_late_report_of_an_earlier_attempt_does_not_return_a_repeated_proposal() -> None:
+    waiting, one = WaitingProposals(), proposal(request_id=1)
+    waiting.enter_forwarded(2, [one])
+    waiting.enter_forwarded(3, waiting.take_lost(3))
+    assert waiting.take_undelivered(2, [1, 9]) == []
+    assert waiting.take_undelivered(3, [1, 9]) == [one]
+
+
+def test_a_repeated_proposal_expires_on_time_behind_a_younger_one() -> None:
+    waiting, old, young = WaitingProposals(), proposal(1.0, request_id=1), proposal(5.0, request_id=2)
+    waiting.enter_forwarded(2, [old])
+    waiting.enter_forwarded(3, [young])
+    waiting.enter_forwarded(3, waiting.take_lost(3))
+    assert waiting.expired(0.5) == []
+    assert waiting.expired(1.5) == [old]
 
 
 def test_a_forwarded_proposal_is_found_by_its_id() -> None:
