@@ -396,6 +396,7 @@ class MemberServer:
             extend_seconds=settings.election_seconds,
             interval_seconds=settings.lease_expiry_interval_seconds,
         )
+        replica.on_term_begun.append(self.lease_expiry.on_term_begun)
         replica.leadership.on_change.append(self.lease_expiry.on_leadership)
         self.lease = LeaseService(
             self.lessor,

@@ -179,6 +179,10 @@ class PeerTransport:
         peer = self.peers.get(member_id)
         return None if peer is None else peer.server_version
 
+    def runs_dualmode(self, member_id: int) -> bool:
+        """Return whether a peer has ever identified its data directory, after which etcd is refused in its place."""
+        return member_id in self.identity.data_dirs.known
+
     def caller_fields(self, member_id: int) -> dict[str, str]:
         """Return the headers that identify this member in a request to a peer."""
         return dict(request_fields(self.identity)) | self.identity.data_dirs.fields(member_id)

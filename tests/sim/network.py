@@ -219,6 +219,10 @@ class SimulatedTransport:
         """See PeerTransport."""
         return self.identity.server_version
 
+    def runs_dualmode(self, member_id: int) -> bool:
+        """See PeerTransport."""
+        return True
+
     def send(self, messages: Sequence[Message]) -> None:
         """See PeerTransport."""
         for message in messages:

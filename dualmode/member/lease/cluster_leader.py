@@ -39,7 +39,7 @@ class ClusterLeader:
         self._client = client
         self._confirmed_seconds = confirmed_seconds
         self._now = now
-        self._confirmed_at = -float("inf")
+        self._confirmed_until = -float("inf")
         self._confirmed_term = 0
         self._calls: set[trio.CancelScope] = set()
         replica.leadership.on_leader.append(self._cancel_calls)
@@ -51,18 +51,24 @@ class ClusterLeader:
             return True
         if not replica.is_leader or self._confirmed_term != replica.node.term:
             return False
-        return self._now() - self._confirmed_at < self._confirmed_seconds
+        return self._now() < self._confirmed_until
 
     @property
     def is_caught_up(self) -> bool:
         return self._replica.store.applied_index >= self._replica.node.committed
+
+    @property
+    def may_follow_etcd(self) -> bool:
+        return self._replica.may_have_etcd_peers
 
     async def confirm(self) -> None:
         requested_at, term = self._now(), self._replica.node.term
         await self._replica.pending.wait_until_readable()
         if not self._replica.is_leader or self._replica.node.term != term:
             raise errors.LEADER_CHANGED
-        self._confirmed_at, self._confirmed_term = requested_at, term
+        # An etcd successor drops its extension of a lease at the first renewal, so it cannot cover a later one here.
+        valid_seconds = 0.0 if self._replica.may_have_etcd_peers else self._confirmed_seconds
+        self._confirmed_until, self._confirmed_term = requested_at + valid_seconds, term
 
     async def keep_alive(self, lease_ids: list[int]) -> list[int]:
         results: list[int] = await self._forward(lambda url: self._client.keep_alive(url, lease_ids))

@@ -63,11 +63,15 @@ class LeaseExpiry:
         self._in_flight = 0
         self._wake = WakeUp()
 
+    def on_term_begun(self) -> None:
+        """Start tracking expiry times, once this member leads and knows every lease that its predecessors granted."""
+        # A replaced etcd leader renews leases for up to two election timeouts, and a dualmode leader for one.
+        grace_seconds = self._extend_seconds if self._leader.may_follow_etcd else 0.0
+        self._lessor.promote(self._now(), self._extend_seconds, grace_seconds)
+
     def on_leadership(self, is_leader: bool) -> None:
-        """Start or stop tracking expiry times when this member gains or loses leadership."""
-        if is_leader:
-            self._lessor.promote(self._now(), self._extend_seconds)
-        else:
+        """Stop tracking expiry times when this member loses leadership."""
+        if not is_leader:
             self._lessor.demote()
 
     async def run(self) -> None:

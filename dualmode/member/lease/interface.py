@@ -23,12 +23,17 @@ class Leader(Protocol):
         """Whether a quorum has confirmed this member as leader within the last election timeout.
 
         An early election or a transfer may have replaced it since. That is safe for renewals, because a new leader
-        extends all leases by an election timeout, but not for reporting that a lease does not exist.
+        extends all leases by an election timeout, but not for reporting that a lease has expired or does not exist.
+        While the successor may be an etcd member, this is never true.
         """
 
     @property
     def is_caught_up(self) -> bool:
         """Whether this member has applied every entry that it knows to be committed."""
+
+    @property
+    def may_follow_etcd(self) -> bool:
+        """Whether an earlier leader may have been an etcd member."""
 
     async def confirm(self) -> None:
         """Confirm this member's leadership with a quorum and wait until all committed entries are applied.

@@ -2,7 +2,11 @@
 
 Every member knows every lease, but only the leader (etcd's "primary" lessor) tracks time. It proposes to revoke an
 expired lease, and applying that entry removes the lease everywhere. A new leader does not know when leases were last
-renewed, so each restarts with its full TTL, or its last checkpoint, plus an election timeout.
+renewed, so each restarts with its full TTL, or its last checkpoint, plus an election timeout. That covers the renewals
+that a replaced leader still acknowledges, so no renewal here may shorten it.
+
+A TTL query is a promise too, which the next leader must keep. It therefore reports `promised_expiry`, which leaves out
+the time that only this leader knows of.
 
 `promote` does not visit the leases. It starts a new epoch, and a lease from an older epoch expires one TTL after the
 promotion. The expiry task then fills the heap in bounded steps with `enqueue`.
@@ -56,6 +60,7 @@ class Lease:
         "expiry",
         "is_checkpoint_pending",
         "lease_id",
+        "promised_expiry",
         "queued_for",
         "queued_in_epoch",
         "remaining_seconds",
@@ -71,8 +76,8 @@ class Lease:
         self.remaining_seconds = remaining_seconds
         #: A checkpoint has been proposed. It will record the old remaining TTL even if the lease is renewed meanwhile.
         self.is_checkpoint_pending = False
-        #: The expiry time, which is only valid during `epoch`.
-        self.expiry = _NEVER
+        #: The expiry time, and the one that TTL queries report, which is not later. Only valid during `epoch`.
+        self.expiry = self.promised_expiry = _NEVER
         self.epoch = 0
         #: The time of the lease's live heap entry, which is only valid during `queued_in_epoch`.
         self.queued_for = _NEVER
@@ -101,6 +106,7 @@ class Lessor:
         self._leases: dict[int, Lease] = {}
         self._epoch = 0
         self._promoted_until = _NEVER
+        self._grace_seconds = 0.0
         #: A heap of (time, lease ID) for this epoch. An entry is live if it matches the lease's `queued_for`.
         self._expiries: list[tuple[float, int]] = []
         self._dead_expiries = 0
@@ -144,7 +150,7 @@ class Lessor:
         self.ttl_seconds.observe(lease.ttl_seconds)
         if self.is_primary:
             lease.epoch = self._epoch
-            lease.expiry = now + lease.ttl_seconds
+            lease.expiry = lease.promised_expiry = now + lease.ttl_seconds
             self._queue(lease, lease.expiry)
             self._schedule_checkpoint(lease, now)
         return lease
@@ -170,12 +176,11 @@ class Lessor:
         lease = self._leases.get(lease_id)
         if lease is None:
             return None
-        expiry = self.expiry(lease)
+        if self.is_primary:
+            self._enter_epoch(lease)  # Its expiry time would otherwise move with the checkpoint.
         lease.remaining_seconds = remaining_seconds
         lease.is_checkpoint_pending = False
         if self.is_primary:
-            # Fix the expiry time. For a lease of an older epoch, it would otherwise move with the checkpoint.
-            lease.expiry, lease.epoch = expiry, self._epoch
             self._schedule_checkpoint(lease, now)
         return lease
 
@@ -188,17 +193,26 @@ class Lessor:
         if not self.is_primary:
             return _NEVER
         if lease.epoch != self._epoch:
-            return self._promoted_until + lease.span_seconds
+            return self._promoted_until + lease.span_seconds + self._grace_seconds
         return lease.expiry
+
+    def _enter_epoch(self, lease: Lease) -> None:
+        """Store the expiry times that a lease of an older epoch got from the promotion."""
+        if lease.epoch != self._epoch:
+            lease.promised_expiry = self._promoted_until + lease.span_seconds
+            lease.expiry, lease.epoch = lease.promised_expiry + self._grace_seconds, self._epoch
 
     # --- On the leader -------------------------------------------------------------------------------------------
 
-    def promote(self, now: float, extend_seconds: float) -> None:
-        """Become primary. Every lease restarts, with `extend_seconds` (an election timeout) added."""
+    def promote(self, now: float, extend_seconds: float, grace_seconds: float = 0.0) -> None:
+        """Become primary. Every lease restarts, with `extend_seconds` (an election timeout) added.
+
+        `grace_seconds` is added as well, but TTL queries do not report it.
+        """
         self.demote()
         self.is_primary = True
         self._epoch += 1
-        self._promoted_until = now + extend_seconds
+        self._promoted_until, self._grace_seconds = now + extend_seconds, grace_seconds
         self._unqueued = iter(list(self._leases))
 
     def demote(self) -> None:
@@ -216,6 +230,7 @@ class Lessor:
         lease = self._leases.get(lease_id)
         if lease is None or lease.has_checkpoint or not self._restart(lease, now):
             return 0
+        lease.promised_expiry = now + lease.ttl_seconds
         self.renewed += 1
         return lease.ttl_seconds
 
@@ -226,14 +241,20 @@ class Lessor:
             self._restart(lease, now)
 
     def _restart(self, lease: Lease, now: float) -> bool:
-        if not self.is_primary or now >= self.expiry(lease):
+        if not self.is_primary:
             return False
-        lease.expiry, lease.epoch = now + lease.ttl_seconds, self._epoch
+        self._enter_epoch(lease)
+        if now >= lease.expiry:
+            return False
+        lease.expiry = max(lease.expiry, now + lease.ttl_seconds)
         return True
 
     def remaining_seconds(self, lease: Lease, now: float) -> int:
-        """Return the whole seconds until a lease expires, negative if it is overdue. Only valid on the primary."""
-        return math.trunc(self.expiry(lease) - now)
+        """Return the whole seconds that a lease is certain to last, negative if it is overdue. Only for the primary."""
+        self._enter_epoch(lease)
+        if now >= lease.expiry:
+            return math.trunc(lease.expiry - now)
+        return max(0, math.trunc(lease.promised_expiry - now))
 
     def enqueue(self, count: int, now: float) -> bool:
         """Add up to `count` leases to the heaps after a promotion, and return whether all have been added.

@@ -246,7 +246,7 @@ class LeaseService:
         """Report a lease's remaining TTL according to the leader, or -1 if the lease does not exist."""
         request = decode(etcdserverpb.LeaseTimeToLiveRequest, message)
         self._guard.check_user(call)
-        lease = self._lessor.get(request.ID) if self._lessor.is_primary else None
+        lease = self._current_lease(request.ID)
         if lease is not None:
             self._send_time_to_live(call, self._describe(lease, request.keys), self._header_field())
         else:
@@ -258,9 +258,7 @@ class LeaseService:
         Raises LEASE_NOT_FOUND, or another `RpcError` if the query should be retried.
         """
         self._check_primary()
-        # A follower may already have acknowledged a grant, a revocation or a put that is not applied here yet,
-        # and a new leader may have granted an unknown lease.
-        if not (self._leader.is_confirmed and self._leader.is_caught_up and self._lessor.has(lease_id)):
+        if self._current_lease(lease_id) is None:
             with trio.move_on_after(LEADER_WAIT_SECONDS) as scope:
                 await self._leader.confirm()
             if scope.cancelled_caught:
@@ -270,6 +268,18 @@ class LeaseService:
         if lease is None:
             raise errors.LEASE_NOT_FOUND
         return self._describe(lease, with_keys)
+
+    def _current_lease(self, lease_id: int) -> Lease | None:
+        """Return the lease if this member is the leader and may describe it without asking a quorum first.
+
+        A follower may already have acknowledged a grant, a revocation or a put that is not applied here yet. A new
+        leader may have granted a lease that is unknown here, or renewed one that has expired here.
+        """
+        lessor = self._lessor
+        if not (lessor.is_primary and self._leader.is_confirmed and self._leader.is_caught_up):
+            return None
+        lease = lessor.get(lease_id)
+        return lease if lease is not None and self._now() < lessor.expiry(lease) else None
 
     def _describe(self, lease: Lease, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
         return etcdserverpb.LeaseTimeToLiveResponse(

@@ -59,6 +59,9 @@ class BatchApplier:
         self._publish = publish
         #: The configuration as of the applied index.
         self.conf_state = conf_state
+        #: Called when this member applies its first entry as the leader, after all entries of its predecessors.
+        self.on_term_begun: list[Callable[[], None]] = []
+        self._begun_term = 0
 
     def run(self, entries: list[Entry]) -> None:
         """Apply `entries` as one store batch, then respond to the requests that were proposed on this member."""
@@ -92,6 +95,10 @@ class BatchApplier:
             self._apply_change(entry, responses)
         elif entry.data:
             self._apply_request(entry, responses)
+        elif self._begun_term < entry.term == self._node.term and self._node.leader == self._node.id:
+            self._begun_term = entry.term
+            for callback in self.on_term_begun:
+                callback()
 
     def _apply_request(self, entry: Entry, responses: Responses) -> None:
         decoded = requests.decode(entry.data)

@@ -149,8 +149,12 @@ class PeerMessages:
         self._report(member_id, None)
 
     def report_down(self, member_id: int) -> None:
-        """Report that a peer has closed its streams and refuses new connections."""
-        if member_id not in self._down:
+        """Report that a peer has closed its streams and refuses new connections.
+
+        An etcd leader is not replaced early. If it is only cut off, it renews leases for two more election timeouts,
+        and an etcd successor extends them by only one.
+        """
+        if member_id not in self._down and self._peers.runs_dualmode(member_id):
             self._down.append(member_id)
         self._wake()
 

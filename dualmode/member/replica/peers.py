@@ -25,6 +25,9 @@ class Peers(Protocol):
     def server_version(self, member_id: int) -> str | None:
         """Return the version that a member has reported, or None if it has never been connected."""
 
+    def runs_dualmode(self, member_id: int) -> bool:
+        """Return whether a member is known to run dualmode. Any other member must be assumed to run etcd."""
+
     def add_peer(self, member_id: int, peer_urls: Sequence[str]) -> None:
         """Add a peer, or update its URLs."""
 
@@ -52,6 +55,10 @@ class NoPeers:
     def server_version(self, member_id: int) -> str | None:
         """Return this member's own version."""
         return ETCD_VERSION
+
+    def runs_dualmode(self, member_id: int) -> bool:
+        """Return True, like a peer that runs this program."""
+        return True
 
     def add_peer(self, member_id: int, peer_urls: Sequence[str]) -> None:
         """Do nothing."""

@@ -161,6 +161,7 @@ class Replica:
             admit=admit,
         )
         self._batches = BatchApplier(node, conf_state, applier, pending.waiting, pending.changes, publish)
+        self.on_term_begun = self._batches.on_term_begun
         #: Entries that must be prepared incrementally before they are applied.
         large_deletions = LargeDeletions(applier, pending.waiting)
         self.applying = ApplyScheduler(
@@ -218,6 +219,13 @@ class Replica:
         """Whether this member is the only voter."""
         conf_state = self._batches.conf_state
         return conf_state.voters == (self.node.id,) and not conf_state.voters_outgoing
+
+    @property
+    def may_have_etcd_peers(self) -> bool:
+        """Whether any other member is not known to run dualmode."""
+        conf_state, own_id = self._batches.conf_state, self.node.id
+        members = conf_state.voters + conf_state.voters_outgoing + conf_state.learners
+        return any(one != own_id and not self._peers.runs_dualmode(one) for one in members)
 
     @property
     def is_learner(self) -> bool:

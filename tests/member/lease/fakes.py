@@ -139,7 +139,8 @@ class OtherLeader:
 
     def __init__(self) -> None:
         self.is_confirmed = True
-        self.is_caught_up = False
+        self.is_caught_up = True
+        self.may_follow_etcd = False
         self.confirmation: RpcError | None = None
         self.confirmations = 0
         self.keep_alive_answer: int | RpcError = errors.NO_LEADER

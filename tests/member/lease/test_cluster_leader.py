@@ -19,7 +19,7 @@ from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
-from tests.member.cluster.group import running
+from tests.member.cluster.group import Port, ask, running, until
 from tests.member.conftest import running_member
 from tests.member.lease.fakes import FakeStream
 
@@ -43,6 +43,36 @@ async def test_a_call_to_a_frozen_leader_is_abandoned_when_another_is_elected(
                 await ClusterLeader(member.replica, client, 0.5).keep_alive([5])
             assert caught.value == errors.NO_LEADER
         assert urls == [f"http://{group.name_of(leader)}:2380"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_etcd_peers", [False, True])
+async def test_a_confirmation_is_reused_only_without_etcd_members(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_etcd_peers: bool
+) -> None:
+    monkeypatch.setattr(Port, "runs_dualmode", lambda port, member_id: not has_etcd_peers)
+    async with running(tmp_path) as group:
+        member = await group.leader()
+        leader = ClusterLeader(member.replica, member.peer_client, 1000.0)
+        await leader.confirm()
+        assert (leader.is_confirmed, leader.may_follow_etcd) == (not has_etcd_peers, has_etcd_peers)
+
+
+@pytest.mark.slow
+async def test_a_lease_that_a_new_leader_applies_late_is_extended_too(tmp_path: Path) -> None:
+    """The former leader may still renew it, although its successor learns of the grant only after the election."""
+    async with running(tmp_path) as group:
+        former, successor = await group.leader(), await group.follower()
+        await ask(successor, requests.PUT, pb.PutRequest(key=b"a"))
+        index = former.replica.node.last_index + 1
+        group.passes = lambda message: message.commit < index or message.sender != former.replica.node.id
+        await ask(former, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
+        group.cut(former)
+        leader = await group.leader(but=former)
+        await until(lambda: leader.lessor.has(7) and leader.lessor.is_primary)
+        late = leader.lessor.get(7)
+        assert late is not None
+        assert leader.lessor.expiry(late) == leader.lessor._promoted_until + 60
 
 
 async def as_root(member: MemberServer, kind: int, request: Any) -> None:

@@ -29,7 +29,7 @@ async def running(scene: Scene, **bounds: int) -> AsyncIterator[LeaseExpiry]:
 async def test_an_expired_lease_is_revoked_within_a_round(autojump_clock: Any) -> None:
     scene = Scene(is_primary=False)
     async with running(scene) as expiry:
-        expiry.on_leadership(True)
+        expiry.on_term_begun()
         scene.lessor.grant(1, 5, trio.current_time())
         scene.rows.save(1, 5)
         await trio.sleep(4.9)
@@ -46,13 +46,13 @@ async def test_a_follower_revokes_nothing(autojump_clock: Any) -> None:
     async with running(scene) as expiry:
         await trio.sleep(60)
         assert scene.lessor.has(1)
-        expiry.on_leadership(True)
+        expiry.on_term_begun()
         await trio.sleep(5.9)
         assert scene.lessor.has(1), "a new leader gives the full time and an election timeout"
         expiry.on_leadership(False)
         await trio.sleep(60)
         assert scene.lessor.has(1)
-        expiry.on_leadership(True)
+        expiry.on_term_begun()
         await trio.sleep(6.6)
         assert not scene.lessor.has(1)
 
@@ -134,6 +134,22 @@ async def test_many_leases_all_expire_after_an_election(autojump_clock: Any) -> 
         scene.lessor.grant(number, 5, 0.0)
         scene.rows.save(number, 5)
     async with running(scene, enqueue_step=10) as expiry:
-        expiry.on_leadership(True)
+        expiry.on_term_begun()
         await trio.sleep(6.6)
         assert len(scene.lessor) == 0
+
+
+@pytest.mark.parametrize(("may_follow_etcd", "expiry_seconds"), [(False, 6.0), (True, 7.0)])
+async def test_a_new_leader_allows_for_its_predecessors_renewals(
+    autojump_clock: Any, may_follow_etcd: bool, expiry_seconds: float
+) -> None:
+    """A renewal here does not shorten the extension, and a TTL query promises only what the next leader will keep."""
+    scene = Scene(is_primary=False)
+    scene.leader.may_follow_etcd = may_follow_etcd
+    lease = scene.lessor.grant(1, 5, 0.0)
+    async with running(scene) as expiry:
+        expiry.on_term_begun()
+    assert (scene.lessor.expiry(lease), scene.lessor.remaining_seconds(lease, 0.0)) == (expiry_seconds, 6)
+    assert scene.lessor.renew(1, 0.25) == 5
+    assert (scene.lessor.expiry(lease), scene.lessor.remaining_seconds(lease, 0.25)) == (expiry_seconds, 5)
+    assert scene.lessor.remaining_seconds(lease, expiry_seconds - 0.1) == 0

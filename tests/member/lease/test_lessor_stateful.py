@@ -63,7 +63,7 @@ class LessorMachine(RuleBasedStateMachine):
             assert outcome == 0
         else:
             assert outcome == lease[0]
-            lease[2] = lease[3] = self.now + lease[0]
+            lease[2] = lease[3] = max(lease[2], self.now + lease[0])
 
     @rule(lease_id=IDS, remaining=st.integers(0, 5))
     def checkpoint(self, lease_id: int, remaining: int) -> None:

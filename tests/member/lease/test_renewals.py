@@ -118,6 +118,7 @@ async def test_a_forwarded_ttl_query_sees_keys_that_the_leader_has_yet_to_attach
         await trio.sleep(0.1)
         scene.rows.keys[9] = [b"a"]
 
+    scene.leader.is_caught_up = False
     scene.leader.confirm = apply_put  # type: ignore[method-assign]
     assert list((await scene.service.time_to_live_as_leader(9, True)).keys) == [b"a"]
 

@@ -265,6 +265,20 @@ async def test_time_to_live(autojump_clock: Any) -> None:
     assert (unknown.ID, unknown.TTL, unknown.grantedTTL, unknown.header.revision) == (10, -1, 0, 5)
 
 
+@pytest.mark.parametrize("doubt", ["unconfirmed", "behind", "expired"])
+async def test_a_replaced_leader_does_not_report_a_ttl(autojump_clock: Any, doubt: str) -> None:
+    scene = Scene()
+    grant(scene, 9, 60)
+    await trio.sleep(62 if doubt == "expired" else 1)
+    scene.leader.is_confirmed, scene.leader.is_caught_up = doubt != "unconfirmed", doubt != "behind"
+    scene.leader.confirmation = errors.LEADER_CHANGED
+    call = FakeCall()
+    scene.service.time_to_live(call, pb.LeaseTimeToLiveRequest(ID=9).SerializeToString())
+    assert call.message is None
+    await call.run_spawned()
+    assert call.error == errors.TIMEOUT
+
+
 @pytest.mark.parametrize(
     ("answer", "outcome"),
     [

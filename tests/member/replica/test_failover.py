@@ -134,9 +134,9 @@ async def test_a_write_that_arrives_in_a_snapshot_is_not_repeated(tmp_path: Path
         write = propose(follower)
         await until(lambda: leader.store.revision == 3)
         group.cut(follower)
-        await move_leadership(group, "transfer", follower)
-        group.cut(follower)
-        successor, index = await group.leader(), leader.store.applied_index
+        successor = next(one for one in group.members.values() if one not in (leader, follower))
+        leader.replica.transfer_leadership(successor.replica.node.id)
+        successor, index = await group.leader(but=leader), leader.store.applied_index
         while successor.opened.raft_storage.first_index() <= index + 2:
             await ask(successor, requests.PUT, pb.PutRequest(key=b"other"))
         revision, group.passes = successor.store.revision, lambda message: True

@@ -37,6 +37,9 @@ class Node:
     def report_unreachable(self, member_id: int) -> None:
         self.told.append(("unreachable", member_id))
 
+    def report_down(self, member_id: int) -> None:
+        self.told.append(("down", member_id))
+
     def report_snapshot(self, member_id: int, ok: bool) -> None:
         self.told.append(("snapshot", member_id, ok))
 
@@ -47,6 +50,9 @@ class Wire:
 
     def send(self, messages: Sequence[Message]) -> None:
         self.sent.append(list(messages))
+
+    def runs_dualmode(self, member_id: int) -> bool:
+        return member_id == 2
 
 
 class Snapshots:
@@ -85,6 +91,14 @@ def test_incoming_messages_are_queued_until_the_next_iteration() -> None:
     peers.take_in()
     assert node.told == [first, second, ("unreachable", 3), ("snapshot", 2, True)]
     assert not peers.has_arrived
+
+
+def test_only_a_dualmode_member_is_replaced_early() -> None:
+    peers, node, _ = exchange()
+    peers.report_down(2)
+    peers.report_down(3)
+    peers.take_in()
+    assert node.told == [("down", 2)]
 
 
 def test_a_rejected_message_does_not_block_later_messages() -> None:
