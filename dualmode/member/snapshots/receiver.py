@@ -162,12 +162,12 @@ def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path) -> None:
     """Create the complete store for `snapshot` atomically. Runs in a thread; raises `StorageError`."""
     metadata = snapshot.metadata
     loading, incoming = store_directories.loading(member_dir), store_directories.incoming(member_dir, metadata.index)
-    if incoming.exists():
-        return
     shutil.rmtree(loading, ignore_errors=True)
     try:
-        _fill(loading, snapshot, file)
-        loading.rename(incoming)
+        if not incoming.exists():
+            _fill(loading, snapshot, file)
+            loading.rename(incoming)
+        # Also for a snapshot that is sent again, because the earlier attempt may have failed at this step.
         sync_directory(member_dir)
     except OSError as error:
         raise StorageError(f"cannot load the snapshot {file}: {error}") from error

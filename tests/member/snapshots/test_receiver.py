@@ -14,6 +14,7 @@ from dualmode.member.replica import store_directories
 from dualmode.member.replica.environment import Environment, run_in_thread
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.server import MemberServer
+from dualmode.member.snapshots import receiver
 from dualmode.member.snapshots.receiver import make_incoming
 from dualmode.member.snapshots.sender import SnapshotSender
 from dualmode.member.state import requests
@@ -133,6 +134,27 @@ async def test_concurrent_snapshots_are_loaded_sequentially(
         assert left(tmp_path / "member") == {
             store_directories.incoming(tmp_path, 1000 + number).name for number in range(2)
         }
+
+
+async def test_a_snapshot_that_is_sent_again_after_a_failed_sync_is_synced(
+    tmp_path: Path, start_member: StartMember, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The log will refer to the incoming store, so its name must survive a power failure."""
+    synced: list[Path] = []
+
+    def fail_once(directory: Path) -> None:
+        synced.append(directory)
+        if len(synced) == 1:
+            raise OSError("no space")
+
+    async with start_member(tmp_path) as member:
+        snapshot = ahead(await made(member, tmp_path / "db"), 1000).snapshot
+    assert snapshot is not None
+    monkeypatch.setattr(receiver, "sync_directory", fail_once)
+    with pytest.raises(StorageError, match="no space"):
+        make_incoming(tmp_path / "member", snapshot, tmp_path / "db")
+    make_incoming(tmp_path / "member", snapshot, tmp_path / "db")
+    assert synced == [tmp_path / "member"] * 2
 
 
 @pytest.mark.plain
