@@ -99,18 +99,20 @@ def open_member(
     segment_bytes: int = limits.WAL_SEGMENT_BYTES,
     lock: DirectoryLock | None = None,
     disk: DiskCalls = KERNEL,
+    needs_whole_log: bool = False,
 ) -> OpenMember:
     """Open the member in `member_dir`, creating it from `bootstrap` if it has never run.
 
-    `forced_peer_urls` forces a new cluster of only this member, with those peer URLs. `lock` is the lock on
-    `member_dir`, if the caller already holds it; it is released on failure and when the member is closed.
+    `forced_peer_urls` forces a new cluster of only this member, with those peer URLs. That accepts the loss of
+    synced writes at the end of the log, unless `needs_whole_log` is set. `lock` is the lock on `member_dir`, if the
+    caller already holds it; it is released on failure and when the member is closed.
 
     Raises `StorageError` if the data is damaged, locked or not writable, and `StartError` if `bootstrap` does not
-    include this member or the log ends before the store.
+    include this member, the log ends before the store, or a new cluster is forced on a removed member.
     """
     lock = lock or DirectoryLock(member_dir)
     try:
-        return _open(member_dir, wal_dir, bootstrap, forced_peer_urls, segment_bytes, lock, disk)
+        return _open(member_dir, wal_dir, bootstrap, forced_peer_urls, segment_bytes, lock, disk, needs_whole_log)
     except BaseException:
         lock.release()
         raise
@@ -124,6 +126,7 @@ def _open(
     segment_bytes: int,
     lock: DirectoryLock,
     disk: DiskCalls,
+    needs_whole_log: bool,
 ) -> OpenMember:
     is_new = not list_segments(wal_dir)
     if is_new:
@@ -131,10 +134,13 @@ def _open(
         _make_log(wal_dir, bootstrap)
     directory = store_directories.select(member_dir, wal_dir)
     stored = StoredState.read(directory)
-    wal, recovered = stored.open_log(wal_dir, segment_bytes, disk, is_forced=forced_peer_urls is not None)
+    is_forced = forced_peer_urls is not None
+    wal, recovered = stored.open_log(wal_dir, segment_bytes, disk, is_forced, is_forced and not needs_whole_log)
     with ExitStack() as on_failure:
         on_failure.callback(wal.close)
-        if recovered.repaired:
+        if recovered.lost_end:
+            _log.warning("continuing without writes that the write-ahead log has lost", detail=recovered.lost_end)
+        elif recovered.repaired:
             _log.warning(
                 "removed an incomplete write from the end of the write-ahead log; this is normal after a crash",
                 detail=recovered.repaired,

@@ -10,10 +10,13 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from dualmode.api import etcdserverpb
 from dualmode.errors import CorruptionError, StartError, StorageError
 from dualmode.member.replica import data_dir_record, store_directories
 from dualmode.member.replica.log_snapshot import LogSnapshot
-from dualmode.raft import EntryType
+from dualmode.member.state.cluster.force_new_cluster import removes_member
+from dualmode.member.state.cluster.membership import Membership
+from dualmode.raft import Entry, EntryType
 from dualmode.runtime import log
 from dualmode.storage.backend import Backend, has_data_files
 from dualmode.storage.failures import CORRUPTION_MARKER, REPLACE_OR_RESTORE, classify, corruption
@@ -45,6 +48,7 @@ class StoredState:
     exists: bool
     applied_index: int
     log_snapshot: LogSnapshot
+    removed_ids: tuple[int, ...] = ()
 
     @classmethod
     def read(cls, directory: Path) -> StoredState:
@@ -55,20 +59,21 @@ class StoredState:
         try:
             store = Store(backend)
             _verify_if_marked(store)
-            return cls(directory, True, store.applied_index, LogSnapshot.read(store))
+            return cls(directory, True, store.applied_index, LogSnapshot.read(store), tuple(Membership(store).removed))
         finally:
             backend.close()
 
     def open_log(
-        self, wal_dir: Path, segment_bytes: int, disk: DiskCalls, is_forced: bool
+        self, wal_dir: Path, segment_bytes: int, disk: DiskCalls, is_forced: bool, accepts_lost_end: bool
     ) -> tuple[WriteAheadLog, Recovered]:
         """Open the log where the store leaves off. Raises, before any change, unless the two hold all data together.
 
-        `is_forced` (--force-new-cluster) accepts a log that ends before the store does.
+        `is_forced` (--force-new-cluster) accepts a log that ends before the store does, and refuses a removed member.
+        `accepts_lost_end` accepts a log that has lost synced writes.
         """
         base, check = self.log_snapshot, partial(self._check_log, wal_dir, is_forced)
         try:
-            return WriteAheadLog.open(wal_dir, base.index, base.term, segment_bytes, disk, check)
+            return WriteAheadLog.open(wal_dir, base.index, base.term, segment_bytes, disk, check, accepts_lost_end)
         except CorruptionError:
             if self.exists:
                 raise
@@ -91,9 +96,27 @@ class StoredState:
         if recovered.last_index < applied and not is_forced:
             raise StartError(
                 f"the end of the write-ahead log in {wal_dir} is missing: it ends at entry {recovered.last_index}, "
-                f"but the store has applied entry {applied}. Restore the log files if you can. Otherwise, if this "
-                "member belongs to a cluster, remove it and add it again with an empty data directory; if it is the "
-                "only member, start it once with --force-new-cluster to continue with the data in the store"
+                f"but the store has applied entry {applied}. If log files were moved, put them back, but never use "
+                "an older copy. Otherwise, if this member belongs to a cluster, remove it and add it again with an "
+                "empty data directory; if it is the only member, start it once with --force-new-cluster to continue "
+                "with the data in the store"
+            )
+        if is_forced:
+            self._check_is_not_removed(recovered)
+
+    def _check_is_not_removed(self, recovered: Recovered) -> None:
+        """Refuse to force a new cluster on a removed member, because a removed ID can never be added again."""
+        own_id = etcdserverpb.Metadata.FromString(recovered.metadata).NodeID
+        unapplied = (
+            Entry(EntryType(one.type), one.term, one.index, one.data)
+            for one in recovered.entries
+            if one.index > self.applied_index
+        )
+        if own_id in self.removed_ids or removes_member(unapplied, own_id):
+            raise StartError(
+                f"cannot form a new cluster from {self.directory.parent}: its log removes this member ({own_id:x}) "
+                "from the cluster. Nothing was changed. Use a remaining member if there is one, because it may have "
+                "newer data. Otherwise run `dualmode snapshot export` on this data directory and restore the snapshot"
             )
 
     def _missing(self) -> CorruptionError:

@@ -26,7 +26,7 @@ from dualmode.storage.wal import WriteAheadLog
 from dualmode.storage.wal.files import list_segments, newest_run, staging_directory, sync_directory
 from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME
 
-#: Used only if the member was removed from its cluster. Otherwise it keeps its peer URLs.
+#: Used only if the log has not added the member to its cluster yet. Otherwise it keeps its peer URLs.
 _PEER_URLS: Final = ("http://localhost:2380",)
 #: Entries per write and sync.
 _BATCH_ENTRIES: Final = 1000
@@ -90,7 +90,7 @@ def open_copy(
         copy_files([*segments, *wal_dir.glob(SYNC_MARK_NAME)], target_wal_dir)
     except OSError as error:
         raise StorageError(f"cannot copy {member_dir}: {error}") from error
-    return open_member(target, target_wal_dir, Bootstrap("", {}, ""), forced_peer_urls)
+    return open_member(target, target_wal_dir, Bootstrap("", {}, ""), forced_peer_urls, needs_whole_log=True)
 
 
 def copy_files(files: list[Path], target: Path) -> None:

@@ -16,12 +16,12 @@ import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import NoReturn
+from typing import Final, NoReturn
 
 from dualmode import limits
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.runtime import platform
-from dualmode.storage.failures import OUT_OF_SPACE, corruption
+from dualmode.storage.failures import OUT_OF_SPACE, REPLACE_OR_RESTORE, corruption
 from dualmode.storage.raft_entries import EntryLike
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
 from dualmode.storage.wal.files import (
@@ -44,11 +44,16 @@ from dualmode.storage.wal.records import (
     encode_snapshot,
     segment_name,
 )
-from dualmode.storage.wal.recovery import check_synced_end, replay_segments, truncate_torn_tail
+from dualmode.storage.wal.recovery import describe_lost_end, replay_segments, truncate_torn_tail
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.segment_end import SegmentEnd
 from dualmode.storage.wal.sync_mark import SyncMark
 from dualmode.storage.wal.tail import make_durable
+
+#: A member that has forgotten what it acknowledged must not vote, so it can only continue without its peers.
+_LOST_END_REMEDY: Final = (
+    f"{REPLACE_OR_RESTORE}, or start it once with --force-new-cluster to continue without the lost writes"
+)
 
 
 @dataclass(slots=True)
@@ -62,6 +67,7 @@ class Recovered:
     repaired: str | None = None  # A description of the torn write that was cut off, if there was one.
     last_index: int = 0  #: The index of the last entry or snapshot.
     stored_index: int = 0  #: An index that the store is known to have reached; see `Replay.stored_index`.
+    lost_end: str | None = None  #: A description of the synced writes that are missing, if that was accepted.
 
 
 class WriteAheadLog:
@@ -127,12 +133,14 @@ class WriteAheadLog:
         segment_bytes: int = limits.WAL_SEGMENT_BYTES,
         disk: DiskCalls = KERNEL,
         check: Callable[[Recovered], None] | None = None,
+        accepts_lost_end: bool = False,
     ) -> tuple[WriteAheadLog, Recovered]:
         """Open the log for appending, and return it with its contents after the snapshot.
 
         `check` sees the contents before any file is changed, and may raise to refuse them. A torn tail is then cut off,
         and the original kept as `<segment>.broken`. On return the whole log is durable, including what a crash or a
         failed sync left in the page cache. The log may end before the snapshot; see `last_index`.
+        With `accepts_lost_end`, it may also end before a position that was synced.
 
         Raises `CorruptionError` for any other damage or a missing segment, and `StorageError` if the log is in use.
         """
@@ -143,7 +151,9 @@ class WriteAheadLog:
             for sequence, index, name in names:
                 segments.append(Segment(sequence, index, name, open_locked(name)))
             replay, content, torn = replay_segments(segments, lambda: Replay(snapshot_index, snapshot_term))
-            check_synced_end(segments[-1], replay.end)
+            lost_end = describe_lost_end(segments[-1], replay.end)
+            if lost_end is not None and not accepts_lost_end:
+                raise corruption(path, lost_end, _LOST_END_REMEDY)
             metadata = replay.metadata
             if metadata is None:
                 raise corruption(segments[0].path, "the segment has no metadata record")
@@ -155,6 +165,7 @@ class WriteAheadLog:
                 None,
                 replay.last_index,
                 replay.stored_index,
+                lost_end,
             )
             if check is not None:
                 check(recovered)

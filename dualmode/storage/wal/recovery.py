@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.runtime import platform
-from dualmode.storage.failures import REPLACE_OR_RESTORE, classify, corruption
+from dualmode.storage.failures import classify, corruption
 from dualmode.storage.wal.files import Segment, list_segments, newest_run
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage, is_zero
-from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME, read_sync_mark
+from dualmode.storage.wal.sync_mark import read_sync_mark
 from dualmode.storage.wal.torn_writes import is_torn
 
 #: The size of the reusable read buffer. Most of a segment may be preallocated zeros, which are not kept.
@@ -53,15 +53,14 @@ def _replay_segments_in_full(segments: list[Segment], replay: Replay) -> tuple[b
     return content, None
 
 
-def check_synced_end(last: Segment, end: int) -> None:
-    """Raise `CorruptionError` if the log, which is intact up to `end` in `last`, was once synced further."""
-    directory = last.path.parent
-    sequence, offset = read_sync_mark(directory)
-    remedy = f"{REPLACE_OR_RESTORE}, or delete {directory / SYNC_MARK_NAME} to start without the lost writes"
+def describe_lost_end(last: Segment, end: int) -> str | None:
+    """Describe the loss if the log, which is intact up to `end` in `last`, was once synced further."""
+    sequence, offset = read_sync_mark(last.path.parent)
     if sequence > last.sequence:
-        raise corruption(directory, f"the segment after {last.path.name} is missing", remedy)
+        return f"the segment after {last.path.name} is missing"
     if sequence == last.sequence and offset > end:
-        raise corruption(last.path, f"the log was synced up to offset {offset} but is intact only up to {end}", remedy)
+        return f"{last.path.name} was synced up to offset {offset} but is intact only up to {end}"
+    return None
 
 
 def read_snapshots(directory: str | os.PathLike[str]) -> list[tuple[int, int]]:

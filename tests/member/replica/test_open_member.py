@@ -8,12 +8,18 @@ import pytest
 import trio
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.errors import CorruptionError, StorageError
+from dualmode.errors import CorruptionError, StartError, StorageError
 from dualmode.member.replica import store_directories
-from dualmode.member.replica.open_member import open_member
+from dualmode.member.replica.open_member import Bootstrap, open_member
+from dualmode.member.snapshots.copying import copy_member
+from dualmode.member.snapshots.exporting import export_member
 from dualmode.member.state import requests
+from dualmode.member.state.cluster.conf_changes import remove_change
+from dualmode.member.state.cluster.membership import Membership
+from dualmode.raft import Entry, EntryType
 from dualmode.storage.backend import Backend
 from dualmode.storage.failures import CORRUPTION_MARKER
+from tests.member.cluster.group import URLS
 from tests.member.conftest import BOOTSTRAP, ask, running_member
 
 #: Large enough to be stored in a blob file.
@@ -125,3 +131,42 @@ async def test_corruption_stops_the_member_and_later_starts_until_the_file_is_re
     async with running_member(tmp_path) as member:
         assert VALUE in (member.store.get(b"key") or b"")
     assert not (member_dir / "store" / CORRUPTION_MARKER).exists()
+
+
+def test_a_member_that_lost_acknowledged_entries_continues_only_without_its_peers(tmp_path: Path) -> None:
+    member_dir, bootstrap = tmp_path / "member", Bootstrap("one", URLS, "token")
+    member_dir.mkdir()
+    opened = open_member(member_dir, member_dir / "wal", bootstrap)
+    opened.wal.append([Entry(term=1, index=4, data=b"acknowledged")])
+    opened.wal.sync()
+    opened.close()
+    (segment,) = (member_dir / "wal").glob("*.wal")
+    os.truncate(segment, segment.read_bytes().index(b"acknowledged"))
+    with pytest.raises(CorruptionError, match="remove it and add it again") as caught:
+        open_member(member_dir, member_dir / "wal", bootstrap)
+    assert "delete" not in str(caught.value)
+    with pytest.raises(CorruptionError, match="was synced up to"):
+        copy_member(member_dir, member_dir / "wal", tmp_path / "copy")
+    opened = open_member(member_dir, member_dir / "wal", bootstrap, URLS["one"])
+    opened.close()
+    assert [entry.type for entry in opened.raft_storage.entries(4, 6)] == [EntryType.CONF_CHANGE] * 2
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+async def test_a_new_cluster_is_not_forced_on_a_removed_member(tmp_path: Path, is_applied: bool) -> None:
+    member_dir = await run_once(tmp_path / "data")
+    opened = open_member(member_dir, member_dir / "wal", BOOTSTRAP)
+    index, term = opened.wal.last_index + 1, opened.store.applied_term
+    removal = Entry(EntryType.CONF_CHANGE, term, index, remove_change(0, opened.member_id).encode())
+    opened.wal.append([removal], (term, 0, index))
+    opened.wal.sync()
+    if is_applied:
+        opened.store.begin_pass()
+        Membership(opened.store).remove(opened.member_id)
+        opened.store.end_pass(index, term)
+    opened.close()
+    before = {path: path.read_bytes() for path in (member_dir / "wal").iterdir()}
+    with pytest.raises(StartError, match="dualmode snapshot export"):
+        open_member(member_dir, member_dir / "wal", BOOTSTRAP, ("http://localhost:2380",))
+    assert {path: path.read_bytes() for path in (member_dir / "wal").iterdir()} == before
+    assert export_member(member_dir, member_dir / "wal", tmp_path / "out.db", lambda *_: None).revision == 3

@@ -255,7 +255,7 @@ def test_any_sector_of_one_large_last_write_can_be_torn(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", ["truncated", "zeroed", "deleted"])
-def test_the_loss_of_the_last_synced_write_is_refused_until_the_mark_is_deleted(tmp_path: Path, damage: str) -> None:
+def test_the_loss_of_the_last_synced_write_is_refused_unless_it_is_accepted(tmp_path: Path, damage: str) -> None:
     directory = tmp_path / "wal"
     write_synced(directory, 20, SEGMENT_BYTES)
     last = max(directory.glob("*.wal"))
@@ -268,13 +268,16 @@ def test_the_loss_of_the_last_synced_write_is_refused_until_the_mark_is_deleted(
     else:
         last.unlink()
     before = {path: path.read_bytes() for path in directory.iterdir()}
-    with pytest.raises(CorruptionError, match=f"delete {directory / SYNC_MARK_NAME} to start without"):
+    with pytest.raises(CorruptionError, match=r"if it is the only member, .* once with --force-new-cluster"):
         WriteAheadLog.open(directory, segment_bytes=SEGMENT_BYTES)
     assert {path: path.read_bytes() for path in directory.iterdir()} == before
-    (directory / SYNC_MARK_NAME).unlink()
-    log, recovered = WriteAheadLog.open(directory, segment_bytes=SEGMENT_BYTES)
+    log, recovered = WriteAheadLog.open(directory, segment_bytes=SEGMENT_BYTES, accepts_lost_end=True)
     log.close()
     assert 0 < len(recovered.entries) < 20
+    assert recovered.lost_end
+    log, again = WriteAheadLog.open(directory, segment_bytes=SEGMENT_BYTES)
+    log.close()
+    assert (again.entries, again.lost_end) == (recovered.entries, None)
 
 
 def test_a_damaged_sync_mark_is_ignored(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ been committed and acknowledged. A write that timed out may therefore take effec
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from dualmode.member.state.cluster.conf_changes import add_change, promote_change, remove_change
 from dualmode.peer.member import Member
@@ -38,6 +38,12 @@ def single_member_entries(
         Entry(EntryType.CONF_CHANGE, term, index, change.encode())
         for index, change in enumerate(changes, last_index + 1)
     ]
+
+
+def removes_member(entries: Iterable[Entry], member_id: int) -> bool:
+    """Return whether one of `entries` removes the member with this ID."""
+    changes = (decode_change(entry).as_v2().changes for entry in entries if entry.type != EntryType.NORMAL)
+    return any(one.type == ConfChangeType.REMOVE_NODE and one.node_id == member_id for some in changes for one in some)
 
 
 def _follow(voters: set[int], learners: set[int], change: AnyConfChange) -> None:
