@@ -486,6 +486,19 @@ def test_streams_above_the_goaway_id_are_refused(engine: str) -> None:
     assert not server.client.can_open_stream()
 
 
+@pytest.mark.parametrize("is_one_read", [True, False])
+def test_a_call_finishes_after_a_graceful_goaway(engine: str, is_one_read: bool) -> None:
+    server = Client(engine)
+    server.client.open_stream(REQUEST)
+    frames = [frame(GOAWAY, 0, 0, u32(last) + u32(0)) for last in (2**31 - 1, 1)] + [response(1, end=True)]
+    events = [event for data in ([b"".join(frames)] if is_one_read else frames) for event in server.feed(data)]
+    assert [type(event) for event in events] == [GoawayReceived, GoawayReceived, ResponseStarted, StreamEnded]
+    assert (server.client.can_open_stream(), server.client.is_finished) == (False, False)
+    server.client.send_data(1, b"the rest", end=True)
+    assert server.client.take_output().endswith(b"the rest")
+    assert server.client.is_finished
+
+
 def test_closing_a_client(engine: str) -> None:
     server = Client(engine)
     server.client.open_stream(REQUEST, end=True)

@@ -232,7 +232,6 @@ RESET_CASES = [
         "unknown code in GOAWAY",
         (frame(GOAWAY, 0, 0, u32(0) + u32(0xFF)),),
         ALIVE,
-        h2_differs="h2 closes at GOAWAY",
     ),
 ]
 
@@ -297,7 +296,6 @@ GOAWAY_CASES = [
         "streams go on after GOAWAY",
         (OPEN, frame(GOAWAY, 0, 0, bytes(8)), data(1, b"x", end=True)),
         answered(body=b"x"),
-        h2_differs="h2 closes at GOAWAY",
     ),
 ]
 

@@ -4,7 +4,6 @@ It lets every test run on two independent implementations, and is 30 times slowe
 all come from h2:
 
     - Most malformed messages end the connection rather than only the stream. RFC 9113 allows both.
-    - Nothing can be sent after the peer's GOAWAY, so open streams are lost.
     - A protocol error discards the earlier events of the same read.
 """
 

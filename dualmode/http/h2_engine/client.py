@@ -31,6 +31,7 @@ class ClientConnection(Connection):
         return (
             not self._is_ended
             and self._goaway_last is None
+            and not self._peer_is_leaving
             and self._next_id <= MAX_STREAM_ID
             and len(self._streams) < self._h2.remote_settings.max_concurrent_streams
         )

@@ -59,6 +59,7 @@ class Connection:
         self._keepalive = Keepalive(options)
         self._settings_sent_at: float | None = None
         self._goaway_last: int | None = None
+        self._peer_is_leaving = False
         self._drain_since: float | None = None
         self._highest = 0
         #: Whether a send window may have opened during this read.
@@ -117,7 +118,7 @@ class Connection:
     @property
     def is_finished(self) -> bool:
         """Whether the socket should be closed once the output has been sent."""
-        return self._is_ended or (self._goaway_last is not None and not self._streams)
+        return self._is_ended or (not self._streams and (self._goaway_last is not None or self._peer_is_leaving))
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
         """Credit the peer for `flow_bytes` of a streamed body that the driver has consumed."""
@@ -417,10 +418,11 @@ class Connection:
             self._budgets.charge_reset()
 
     def _on_goaway(self, event: h2.events.ConnectionTerminated) -> None:
-        """Handle the peer's GOAWAY, after which h2 considers the connection closed."""
+        """Handle the peer's GOAWAY. The streams that it includes may finish."""
+        self._budgets.charge_idle_frame()
+        self._peer_is_leaving = True
         last, code = event.last_stream_id or 0, event.error_code or 0
         self._events.append(GoawayReceived(last, code, event.additional_data or b""))
         for stream_id in [stream_id for stream_id in self._streams if stream_id > last and self._is_client]:
-            del self._streams[stream_id]
+            self._forget(stream_id)
             self._events.append(StreamReset(stream_id, ErrorCode.REFUSED_STREAM, by_peer=True))
-        self._end("", code, ErrorCode.CANCEL)

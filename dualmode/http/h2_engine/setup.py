@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import h2.config
 import h2.connection
+import h2.events
 import h2.settings
 import hpack
 
@@ -30,6 +33,19 @@ class _Encoder(hpack.Encoder):
         pass
 
 
+class _Connection(h2.connection.H2Connection):
+    """An h2 connection whose open streams continue after the peer's GOAWAY (RFC 9113 section 6.8).
+
+    h2 itself would discard its pending output and reject every later frame, including those of the same read.
+    """
+
+    def _receive_goaway_frame(self, frame: Any) -> tuple[list[Any], list[h2.events.Event]]:
+        event = h2.events.ConnectionTerminated()
+        event.error_code, event.last_stream_id = frame.error_code, frame.last_stream_id
+        event.additional_data = frame.additional_data
+        return [], [event]
+
+
 def set_up(options: Http2Options, is_client: bool) -> h2.connection.H2Connection:
     """Return a configured h2 connection that has not sent anything yet."""
     config = h2.config.H2Configuration(
@@ -39,7 +55,7 @@ def set_up(options: Http2Options, is_client: bool) -> h2.connection.H2Connection
         normalize_outbound_headers=False,
         validate_inbound_headers=False,  # `validation.py` does this, and fails only the stream
     )
-    connection = h2.connection.H2Connection(config)
+    connection = _Connection(config)
     connection.local_settings = h2.settings.Settings(client=is_client, initial_values=_settings(options, is_client))
     connection.encoder = _Encoder()
     connection.decoder.max_header_list_size = options.header_list_bytes * HTTP2_DROPPED_HEADER_LISTS
