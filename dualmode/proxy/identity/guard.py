@@ -83,10 +83,11 @@ class LoggedInRoute:
         self._logins = logins
         self.body_limit = route.body_limit
 
-    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
+    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         call = LoggedInCall(self._route, self._user, self._logins, link, stream_id, head, body)
         call.begin()
-        return call
+        # The connection removes a sink when its response ends, so it would keep that of a finished call forever.
+        return None if call.is_finished else call
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
         self._route.refuse_body(link, stream_id, head, start)
@@ -97,22 +98,21 @@ class LoggedInCall(LinkAround):
 
     __slots__ = (
         "_body",
-        "_chunks",
         "_has_responded",
         "_head",
         "_held_body",
         "_held_head",
         "_is_ended",
-        "_is_finished",
         "_logins",
         "_may_repeat",
-        "_retained_bytes",
+        "_retained",
         "_route",
         "_sink",
         "_stream_id",
         "_token",
         "_untaken_bytes",
         "_user",
+        "is_finished",
     )
 
     def __init__(
@@ -128,15 +128,14 @@ class LoggedInCall(LinkAround):
         self._token = ""
         self._sink: Sink | None = None
         #: The streamed body received so far; None once the call can no longer be repeated.
-        self._chunks: list[bytes] | None = []
-        self._retained_bytes = 0
+        self._retained: bytearray | None = bytearray()
         #: Flow-control bytes of data that no route has received yet. The client's window limits them.
         self._untaken_bytes = 0
         self._may_repeat = True
         #: The start of an error response that has not been passed on yet.
         self._held_head: Fields | None = None
         self._held_body = b""
-        self._is_ended = self._has_responded = self._is_finished = False
+        self._is_ended = self._has_responded = self.is_finished = False
 
     @property
     def endpoint(self) -> object:
@@ -158,19 +157,19 @@ class LoggedInCall(LinkAround):
         self._start_call(login)
 
     def _start_call(self, login: Login) -> None:
-        if self._is_finished:
+        if self.is_finished:
             return
         if login.error is not None:
-            self._is_finished = True
+            self.is_finished = True
             refuse(self._link, self._stream_id, self._head, login.error)
             return
         self._token = login.token
         sink = self._sink = self._route.serve(self, self._stream_id, self._with_token(), self._body)
-        if sink is None or self._chunks is None:
+        if sink is None or self._retained is None:
             return
         flow_bytes, self._untaken_bytes = self._untaken_bytes, 0
-        if self._chunks:
-            sink.on_data(b"".join(self._chunks), flow_bytes)
+        if self._retained or flow_bytes:
+            sink.on_data(bytes(self._retained), flow_bytes)
         if self._is_ended:
             sink.on_end(())
 
@@ -185,14 +184,13 @@ class LoggedInCall(LinkAround):
     # --- As the connection's Sink -----------------------------------------------------------------------------
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        if self._chunks is not None:
-            self._chunks.append(data)
-            self._retained_bytes += len(data)
+        if self._retained is not None:
+            self._retained += data
         if self._sink is None:
             self._untaken_bytes += flow_bytes
             return
-        if self._retained_bytes > RETAINED_BYTES:
-            self._chunks, self._may_repeat = None, False
+        if self._retained is not None and len(self._retained) > RETAINED_BYTES:
+            self._retained, self._may_repeat = None, False
         self._sink.on_data(data, flow_bytes)
 
     def on_end(self, trailers: Pairs) -> None:
@@ -201,7 +199,7 @@ class LoggedInCall(LinkAround):
             self._sink.on_end(trailers)
 
     def on_reset(self, error_code: int) -> None:
-        self._is_finished = True
+        self.is_finished = True
         if self._sink is not None:
             self._sink.on_reset(error_code)
 
@@ -221,6 +219,7 @@ class LoggedInCall(LinkAround):
                 self.begin()
                 return
         self._mark_responded()
+        self.is_finished = True
         self._link.respond(stream_id, head, body, trailers)
 
     def start_response(self, stream_id: int, head: Fields) -> None:
@@ -234,6 +233,7 @@ class LoggedInCall(LinkAround):
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
         head = self._held_head
         if head is None:
+            self.is_finished |= end
             self._link.send_data(stream_id, data, end)
             return
         self._held_body += data
@@ -248,10 +248,15 @@ class LoggedInCall(LinkAround):
     def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
         head, body = self._held_head, self._held_body
         if head is None:
+            self.is_finished = True
             self._link.end_stream(stream_id, trailers)
         else:
             self._held_head, self._held_body = None, b""
             self.respond(stream_id, head, body, trailers)
+
+    def reset_stream(self, stream_id: int, error_code: int) -> None:
+        self.is_finished = True
+        self._link.reset_stream(stream_id, error_code)
 
     def attach(self, stream_id: int, sink: Sink) -> None:
         """Replace the inner sink, while this object stays the connection's sink."""
@@ -260,7 +265,7 @@ class LoggedInCall(LinkAround):
 
     def _mark_responded(self) -> None:
         self._has_responded = True
-        self._chunks = None
+        self._retained, self._body = None, b""
 
 
 def _needs_user(head: RequestHead) -> bool:

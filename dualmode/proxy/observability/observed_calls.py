@@ -68,7 +68,7 @@ class _ObservedRoute:
         except Exception:
             call.finish(INTERNAL_ERROR)
             raise
-        return None if call.sink is None and call.is_over else call
+        return None if call.is_over else call
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
         call = ObservedCall(link, head, self._now, self._observers, len(start))

@@ -20,6 +20,7 @@ from dualmode.proxy.limits import RETAINED_BYTES
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.rpc.gateway.routes import JsonNotFoundRoute, upgraded
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only
+from tests.edge.toy import Whole
 from tests.rpc.fake_link import FakeLink
 
 GRPC = ((b"content-type", b"application/grpc"),)
@@ -331,3 +332,19 @@ async def test_a_rate_limited_login_is_reported_as_a_limit(tmp_path: Path) -> No
             await logins.valid_token("alice")
         nursery.cancel_scope.cancel()
     assert raised.value.retry_after_seconds == 0.25
+
+
+@pytest.mark.parametrize("is_streamed", [False, True])
+def test_a_call_that_is_answered_immediately_leaves_no_sink_with_its_connection(is_streamed: bool) -> None:
+    def answer(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+        if is_streamed:
+            link.start_response(stream_id, HEAD)
+            link.end_stream(stream_id, OK_TRAILERS)
+        else:
+            link.respond(stream_id, HEAD, b"cached", OK_TRAILERS)
+
+    logins: Any = FakeLogins()
+    logins.token, link = "valid", FakeLink()
+    route = IdentityGuard(logins, lets_unknown_pass=False)(head_of(), PeerIdentity("a", True, "alice"), Whole(answer))
+    assert route.serve(link, 1, head_of(), b"request") is None
+    assert link.answer().is_ended
