@@ -17,7 +17,10 @@ RETRY_SECONDS: Final = 1.0
 CACHED_HEADS: Final = 512
 #: The timeout of the proxy's own calls, such as probes and member lists.
 CALL_TIMEOUT_SECONDS: Final = 3.0
-#: The number of client requests that may be queued on a shared stream.
+#: The size of the largest request on a stream that clients share. A member ends a stream whose request exceeds its
+#: limit, which is never below `GRPC_OVERHEAD_BYTES`.
+SHARED_REQUEST_BYTES: Final = 16 * 1024
+#: The number of client requests that may be queued or unanswered on a shared stream.
 QUEUED_REQUESTS: Final = 1024
 #: The number of registered proxies that are listed, which keeps MemberList below gRPC's default limit of 4 MiB.
 REGISTRATIONS: Final = 1024

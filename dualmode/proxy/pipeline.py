@@ -23,10 +23,10 @@ from dualmode.rpc.http_access import AccessRules
 from dualmode.rpc.resolved_paths import resolved
 
 
-def client_stages(settings: ProxySettings, parts: Parts, txn: Route, limit_bytes: int) -> list[Guard]:
+def client_stages(settings: ProxySettings, parts: Parts, limit_bytes: int) -> list[Guard]:
     """Return the stages of client listeners, outermost first.
 
-    `txn` is the route of read-only transactions, and `limit_bytes` the size of the largest one that is inspected.
+    `limit_bytes` is the size of the largest request that is inspected.
     """
     stages = monitoring_stages(parts)
     # A WebSocket that the proxy does not serve itself is forwarded, but its origin is checked here all the same.
@@ -42,7 +42,7 @@ def client_stages(settings: ProxySettings, parts: Parts, txn: Route, limit_bytes
     if parts.logins is not None:
         stages.append(IdentityGuard(parts.logins, lets_unknown_pass=settings.allows_unknown_users))
     if settings.is_readonly:
-        stages.append(ReadOnlyGuard(txn, limit_bytes))
+        stages.append(ReadOnlyGuard(limit_bytes))
     if not settings.serving.has_json_gateway:
         stages.append(_block_json_gateway)
     return stages

@@ -10,7 +10,6 @@ Metrics listeners authenticate no client, so they serve only health and metrics.
 from __future__ import annotations
 
 import time
-from typing import cast
 
 from dualmode import limits
 from dualmode.config.settings import ProxySettings, RateSettings
@@ -44,11 +43,10 @@ def muxes(settings: ProxySettings, parts: Parts) -> tuple[Mux, Mux]:
     forward = GrpcForwardRoute(parts.upstreams, parts.deadlines)
     forward_http = HttpForwardRoute(parts.upstreams, parts.transports, parts.departed_clients)
     builder = MuxBuilder()
-    cached, txn = None, cast(Route, forward)
+    cached = None
     if settings.namespace:
         inside = _namespace(settings, parts)
         inside.add_to(builder, forward, forward_http, settings.serving.has_json_gateway)
-        txn = inside.txn
     else:
         builder.grpc_fallback(forward).fallback(forward_http)
         cached = _add_reads(builder, settings, parts, forward)
@@ -61,7 +59,7 @@ def muxes(settings: ProxySettings, parts: Parts) -> tuple[Mux, Mux]:
         builder.path(path, page)
         monitoring.path(path, page)
     builder.path(b"/", _root_page(settings, forward_http))
-    stages = pipeline.client_stages(settings, parts, txn, _receive_limit_bytes(settings))
+    stages = pipeline.client_stages(settings, parts, _receive_limit_bytes(settings))
     return pipeline.build(builder, stages), pipeline.build(monitoring, pipeline.monitoring_stages(parts))
 
 

@@ -6,10 +6,9 @@ A linearizable Range is forwarded unchanged, at the cost of one search through i
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
-from google.protobuf.message import DecodeError, Message
 
 from dualmode import limits
 from dualmode.api import etcdserverpb
@@ -17,7 +16,8 @@ from dualmode.errors import RpcError
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, LinkAround, Route, Sink
 from dualmode.proxy.cache.ranges import CacheEntry, RangeCache, is_cacheable, watch_of
-from dualmode.proxy.forwarding.buffered_body import pass_on
+from dualmode.proxy.forwarding.buffered_body import parsed_body, pass_on
+from dualmode.proxy.limits import SHARED_REQUEST_BYTES
 from dualmode.proxy.sharing.identities import Identity, identity_of
 from dualmode.proxy.sharing.responses import NO_WATCH
 from dualmode.proxy.sharing.shared_stream import SharedStream
@@ -32,8 +32,6 @@ PROXY_CACHE_SECONDS: Final = 5.0
 PROXY_CACHE_LISTENERS: Final = 256
 
 RANGE: Final = b"/etcdserverpb.KV/Range"
-_PREFIX_BYTES: Final = 5
-_Message = TypeVar("_Message", bound=Message)
 #: The encoding of `serializable = true` (field 7). A request without these bytes need not be parsed.
 _SERIALIZABLE: Final = b"\x38\x01"
 
@@ -74,7 +72,7 @@ class CachedRangeRoute:
 
     def _keep(self, identity: Identity, request: etcdserverpb.RangeRequest, body: bytes, framed: bytes) -> None:
         """Cache a response that has just been sent to the client, and watch its range."""
-        response = _message(etcdserverpb.RangeResponse, framed)
+        response = parsed_body(etcdserverpb.RangeResponse, framed)
         if response is None:
             return
         listener = self._listeners.get(identity)
@@ -82,7 +80,8 @@ class CachedRangeRoute:
             listener = self._listen_for(identity)
             if listener is None:
                 return
-        entry = self.cache.put(identity, body, framed, trio.current_time(), PROXY_CACHE_SECONDS)
+        # Entries share the listener's copy of the credentials, whose size the cache does not count.
+        entry = self.cache.put(listener.identity, body, framed, trio.current_time(), PROXY_CACHE_SECONDS)
         if entry is not None:
             listener.listen(watch_of(request, response, entry.watch_id))
 
@@ -168,20 +167,11 @@ class _Listener:
 
 
 def _cacheable(body: bytes) -> etcdserverpb.RangeRequest | None:
-    if _SERIALIZABLE not in body:
+    # The entry's watch repeats the keys on a shared stream.
+    if len(body) > SHARED_REQUEST_BYTES or _SERIALIZABLE not in body:
         return None
-    request = _message(etcdserverpb.RangeRequest, body)
+    request = parsed_body(etcdserverpb.RangeRequest, body)
     return request if request is not None and is_cacheable(request) else None
-
-
-def _message(kind: type[_Message], framed: bytes) -> _Message | None:
-    """Parse a body that holds exactly one uncompressed message; return None for any other body."""
-    if len(framed) < _PREFIX_BYTES or framed[0] or int.from_bytes(framed[1:5], "big") != len(framed) - _PREFIX_BYTES:
-        return None
-    try:
-        return kind.FromString(framed[_PREFIX_BYTES:])
-    except DecodeError:
-        return None
 
 
 class ResponseCapturingLink(LinkAround):

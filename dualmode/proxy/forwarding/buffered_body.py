@@ -1,9 +1,26 @@
-"""Handing a request that was buffered for inspection to a route that may expect a streamed body."""
+"""Requests that are buffered for inspection: parsing them, and handing them to a route that may expect a stream."""
 
 from __future__ import annotations
 
+from typing import TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
 from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, RequestHead
 from dualmode.http.routing import Link, Route, Sink
+from dualmode.rpc.grpc.framing import PREFIX_BYTES, prefix
+
+_Message = TypeVar("_Message", bound=Message)
+
+
+def parsed_body(kind: type[_Message], body: bytes) -> _Message | None:
+    """Parse a gRPC body that holds exactly one uncompressed message; return None for any other body."""
+    if len(body) < PREFIX_BYTES or not body.startswith(prefix(len(body) - PREFIX_BYTES)):
+        return None
+    try:
+        return kind.FromString(body[PREFIX_BYTES:])
+    except DecodeError:
+        return None
 
 
 def pass_on(route: Route, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:

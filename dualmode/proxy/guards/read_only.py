@@ -1,15 +1,15 @@
 """The pipeline stage of a read-only proxy.
 
 It refuses everything that `api/methods.py` does not list as read-only, so that neither a newer method nor another
-spelling of a path gets through. A Txn is inspected and passes if it only reads. Watches and logins pass; lease and lock
-operations do not.
+spelling of a path gets through. Txn and Alarm requests are inspected and pass if they only read. Watches and logins
+pass; lease and lock operations do not.
 """
 
 from __future__ import annotations
 
-from typing import Final
-
-from google.protobuf.message import DecodeError
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final
 
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb
@@ -18,7 +18,8 @@ from dualmode.edge.mux import is_grpc, plain
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Route, Sink
-from dualmode.proxy.forwarding.buffered_body import pass_on
+from dualmode.proxy.forwarding.buffered_body import parsed_body, pass_on
+from dualmode.proxy.forwarding.operation_limit import check_json_operations, check_operations
 from dualmode.rpc.gateway.json_decode import decode
 from dualmode.rpc.gateway.json_encode import encode
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES, is_reading_post
@@ -28,32 +29,57 @@ from dualmode.rpc.method_table import RECEIVED_BYTES
 from dualmode.rpc.resolved_paths import resolved
 
 REFUSAL: Final = RpcError(Code.PERMISSION_DENIED, "dualmode: this proxy is read-only")
-_TXN: Final = b"/etcdserverpb.KV/Txn"
 #: Logging in changes no data, and a client cannot read without it when authentication is enabled.
 _LOGIN: Final = b"/etcdserverpb.Auth/Authenticate"
 _JSON_LOGINS: Final = frozenset(prefix + b"auth/authenticate" for prefix in GATEWAY_PREFIXES)
-_JSON_TXNS: Final = frozenset(prefix + b"kv/txn" for prefix in GATEWAY_PREFIXES)
+
+
+@dataclass(frozen=True, slots=True)
+class _Inspection:
+    """The check of a method whose effect depends on its request."""
+
+    request_class: Any
+    #: Returns whether a request only reads, given the size limit. Raises `RpcError` if it is too large to inspect.
+    only_reads: Callable[[Any, int], bool]
+
+
+def _is_reading_txn(request: etcdserverpb.TxnRequest, limit_bytes: int) -> bool:
+    check_operations(request, limit_bytes)
+    return _only_reads(request)
+
+
+def _lists_alarms(request: etcdserverpb.AlarmRequest, limit_bytes: int) -> bool:
+    return bool(request.action == etcdserverpb.AlarmRequest.GET)
+
+
+_TXN: Final = _Inspection(etcdserverpb.TxnRequest, _is_reading_txn)
+_ALARM: Final = _Inspection(etcdserverpb.AlarmRequest, _lists_alarms)
+_INSPECTED: Final = {b"/etcdserverpb.KV/Txn": _TXN, b"/etcdserverpb.Maintenance/Alarm": _ALARM}
+_INSPECTED_JSON: Final = {
+    prefix + path: inspection
+    for prefix in GATEWAY_PREFIXES
+    for path, inspection in ((b"kv/txn", _TXN), (b"maintenance/alarm", _ALARM))
+}
 
 
 class ReadOnlyGuard:
     """An `edge.mux.Guard` that refuses requests that may write."""
 
-    def __init__(self, forward_txn: Route, limit_bytes: int = RECEIVED_BYTES) -> None:
-        """`limit_bytes` is the size of the largest transaction that is inspected."""
+    def __init__(self, limit_bytes: int = RECEIVED_BYTES) -> None:
+        """`limit_bytes` is the size of the largest request that is inspected."""
         self._limit_bytes = limit_bytes
-        self._txn = ReadOnlyTxnRoute(forward_txn, limit_bytes)
         self._grpc = RefusingRoute(is_grpc=True)
         self._http = RefusingRoute(is_grpc=False)
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
-        """Return `route`, a route that inspects the transaction first, or a refusal."""
+        """Return `route`, a route that inspects the request first, or a refusal."""
         path = head.path.partition(b"?")[0]
         if is_grpc(head):
-            if path == _TXN:
-                return self._txn
+            if path in _INSPECTED:
+                return _InspectingRoute(route, _INSPECTED[path], self._limit_bytes)
             return route if path in READING or path == _LOGIN else self._grpc
-        if plain(path) in _JSON_TXNS and head.method == b"POST":
-            return ReadOnlyJsonTxnRoute(route, self._http, self._limit_bytes)
+        if plain(path) in _INSPECTED_JSON and head.method == b"POST":
+            return _InspectingJsonRoute(route, self._http, _INSPECTED_JSON[plain(path)], self._limit_bytes)
         # A WebSocket begins with a GET, but the JSON gateway treats it as a POST.
         is_read = head.method in (b"GET", b"HEAD", b"OPTIONS") and head.get(b"upgrade") is None
         if (
@@ -85,16 +111,21 @@ class RefusingRoute:
         self.serve(link, stream_id, head, b"")
 
 
-class ReadOnlyTxnRoute:
-    """A route that forwards a gRPC transaction only if all its operations are reads."""
+class _InspectingRoute:
+    """A route that forwards a gRPC request only if it reads. It refuses a compressed or malformed message."""
 
-    def __init__(self, forward: Route, limit_bytes: int) -> None:
+    def __init__(self, forward: Route, inspection: _Inspection, limit_bytes: int) -> None:
         self._forward = forward
+        self._inspection = inspection
         self.body_limit = limit_bytes
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        if not is_read_only_txn(body):
-            link.respond(stream_id, error_only(REFUSAL), b"")
+        request = parsed_body(self._inspection.request_class, body)
+        try:
+            if request is None or not self._inspection.only_reads(request, self.body_limit):
+                raise REFUSAL
+        except RpcError as error:
+            link.respond(stream_id, error_only(error.forget_raising()), b"")
             return None
         return pass_on(self._forward, link, stream_id, head, body)
 
@@ -102,24 +133,28 @@ class ReadOnlyTxnRoute:
         link.respond(stream_id, error_only(errors.REQUEST_TOO_LARGE), b"")
 
 
-class ReadOnlyJsonTxnRoute:
-    """A route that forwards a JSON transaction only if all its operations are reads.
+class _InspectingJsonRoute:
+    """A route that forwards a JSON request only if it reads.
 
     It forwards the re-encoded request, because a member might parse ambiguous JSON differently.
     """
 
-    def __init__(self, forward: Route, refusal: Route, limit_bytes: int) -> None:
+    def __init__(self, forward: Route, refusal: Route, inspection: _Inspection, limit_bytes: int) -> None:
         self._forward = forward
         self._refusal = refusal
+        self._inspection = inspection
+        self._limit_bytes = limit_bytes
         self.body_limit = limit_bytes * limits.JSON_SIZE_FACTOR
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         try:
-            request = decode(etcdserverpb.TxnRequest, body)
+            check_json_operations(body, self._limit_bytes)
+            request = decode(self._inspection.request_class, body)
+            only_reads = self._inspection.only_reads(request, self._limit_bytes)
         except RpcError as error:
-            refuse(link, stream_id, error)
+            refuse(link, stream_id, error.forget_raising())
             return None
-        if not _only_reads(request):
+        if not only_reads:
             return self._refusal.serve(link, stream_id, head, body)
         text = encode(request).encode()
         return pass_on(self._forward, link, stream_id, _with_length(head, len(text)), text)
@@ -132,17 +167,6 @@ def _with_length(head: RequestHead, size_bytes: int) -> RequestHead:
     fields = [(name, value) for name, value in head.fields if name != b"content-length"]
     length = (b"content-length", b"%d" % size_bytes)
     return RequestHead(head.method, head.scheme, head.authority, head.path, (*fields, length), head.version)
-
-
-def is_read_only_txn(body: bytes) -> bool:
-    """Return whether `body` is one TxnRequest without writes. A compressed message cannot be inspected and fails."""
-    if len(body) < 5 or body[0] or int.from_bytes(body[1:5], "big") != len(body) - 5:
-        return False
-    try:
-        request = etcdserverpb.TxnRequest.FromString(body[5:])
-    except DecodeError:
-        return False
-    return _only_reads(request)
 
 
 def _only_reads(request: etcdserverpb.TxnRequest) -> bool:

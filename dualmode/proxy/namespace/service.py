@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -18,6 +19,7 @@ from dualmode.client.status import CallError
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.forwarding.departed_clients import DepartedClients, waits_for_lock
 from dualmode.proxy.forwarding.grpc_messages import MessageForward
+from dualmode.proxy.forwarding.operation_limit import check_operations
 from dualmode.proxy.namespace import large_responses, rewriting
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.large_responses import LargeResponse, Shape
@@ -45,8 +47,12 @@ _LONG: Final[dict[str, Shape]] = {
 class NamespaceService:
     """The gRPC and JSON methods of a namespaced proxy."""
 
-    def __init__(self, space: KeySpace, forward: MessageForward, departed_clients: DepartedClients) -> None:
+    def __init__(
+        self, space: KeySpace, forward: MessageForward, departed_clients: DepartedClients, limit_bytes: int
+    ) -> None:
+        """`limit_bytes` is the size limit of a request."""
         self._space = space
+        self._limit_bytes = limit_bytes
         self._forward = forward
         self._departed_clients = departed_clients
 
@@ -71,12 +77,18 @@ class NamespaceService:
         rule = REWRITTEN.get(full_name)
         if rule is None:
             return _Forwarded(self._forward, path, _unchanged, _unchanged)
-        inward = _rewriter(self._space, rule.request, lambda data: decode(request, data))
+        inward = _rewriter(self._space, rule.request, partial(self._decode_request, request))
         outward = _rewriter(self._space, rule.response, lambda data: _decode_response(response, data))
         shape = _LONG.get(full_name)
         long = None if shape is None else partial(LargeResponse, self._space, shape)
         departed_clients = self._departed_clients if waits_for_lock(path) else None
         return _Forwarded(self._forward, path, inward, outward, long, departed_clients)
+
+    def _decode_request(self, message_class: Any, data: bytes) -> Any:
+        if message_class is etcdserverpb.TxnRequest:
+            with suppress(DecodeError):  # `decode` reports it
+                check_operations(message_class.FromString(data), self._limit_bytes)
+        return decode(message_class, data)
 
 
 @dataclass(frozen=True, slots=True)

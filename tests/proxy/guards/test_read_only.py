@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
@@ -9,11 +10,11 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import PeerIdentity
-from dualmode.proxy.guards.read_only import ReadOnlyGuard, RefusingRoute, is_read_only_txn
+from dualmode.proxy.guards.read_only import ReadOnlyGuard, RefusingRoute
 from dualmode.rpc.gateway.json_decode import decode
 from dualmode.rpc.gateway.json_paths import is_reading_post
 from dualmode.rpc.grpc.framing import frame
-from tests.rpc.fake_link import FakeLink
+from tests.rpc.fake_link import Answer, FakeLink
 
 PEER = PeerIdentity("client", is_tls=False)
 
@@ -52,7 +53,7 @@ def http(method: str, path: str) -> RequestHead:
 
 def passes(head: RequestHead) -> bool:
     forward = Forward()
-    return ReadOnlyGuard(forward)(head, PEER, forward) is forward
+    return ReadOnlyGuard()(head, PEER, forward) is forward
 
 
 @pytest.mark.parametrize(
@@ -151,9 +152,8 @@ def nested(*operations: Any) -> Any:
 )
 def test_only_read_only_transactions_are_forwarded(txn: Any, expected: bool) -> None:
     body = frame(txn.SerializeToString())
-    assert is_read_only_txn(body) is expected
     forward, link = Forward(), FakeLink()
-    route = ReadOnlyGuard(forward)(grpc("/etcdserverpb.KV/Txn"), PEER, forward)
+    route = ReadOnlyGuard()(grpc("/etcdserverpb.KV/Txn"), PEER, forward)
     route.serve(link, 1, grpc("/etcdserverpb.KV/Txn"), body)
     assert (forward.data, forward.is_ended) == ((body, True) if expected else (b"", False))
 
@@ -176,7 +176,7 @@ def test_only_read_only_transactions_reach_a_buffering_route(operation: Any, is_
     body = frame(pb.TxnRequest(success=[operation]).SerializeToString())
     forward = Whole()
     head = grpc("/etcdserverpb.KV/Txn")
-    ReadOnlyGuard(forward)(head, PEER, forward).serve(FakeLink(), 1, head, body)
+    ReadOnlyGuard()(head, PEER, forward).serve(FakeLink(), 1, head, body)
     assert (forward.data, forward.is_ended) == ((body, True) if is_read else (b"", False))
 
 
@@ -204,7 +204,7 @@ def test_json_transactions_are_forwarded_only_as_inspected(path: str, body: byte
     """The member receives the inspected transaction, not the original text, which it might parse differently."""
     forward, link = Forward(), FakeLink()
     head = RequestHead(b"POST", b"http", b"here", path.encode(), ((b"content-length", b"%d" % len(body)),), b"1.1")
-    ReadOnlyGuard(forward)(head, PEER, forward).serve(link, 1, head, body)
+    ReadOnlyGuard()(head, PEER, forward).serve(link, 1, head, body)
     assert forward.is_ended is not bool(status)
     if status:
         assert (forward.data, link.answer().field(b":status")) == (b"", b"%d" % status)
@@ -216,7 +216,39 @@ def test_json_transactions_are_forwarded_only_as_inspected(path: str, body: byte
 
 @pytest.mark.parametrize("body", [b"", b"\0\0\0\0", frame(b"") + b"x", b"\1" + frame(b"")[1:], frame(b"\xff")])
 def test_an_unparsable_transaction_is_refused(body: bytes) -> None:
-    assert not is_read_only_txn(body)
+    assert inspected(grpc("/etcdserverpb.KV/Txn"), body)[0] == b""
+
+
+def inspected(head: RequestHead, body: bytes) -> tuple[bytes, Answer]:
+    """Return the body that the guard forwards, and its own response."""
+    forward, link = Forward(), FakeLink()
+    ReadOnlyGuard()(head, PEER, forward).serve(link, 1, head, body)
+    assert forward.is_ended != link.answer().is_ended
+    return forward.data, link.answer()
+
+
+@pytest.mark.parametrize("action", ["GET", "ACTIVATE", "DEACTIVATE", 7])
+def test_alarms_can_be_listed_but_not_changed(action: str | int) -> None:
+    """`endpoint health` lists the alarms."""
+    request = {"action": action, "alarm": "NOSPACE"}
+    for head, body in (
+        (grpc("/etcdserverpb.Maintenance/Alarm"), frame(pb.AlarmRequest(**request).SerializeToString())),
+        (http("POST", "/v3/maintenance/alarm"), json.dumps(request).encode()),
+    ):
+        assert bool(inspected(head, body)[0]) is (action == "GET")
+
+
+@pytest.mark.parametrize(("count", "is_forwarded"), [(8192, True), (8193, False)])
+def test_the_operations_of_nested_transactions_are_limited_together(count: int, is_forwarded: bool) -> None:
+    body = frame(pb.TxnRequest(success=[nested(RANGE)] * count).SerializeToString())
+    forwarded, answer = inspected(grpc("/etcdserverpb.KV/Txn"), body)
+    assert bool(forwarded) is is_forwarded
+    assert is_forwarded or answer.grpc_status == (3, "etcdserver: too many operations in txn request")
+
+
+def test_a_json_transaction_with_too_many_operations_is_refused_before_it_is_parsed() -> None:
+    truncated = b'{"success": [' + b'{"requestRange": {}},' * 20_000
+    assert b"too many operations" in inspected(http("POST", "/v3/kv/txn"), truncated)[1].body
 
 
 def test_refusal_responses() -> None:

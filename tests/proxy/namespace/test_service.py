@@ -344,3 +344,11 @@ async def test_http_endpoints_return_the_expected_status(path: str, status: int)
             assert answer.head is not None
             assert answer.head.get(b":status") == b"%d" % status
         assert it.upstreams.asked == []
+
+
+async def test_a_transaction_with_too_many_operations_is_refused_before_it_is_rewritten() -> None:
+    async with case() as proxy:
+        answer = await proxy.grpc("/etcdserverpb.KV/Txn", pb.TxnRequest(success=[pb.RequestOp()] * 10_000))
+        assert (answer.grpc_status, proxy.upstreams.asked) == ((3, errors.TOO_MANY_OPERATIONS.message), [])
+        answer = await proxy.json("/v3/kv/txn", {"success": [{"requestRange": {"key": "not base64"}}] * 10_000})
+        assert json.loads(answer.body)["message"] == errors.TOO_MANY_OPERATIONS.message

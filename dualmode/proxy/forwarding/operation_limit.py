@@ -1,0 +1,36 @@
+"""The limit on the operations of a transaction that the proxy inspects or rewrites.
+
+That work takes microseconds per operation in one step, and an operation can be as small as two bytes. The members'
+`--max-txn-ops` is unknown here, so the limit is generous and grows with `--max-request-bytes`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dualmode import errors
+from dualmode.api import etcdserverpb
+
+#: One comparison or operation is allowed for this many bytes of the size limit: 16,384 by default.
+_BYTES_PER_OPERATION: Final = 128
+
+
+def check_operations(request: etcdserverpb.TxnRequest, limit_bytes: int) -> None:
+    """Raise TOO_MANY_OPERATIONS if a transaction and its nested ones exceed the limit, without visiting the excess."""
+    left = limit_bytes // _BYTES_PER_OPERATION
+    unvisited = [request]
+    while unvisited:
+        txn = unvisited.pop()
+        left -= len(txn.compare) + len(txn.success) + len(txn.failure)
+        if left < 0:
+            raise errors.TOO_MANY_OPERATIONS
+        unvisited += [one.request_txn for one in (*txn.success, *txn.failure) if one.HasField("request_txn")]
+
+
+def check_json_operations(body: bytes, limit_bytes: int) -> None:
+    """Raise TOO_MANY_OPERATIONS if a JSON request has more objects than the limit allows, without parsing it.
+
+    An operation consists of two objects. Keys and values are base64, so they contain no braces.
+    """
+    if body.count(b"{") > 2 * (limit_bytes // _BYTES_PER_OPERATION) + 1:
+        raise errors.TOO_MANY_OPERATIONS
