@@ -8,8 +8,8 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from types import TracebackType
@@ -22,7 +22,7 @@ from dualmode.client.allowed_addresses import DRAINING, EndpointInfo, EndpointRu
 from dualmode.client.connecting import connect
 from dualmode.client.connection import SharedRounds, UpstreamConnection
 from dualmode.config.settings import UpstreamTls
-from dualmode.edge.connection_pool import ReloadingPool
+from dualmode.edge.connection_pool import PEER_CLOSE_SECONDS, ReloadingPool
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.httpx_clients import new_transport
@@ -171,7 +171,7 @@ async def open_bytes(target: Url, open_tcp: OpenTcp = trio.open_tcp_stream) -> t
 
 
 class HttpTransports:
-    """An async context manager that holds one httpx transport per endpoint.
+    """An async context manager that holds the HTTP/1.1 connections to all endpoints.
 
     An httpx client would add its own headers, cookies and redirects, so bare transports are used. They need their own
     TLS contexts, because httpx changes the ALPN protocols of the context it is given.
@@ -188,15 +188,24 @@ class HttpTransports:
             self.extensions["sni_hostname"] = tls.settings.server_name
         #: A placeholder for plaintext endpoints. It trusts no certificate.
         self._no_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._connections: dict[Url, ReloadingPool[httpx.AsyncHTTPTransport]] = {}
+        self._connections: dict[Url, ReloadingPool[_IdleTransports]] = {}
 
-    def to(self, target: Url) -> AbstractAsyncContextManager[httpx.AsyncHTTPTransport]:
-        """Return a context manager that lends the transport to `target` for one request. Raises PeerError."""
+    @asynccontextmanager
+    async def to(self, target: Url) -> AsyncIterator[httpx.AsyncHTTPTransport]:
+        """Lend a transport to `target` for one request. Raises PeerError."""
         context = self._tls.context(trio.current_time()) if target.is_tls else self._no_context
         kept = self._connections.get(target)
         if kept is None:
-            kept = self._connections[target] = ReloadingPool(partial(_transport, target))
-        return kept.for_call(context)
+            kept = self._connections[target] = ReloadingPool(partial(_IdleTransports, target))
+        async with kept.for_call(context) as idle:
+            transport, is_reusable = idle.take(), False
+            try:
+                yield transport
+                is_reusable = True
+            finally:
+                if not (is_reusable and idle.keep(transport)):
+                    with trio.move_on_after(PEER_CLOSE_SECONDS, shield=True):
+                        await transport.aclose()
 
     async def __aenter__(self) -> HttpTransports:
         return self
@@ -208,5 +217,31 @@ class HttpTransports:
             await kept.close()
 
 
-def _transport(target: Url, context: ssl.SSLContext) -> httpx.AsyncHTTPTransport:
-    return new_transport(context, idle_connections=PROXY_IDLE_HTTP_CONNECTIONS, unix_path=target.path or None)
+class _IdleTransports:
+    """The idle connections to one endpoint, each in its own transport.
+
+    httpcore's pool counts busy connections toward its limit on idle ones, and visits all of them for every request.
+    """
+
+    def __init__(self, target: Url, context: ssl.SSLContext) -> None:
+        self._target = target
+        self._context = context
+        self._idle: list[httpx.AsyncHTTPTransport] = []
+
+    def take(self) -> httpx.AsyncHTTPTransport:
+        """Remove and return the most recently used transport, or return a new one."""
+        if self._idle:
+            return self._idle.pop()
+        return new_transport(self._context, idle_connections=1, unix_path=self._target.path or None)
+
+    def keep(self, transport: httpx.AsyncHTTPTransport) -> bool:
+        """Keep `transport` for another request unless enough are idle, and return whether it was kept."""
+        if len(self._idle) >= PROXY_IDLE_HTTP_CONNECTIONS:
+            return False
+        self._idle.append(transport)
+        return True
+
+    async def aclose(self) -> None:
+        """Close the idle connections."""
+        while self._idle:
+            await self._idle.pop().aclose()

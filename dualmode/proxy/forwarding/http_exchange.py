@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections import deque
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
@@ -43,17 +42,20 @@ class Exchange:
         self.scope = trio.CancelScope()
         #: Whether the request asks for an upgrade to a WebSocket.
         self.is_websocket = wants_websocket(head)
-        #: The chunks sent so far, kept for a retry; None once a retry is impossible.
-        self._sent: list[bytes] | None = []
+        #: The body sent so far, kept for a retry; None once a retry is impossible.
+        self._sent: bytearray | None = bytearray()
         self._is_started = False
-        self._chunks: deque[tuple[bytes, int]] = deque()
+        #: The body that has yet to be sent. One buffer costs the same however small the client's chunks are.
+        self._unsent = bytearray()
+        self._unacknowledged_bytes = 0
         self._is_ended = False
         self._changed = Signal()
 
     # --- The request body -------------------------------------------------------------------------------------
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        self._chunks.append((data, flow_bytes))
+        self._unsent += data
+        self._unacknowledged_bytes += flow_bytes
         self._changed.set()
 
     def on_end(self, trailers: Pairs) -> None:
@@ -71,7 +73,7 @@ class Exchange:
     @property
     def has_body(self) -> bool:
         """Whether the request has a body or may still get one. A request without a body ends together with its head."""
-        return not self._is_ended or bool(self._chunks or self._sent)
+        return not self._is_ended or bool(self._unsent or self._sent)
 
     def is_awaited(self) -> bool:
         """Return whether the client appears to be still waiting for the response."""
@@ -90,17 +92,21 @@ class Exchange:
     @property
     def is_whole(self) -> bool:
         """Whether the request can still be resent: its body is retained and no response has begun."""
-        return self._sent is not None and not self._is_started
+        return self._sent is not None
 
     async def body(self) -> AsyncIterator[bytes]:
         """Yield the request body from its beginning, returning credit to the client as the member accepts it."""
-        for data in self._sent or ():
-            yield data
+        if self._sent:
+            yield bytes(self._sent)
         while True:
-            while self._chunks:
-                data, flow_bytes = self._chunks.popleft()
-                self._keep(data)
-                yield data
+            while self._unsent or self._unacknowledged_bytes:
+                data = bytes(self._unsent[: limits.RECEIVE_BYTES])
+                del self._unsent[: len(data)]
+                if data:
+                    self._keep(data)
+                    yield data
+                flow_bytes = max(self._unacknowledged_bytes - len(self._unsent), 0)
+                self._unacknowledged_bytes -= flow_bytes
                 self.link.acknowledge(self.stream_id, flow_bytes)
             if self._is_ended:
                 return
@@ -108,8 +114,8 @@ class Exchange:
 
     def _keep(self, data: bytes) -> None:
         if self._sent is not None:
-            self._sent.append(data)
-            if sum(map(len, self._sent)) > RETAINED_BYTES or self.is_websocket:
+            self._sent += data
+            if len(self._sent) > RETAINED_BYTES or self.is_websocket:
                 self._sent = None
 
     # --- The response -----------------------------------------------------------------------------------------
@@ -180,4 +186,5 @@ class Exchange:
 
     def _start(self, head: Fields) -> None:
         self._is_started = True
+        self._sent = None
         self.link.start_response(self.stream_id, head)
