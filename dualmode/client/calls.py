@@ -169,7 +169,7 @@ class ClientStream(_Call):
         super().__init__(connection)
         self._messages: deque[bytes] = deque()
         self._unacknowledged_bytes = 0
-        self._is_half_closed = False
+        self._is_half_closed = self._is_paused = False
 
     def start(self, head: Fields) -> None:
         """Send the request headers."""
@@ -204,6 +204,16 @@ class ClientStream(_Call):
             raise self.error
         return None
 
+    def pause(self) -> None:
+        """Stop returning flow-control credit, so that the server can send at most one more window."""
+        self._is_paused = True
+
+    def resume(self) -> None:
+        """Undo `pause`."""
+        self._is_paused = False
+        if not self._messages:
+            self._acknowledge()
+
     def __aiter__(self) -> ClientStream:
         return self
 
@@ -228,6 +238,8 @@ class ClientStream(_Call):
             self._acknowledge()  # the caller cannot consume part of a message
 
     def _acknowledge(self) -> None:
+        if self._is_paused:
+            return
         self.connection.acknowledge(self.stream_id, self._unacknowledged_bytes)
         self._unacknowledged_bytes = 0
 

@@ -112,7 +112,13 @@ class UpstreamConnection(FlusherMember):
         self._abort_at = math.inf
         self._newest_stream = 0
         self._newest_sent_stream = 0
-        #: How many streams this side has cancelled.
+        #: Whether the connection stopped taking streams by a graceful GOAWAY, and whether the server sent it. That is
+        #: no sign of a failure: servers also retire connections because of their age.
+        self.is_retired = self.is_retired_by_server = False
+        #: The client that holds the server's resources on this connection, or None. See `reserve`.
+        self.reserved_for: object = None
+        self._reservations = 0
+        #: How many streams either side has reset. A server counts both kinds against its flood protection.
         self.cancelled_streams = 0
         self._stream_allowance = sys.maxsize
         #: If set, the connection joins these rounds after its next read. It must not be changed afterwards.
@@ -150,6 +156,20 @@ class UpstreamConnection(FlusherMember):
         self._stream_allowance = count
         with self._flusher:
             self._check_capacity()
+
+    def reserve(self, client: object) -> bool:
+        """Mark the connection as used up by `client` until `release`. Return False if another client has done so."""
+        if self.reserved_for is not None and self.reserved_for is not client:
+            return False
+        self.reserved_for = client
+        self._reservations += 1
+        return True
+
+    def release(self) -> None:
+        """Undo one successful `reserve`."""
+        self._reservations -= 1
+        if not self._reservations:
+            self.reserved_for = None
 
     @property
     def completed_streams(self) -> int:
@@ -219,6 +239,7 @@ class UpstreamConnection(FlusherMember):
     def close(self) -> None:
         """Close the connection gracefully, letting open streams finish."""
         if self.is_open:
+            self.is_retired = True
             self.leaving.set()
             self._http.close()
             self._flusher.mark(self)
@@ -322,41 +343,50 @@ class UpstreamConnection(FlusherMember):
                 self._http.take_output()  # These requests are reported as unsent, so they must never be sent.
         for event in events:
             if type(event) is ResponseReceived:
-                self._on_response(event)
-                continue
+                stream_id = event.stream_id
+                sink = self._sinks.get(stream_id)
+                try:
+                    self._on_response(event, sink)
+                except Exception:
+                    self._fail_stream(stream_id, sink)
+            else:
+                self._handle_rarer(event)
+        if self._after_read:
+            self._after_read = self._notify_all(self._after_read)
+
+    def _handle_rarer(self, event: Event) -> None:
+        stream_id: int = getattr(event, "stream_id", 0)
+        sink = self._sinks.get(stream_id)
+        try:
             match event:
-                case DataReceived(stream_id, data, flow_bytes):
-                    sink = self._sinks.get(stream_id)
+                case DataReceived(_, data, flow_bytes):
                     if sink is not None:
                         sink.on_data(data, flow_bytes)
                     else:
                         self._http.acknowledge(stream_id, flow_bytes)
-                case ResponseStarted(stream_id, status, fields):
-                    sink = self._sinks.get(stream_id)
+                case ResponseStarted(_, status, fields):
                     if sink is not None:
                         sink.on_head(status, fields)
-                case StreamEnded(stream_id, trailers):
-                    sink = self._sinks.pop(stream_id, None)
+                case StreamEnded(_, trailers):
                     if sink is not None:
+                        del self._sinks[stream_id]
                         sink.on_end(trailers)
                     # The server no longer reads the request. This does nothing if the request is complete.
                     self._http.reset_stream(stream_id, ErrorCode.CANCEL)
                     self._check_capacity()
-                case StreamReset(stream_id, error_code, by_peer):
+                case StreamReset(_, error_code, by_peer):
                     self._on_reset(stream_id, error_code, by_peer)
-                case StreamDrained(stream_id):
-                    sink = self._sinks.get(stream_id)
+                case StreamDrained():
                     if sink is not None:
                         sink.on_drained()
-                case GoawayReceived(last_stream_id):
-                    self._on_goaway(last_stream_id)
-        if self._after_read:
-            self._after_read = self._notify_all(self._after_read)
+                case GoawayReceived(last_stream_id, error_code):
+                    self._on_goaway(last_stream_id, error_code)
+        except Exception:
+            self._fail_stream(stream_id, sink)
 
-    def _on_response(self, event: ResponseReceived) -> None:
+    def _on_response(self, event: ResponseReceived, sink: ResponseSink | None) -> None:
         stream_id, trailers = event.stream_id, event.trailers
         if trailers is None:
-            sink = self._sinks.get(stream_id)
             if sink is not None:
                 sink.on_head(event.status, event.fields)
                 if event.flow_bytes:
@@ -364,33 +394,43 @@ class UpstreamConnection(FlusherMember):
             elif event.flow_bytes:
                 self._http.acknowledge(stream_id, event.flow_bytes)
             return
-        sink = self._sinks.pop(stream_id, None)
         if sink is not None:
+            del self._sinks[stream_id]
             sink.on_response(event.status, event.fields, event.data, trailers)
         self._http.reset_stream(stream_id, ErrorCode.CANCEL)  # as after StreamEnded
         if self._when_capacity:
             self._check_capacity()
+
+    def _fail_stream(self, stream_id: int, sink: ResponseSink | None) -> None:
+        """Log the exception of a stream's sink and end that stream, so that the others are unaffected."""
+        _log.exception("a call failed; this is a bug in dualmode, please report it", server=str(self.target))
+        self.reset_stream(stream_id)
+        if sink is not None:
+            self._notify(sink.on_reset, ErrorCode.INTERNAL_ERROR, True, "")
 
     def _on_reset(self, stream_id: int, error_code: int, by_peer: bool) -> None:
         sink = self._sinks.pop(stream_id, None)
         if sink is not None:
             refused = by_peer and error_code == ErrorCode.REFUSED_STREAM
             reason = self._reason if self._is_over else ""
+            if not refused:
+                self.cancelled_streams += 1
             sink.on_reset(error_code, not refused and stream_id <= self._newest_sent_stream, reason)
         self._check_capacity()
 
-    def _on_goaway(self, last_stream_id: int) -> None:
+    def _on_goaway(self, last_stream_id: int, error_code: int) -> None:
+        if self.is_open and error_code == ErrorCode.NO_ERROR:
+            self.is_retired = self.is_retired_by_server = True
         self.leaving.set()
         for stream_id in [number for number in self._sinks if number > last_stream_id]:
             sink = self._sinks.pop(stream_id)
-            sink.on_reset(ErrorCode.REFUSED_STREAM, False, "the server is going away")
+            self._notify(sink.on_reset, ErrorCode.REFUSED_STREAM, False, "the server is going away")
         self._check_capacity()
 
     def _check_capacity(self) -> None:
         if self._when_capacity and (not self.is_open or self.can_open_stream):
             waiting, self._when_capacity = self._when_capacity, []
-            for call in waiting:
-                call()
+            self._notify_all(waiting)
 
     def flush(self) -> None:
         """Write the engine's output. The flusher calls this."""
@@ -447,7 +487,7 @@ class UpstreamConnection(FlusherMember):
         sinks, self._sinks = self._sinks, {}
         for stream_id, sink in sinks.items():
             self._notify(sink.on_reset, ErrorCode.CANCEL, stream_id <= self._newest_sent_stream, self._reason)
-        self._notify(self._check_capacity)
+        self._check_capacity()
         self._at_flush = self._notify_all(self._at_flush)
         self.ended.set()
 

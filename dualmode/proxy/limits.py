@@ -13,6 +13,11 @@ RETAINED_BYTES: Final = MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES
 #: The delay between two failed connection rounds while calls are waiting, and the additional delay while none is.
 ROUND_PAUSE_SECONDS: Final = 0.1
 RETRY_SECONDS: Final = 1.0
+#: The interval between health checks.
+PROXY_HEALTH_SECONDS: Final = 2.0
+#: How long an endpoint may stay silent before its calls fail. An election takes a second or two, which clients should
+#: not notice.
+SILENCE_SECONDS: Final = 10.0
 #: The number of distinct request heads, response heads and trailers that are cached with their encoded form.
 CACHED_HEADS: Final = 512
 #: The timeout of the proxy's own calls, such as probes and member lists.

@@ -41,6 +41,7 @@ from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.service import NamespacedWatches
 from dualmode.proxy.observability.access_log import write_line
 from dualmode.proxy.observability.call_metrics import CallMetrics
+from dualmode.proxy.observability.containment import contained
 from dualmode.proxy.observability.observed_calls import CallObservers, Observer
 from dualmode.proxy.parts import Parts
 from dualmode.proxy.registration.service import RegistrationService
@@ -222,7 +223,8 @@ def _audited_user(users: TokenUsers, logins: Logins | None, call: ClientCall) ->
 
 async def _expire_deadlines(deadlines: Deadlines) -> None:
     while True:
-        deadlines.tick(trio.current_time())
+        with contained():  # the other late calls expire at the next tick
+            deadlines.tick(trio.current_time())
         await trio.sleep(PROXY_DEADLINE_TICK_SECONDS)
 
 

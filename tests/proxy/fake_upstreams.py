@@ -68,6 +68,9 @@ class FakeUpstreams:
     def __init__(self) -> None:
         self.is_there = True
         self.can_open_stream = True
+        self.is_retired_by_server = False
+        self.reserved_for: object = None
+        self.acknowledged_bytes = 0
         self.leaving = trio.Event()
         self.asked: list[Asked] = []
         #: The attempt number of each call that was sent.
@@ -121,7 +124,15 @@ class FakeUpstreams:
     def reset_stream(self, stream_id: int, error_code: int = 8) -> None:
         self.asked[stream_id - 1].reset_code = error_code
 
-    def acknowledge(self, stream_id: int, flow_bytes: int) -> None: ...
+    def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
+        self.acknowledged_bytes += flow_bytes
+
+    def reserve(self, client: object) -> bool:
+        self.reserved_for = client
+        return True
+
+    def release(self) -> None:
+        self.reserved_for = None
 
     def unsent_bytes(self, stream_id: int) -> int:
         return 0

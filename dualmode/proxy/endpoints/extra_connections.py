@@ -1,11 +1,16 @@
-"""Additional connections to an endpoint whose first connection has no capacity for more streams.
+"""Additional connections to an endpoint, for calls that cannot share its first connection.
 
 Locks, elections and other long calls hold their streams for a long time. Direct clients would each have their own
 connection; the proxy opens another whenever all are full, up to `PROXY_CONNECTIONS_PER_ENDPOINT`.
+
+A member also limits the unfinished requests and unread responses of each connection. A call that proceeds at its
+client's pace therefore *reserves* its connection, which then takes only that client's calls. An unfinished request can
+use up the whole flow-control window, so it starts on a connection that carries nothing else.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -13,10 +18,15 @@ import trio
 
 from dualmode import limits
 from dualmode.client.connection import UpstreamConnection
+from dualmode.proxy.observability.containment import contained
 from dualmode.urls import Url
 
 #: The maximum number of connections to one endpoint.
 PROXY_CONNECTIONS_PER_ENDPOINT: Final = 256
+#: With this many additional connections to one endpoint, clients share the reserved ones.
+PROXY_RESERVED_CONNECTIONS: Final = 64
+#: How long they also do so after an endpoint has refused another connection.
+_REFUSED_SECONDS: Final = 5.0
 #: A member closes a connection whose client cancels streams faster than it completes them, as a defence against the
 #: HTTP/2 rapid reset attack. These values stay safely within its budget and its refill rate.
 _CANCELLATION_BUDGET: Final = limits.HTTP2_RESET_BUDGET * 4 // 5
@@ -50,12 +60,32 @@ class ExtraConnections:
         self._connections: dict[Url, list[UpstreamConnection]] = {}
         #: The callbacks that wait for a connection being opened, by endpoint.
         self._waiting: dict[Url, list[Callable[[], None]]] = {}
+        self._refused_at: dict[Url, float] = {}
 
     def with_capacity(self, full: UpstreamConnection) -> UpstreamConnection | None:
         """Return another connection to the endpoint of `full` that can open a stream now, if there is one."""
-        return next(
-            (connection for connection in self._connections.get(full.target, ()) if connection.can_open_stream), None
-        )
+        usable = [connection for connection in self._connections.get(full.target, ()) if connection.can_open_stream]
+        return min(usable, key=lambda connection: connection.reserved_for is not None, default=None)
+
+    def for_client(
+        self, first: UpstreamConnection, client: object, *, is_unfinished: bool
+    ) -> UpstreamConnection | None:
+        """Return the connection to the endpoint of `first` for a call of `client`, or None if another one is needed."""
+        extra = [connection for connection in self._connections.get(first.target, ()) if connection.is_open]
+        usable = [
+            connection for connection in (extra if is_unfinished else (first, *extra)) if connection.can_open_stream
+        ]
+        for connection in usable:
+            if connection.reserved_for is client:
+                return connection
+        for connection in usable:
+            if connection.reserved_for is None and not (is_unfinished and connection.open_streams):
+                return connection
+        was_refused = trio.current_time() - self._refused_at.get(first.target, -math.inf) < _REFUSED_SECONDS
+        if len(extra) < min(PROXY_RESERVED_CONNECTIONS, self._at_most - 1) and not was_refused:
+            return None
+        fallback = first if first.can_open_stream else None
+        return min(usable, key=lambda connection: connection.open_streams, default=fallback)
 
     def when_capacity(self, full: UpstreamConnection, call: Callable[[], None]) -> None:
         """Call `call` once, when a connection to the endpoint of `full` may have capacity. Opens one if allowed."""
@@ -81,11 +111,14 @@ class ExtraConnections:
             self._connections[full.target].append(connection)
         elif connection is not None:
             connection.close()
+        else:
+            self._refused_at[full.target] = trio.current_time()
         for call in waiting:
-            if connection is None:
+            if connection is None and full.is_open and not full.can_open_stream:
                 full.when_capacity(call)
             else:
-                call()
+                with contained():
+                    call()
 
     def leave(self, target: Url, *, is_silent: bool) -> None:
         """Close the additional connections to `target`: immediately if it is unresponsive, otherwise gracefully."""

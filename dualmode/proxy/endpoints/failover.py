@@ -25,7 +25,9 @@ from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.connecting import Opened
 from dualmode.proxy.endpoints.extra_connections import ExtraConnections
 from dualmode.proxy.endpoints.load_balancing import LoadBalancer
+from dualmode.proxy.endpoints.silences import Silences
 from dualmode.proxy.limits import RETRY_SECONDS, ROUND_PAUSE_SECONDS
+from dualmode.proxy.observability.containment import contained
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 from dualmode.urls import Url
@@ -109,6 +111,7 @@ class Upstreams:
         #: The connection that replaces the current one during a failover.
         self._next: UpstreamConnection | None = None
         self._more = ExtraConnections(self._connect_again)
+        self.silences = Silences(self._connect, self.connections)
         self._waiting: list[WhenReady] = []
         self._wanted = WakeUp()
         #: Called after every change of the current endpoint and after every failed round.
@@ -185,6 +188,12 @@ class Upstreams:
     def with_capacity(self, full: UpstreamConnection) -> UpstreamConnection | None:
         """Return another connection to the endpoint of `full` that has capacity, or None (see `when_capacity`)."""
         return self._more.with_capacity(full)
+
+    def for_client(
+        self, first: UpstreamConnection, client: object, *, is_unfinished: bool
+    ) -> UpstreamConnection | None:
+        """Return a connection to the endpoint of `first` that no other client has reserved (see `when_capacity`)."""
+        return self._more.for_client(first, client, is_unfinished=is_unfinished)
 
     def when_capacity(self, full: UpstreamConnection, call: Callable[[], None]) -> None:
         """Call `call` once, when the endpoint of `full` may have capacity again or the connection has closed."""
@@ -283,6 +292,7 @@ class Upstreams:
             self._order.failed(target, str(error), trio.current_time())
             raise
         self._order.note(target, opened.info.problem)
+        self._nursery.start_soon(self.silences.supervise, opened.connection)
         return opened
 
     def _connect_again(self, target: Url, then: Callable[[UpstreamConnection | None], None]) -> None:
@@ -346,4 +356,5 @@ class Upstreams:
         waiting, self._waiting = self._waiting, []
         with self._flusher:
             for call in waiting:
-                call(self.ready)
+                with contained():
+                    call(self.ready)

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
-from typing import Final
 
 import trio
 
@@ -20,12 +19,8 @@ from dualmode.client.allowed_addresses import EndpointInfo
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.limits import PROXY_HEALTH_SECONDS, SILENCE_SECONDS
 from dualmode.status.responses import TEXT, HttpResponse
-
-#: The interval between health checks.
-PROXY_HEALTH_SECONDS: Final = 2.0
-#: How long the only endpoint may stay silent. An election takes a second or two, which clients should not notice.
-SILENCE_SECONDS: Final = 10.0
 
 #: Probes a connection. Raises PeerError if the endpoint must not be used.
 Probe = Callable[[UpstreamConnection], Awaitable[EndpointInfo]]
@@ -69,7 +64,7 @@ class HealthChecker:
         if upstreams.balancer is not None:
             upstreams.balancer.judge(connection, problem, info.is_leader)
             if info.is_silent and connection is not upstreams.ready:
-                connection.abort()
+                upstreams.leave(connection, is_silent=True)
         if connection is upstreams.ready:
             upstreams.degradation = problem
             if problem:

@@ -15,6 +15,7 @@ import trio
 from dualmode import errors, limits
 from dualmode.api.methods import METHODS
 from dualmode.edge.mux import plain
+from dualmode.proxy.observability.containment import contained
 from dualmode.rpc.gateway.json_paths import with_aliases
 from dualmode.runtime.waking import WakeUp
 
@@ -43,7 +44,10 @@ class DepartedClients:
             await self._is_needed.wait()
             while self._waiting:
                 for scope, is_awaited in self._waiting.items():
-                    if not is_awaited():
+                    is_wanted = False
+                    with contained():
+                        is_wanted = is_awaited()
+                    if not is_wanted:
                         scope.cancel()
                 await trio.sleep(limits.TYPICAL_RESPONSE_SECONDS)
 

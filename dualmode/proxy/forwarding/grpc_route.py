@@ -84,9 +84,9 @@ class BufferedCall:
         chosen = self._upstreams.for_call(self._head.path)
         if chosen is None:
             self._upstreams.when_ready(self._on_ready)
-        elif chosen.can_open_stream:
+        elif chosen.can_open_stream and chosen.reserved_for is None:
             self._open(chosen)
-        elif (other := self._upstreams.with_capacity(chosen)) is not None:
+        elif (other := self._upstreams.for_client(chosen, self._link.peer, is_unfinished=False)) is not None:
             self._open(other)
         else:
             self._upstreams.when_capacity(chosen, self._resume)
@@ -176,6 +176,7 @@ class BufferedCall:
 
     def _end(self) -> None:
         self.is_over = True
+        self._body = b""  # a queue of waiting calls may still refer to this one
         if self.deadline_seconds:
             self._deadlines.forget(self)
 

@@ -10,6 +10,9 @@ The client's deadline covers all attempts together.
 
 from __future__ import annotations
 
+from typing import Final
+
+from dualmode.api.methods import METHODS
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import ErrorCode, Fields, Pairs
@@ -23,11 +26,15 @@ from dualmode.rpc.grpc.status import error_only, error_trailers
 from dualmode.rpc.timeouts import Deadlines, error_when_late
 from dualmode.urls import Url
 
+#: A member responds to none of these methods before it has received a message.
+_KNOWN_PATHS: Final = frozenset(f"/{name}".encode() for name in METHODS)
+
 
 class StreamedCall:
     """A client's stream joined to a stream at a member."""
 
     __slots__ = (
+        "_awaits_request",
         "_body",
         "_chosen",
         "_deadlines",
@@ -36,6 +43,7 @@ class StreamedCall:
         "_is_client_done",
         "_is_finished",
         "_request",
+        "_reserved",
         "_unacknowledged_client_bytes",
         "_unacknowledged_server_bytes",
         "_upstreams",
@@ -67,6 +75,9 @@ class StreamedCall:
         self.connection: UpstreamConnection | None = None
         self.server_stream = 0
         self._request = RetainedRequest(head.path)
+        self._reserved: UpstreamConnection | None = None
+        #: Whether the upstream stream is opened only when the client sends more.
+        self._awaits_request = False
         self._is_client_done = False
         self._has_responded = False
         self._is_finished = False
@@ -107,15 +118,35 @@ class StreamedCall:
         assert chosen is not None, "a connection was chosen"
         if self._is_finished:
             return
-        if chosen.can_open_stream:
-            self._open(chosen)
-        elif chosen.is_open:
-            other = self._upstreams.with_capacity(chosen)
-            if other is not None:
-                self._open(other)
-            else:
-                self._upstreams.when_capacity(chosen, self.begin)
-        else:
+        if not chosen.is_open:
+            self.begin()
+            return
+        is_unfinished = not self._is_client_done
+        # Many clients send the head and the message separately. That is not worth a reserved connection.
+        self._awaits_request = is_unfinished and self._request.is_empty and self.head.path in _KNOWN_PATHS
+        if self._awaits_request:
+            return
+        connection = self._upstreams.for_client(chosen, self.link.peer, is_unfinished=is_unfinished)
+        if connection is None:
+            self._upstreams.when_capacity(chosen, self.begin)
+            return
+        self._open(connection)
+        if is_unfinished:
+            self._reserve(connection)
+
+    def _reserve(self, connection: UpstreamConnection) -> None:
+        """Keep other clients' new calls off `connection` until this call ends (see `extra_connections.py`)."""
+        if self._reserved is None and not self._is_finished and connection.reserve(self.link.peer):
+            self._reserved = connection
+
+    def _release(self) -> None:
+        reserved, self._reserved = self._reserved, None
+        if reserved is not None:
+            reserved.release()
+
+    def _begin_if_awaited(self) -> None:
+        if self._awaits_request:
+            self._awaits_request = False
             self.begin()
 
     def _on_ready(self, connection: UpstreamConnection | None) -> None:
@@ -138,8 +169,10 @@ class StreamedCall:
         self._request.add(data)
         if self.connection is None:
             self._unacknowledged_client_bytes += flow_bytes  # the client's window limits how much is buffered
+            self._begin_if_awaited()
             return
-        self.connection.send_data(self.server_stream, data)
+        if data:
+            self.connection.send_data(self.server_stream, data)
         self.credit_client(flow_bytes)
 
     def on_client_end(self) -> None:
@@ -147,6 +180,7 @@ class StreamedCall:
         self._is_client_done = True
         if self.connection is not None:
             self.connection.end_stream(self.server_stream)
+        self._begin_if_awaited()
 
     def on_client_reset(self) -> None:
         """Cancel the upstream stream, because the client has cancelled or disconnected."""
@@ -210,6 +244,7 @@ class StreamedCall:
     def on_server_reset(self, error_code: int, may_have_left: bool, reason: str) -> None:
         """Retry or fail the call after its upstream stream was reset. `reason` is set if the connection was lost."""
         self._pass_on()
+        self._release()
         self.connection = None
         if self._request.may_retry(may_have_left):
             self.begin()
@@ -223,7 +258,10 @@ class StreamedCall:
         """Return flow-control credit to the member, unless too much data is waiting for the client."""
         self._unacknowledged_server_bytes += flow_bytes
         connection = self.connection
-        if connection is None or self.link.unsent_bytes(self.stream_id) > UNSENT_BYTES:
+        if connection is None:
+            return
+        if self.link.unsent_bytes(self.stream_id) > UNSENT_BYTES:
+            self._reserve(connection)
             return
         connection.acknowledge(self.server_stream, self._unacknowledged_server_bytes)
         self._unacknowledged_server_bytes = 0
@@ -245,6 +283,8 @@ class StreamedCall:
 
     def _end(self) -> None:
         self._is_finished = True
+        self._request.drop()  # a queue of waiting calls may still refer to this one
+        self._release()
         if self.deadline_seconds:
             self._deadlines.forget(self)
 
@@ -307,37 +347,40 @@ class MemberSide:
 class RetainedRequest:
     """The body of a streamed request, kept for as long as it may have to be sent or resent."""
 
-    __slots__ = ("_chunks", "_path", "_size_bytes", "attempts")
+    __slots__ = ("_body", "_path", "attempts")
 
     def __init__(self, path: bytes) -> None:
         self._path = path
         #: None once the request can no longer be resent.
-        self._chunks: list[bytes] | None = []
-        self._size_bytes = 0
+        self._body: bytearray | None = bytearray()
         #: How many times the request has been sent.
         self.attempts = 0
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no part of the body is retained."""
+        return not self._body
+
     def add(self, data: bytes) -> None:
         """Retain a chunk, up to a limit. Before the first attempt, only the client's window limits the size."""
-        if self._chunks is None:
+        if self._body is None:
             return
-        self._chunks.append(data)
-        self._size_bytes += len(data)
-        if self._size_bytes > RETAINED_BYTES and self.attempts:
-            self._chunks = None
+        self._body += data
+        if len(self._body) > RETAINED_BYTES and self.attempts:
+            self._body = None
 
     def drop(self) -> None:
-        """Discard the request, because a member has received it."""
-        self._chunks = None
+        """Discard the request, which will not be sent again."""
+        self._body = None
 
     def take(self) -> bytes:
         """Count an attempt and return the body received so far."""
-        assert self._chunks is not None, "only a retained request is sent"
+        assert self._body is not None, "only a retained request is sent"
         self.attempts += 1
-        return b"".join(self._chunks)
+        return bytes(self._body)
 
     def may_retry(self, may_have_left: bool) -> bool:
         """Return whether the request may be sent to another member after an attempt failed."""
-        return self._chunks is not None and may_send_again(
+        return self._body is not None and may_send_again(
             reads=call_reads(self._path), attempts=self.attempts, may_have_left=may_have_left
         )

@@ -3,12 +3,14 @@
 It uses HTTP/1.1, the only version in which etcd serves these requests on a plaintext port. Bodies are streamed in both
 directions with bounded memory. Each request has a task, which is acceptable because the hot path is gRPC.
 
-A request goes only to an endpoint with a validated, open gRPC connection, and is aborted when that connection ends.
-Failover therefore follows the same health checks, and read-only requests are retried at the new endpoint.
+A request goes only to an endpoint with a validated, open gRPC connection, and is aborted when that connection fails.
+Failover therefore follows the same health checks, and read-only requests are retried at the new endpoint. If the
+connection was only retired, the request continues while the endpoint responds.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from http import HTTPStatus
 from typing import Final
 
@@ -36,6 +38,10 @@ from dualmode.urls import Url
 #: The time allowed between the failures of an endpoint's gRPC and HTTP connections.
 PROXY_LOSS_SECONDS: Final = 1.0
 
+#: The requests in flight per client connection. Each takes a socket, and HTTP/2 allows a client thousands of them.
+PROXY_HTTP_REQUESTS: Final = 512
+_TOO_MANY: Final = f"dualmode: {PROXY_HTTP_REQUESTS} HTTP requests are in flight on this connection; open another one"
+
 #: Sent in place of this proxy's ID by probes that are not looking for loops.
 _PROBE_MARK: Final = b"probe"
 
@@ -52,14 +58,29 @@ class HttpForwardRoute:
         self._upstreams = upstreams
         self._transports = transports
         self._departed_clients = departed_clients
+        #: The number of requests in flight, by the `id` of their connection's `PeerIdentity`.
+        self._in_flight: Counter[int] = Counter()
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
         exchange = Exchange(link, stream_id, head)
-        link.spawn(self._forward, exchange)
+        link.spawn(self._admit, exchange)
         return exchange
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
         """Do nothing; this route has no body limit."""
+
+    async def _admit(self, exchange: Exchange) -> None:
+        client = id(exchange.link.peer)
+        if self._in_flight[client] >= PROXY_HTTP_REQUESTS:
+            exchange.refuse(HTTPStatus.TOO_MANY_REQUESTS, _TOO_MANY, Code.RESOURCE_EXHAUSTED)
+            return
+        self._in_flight[client] += 1
+        try:
+            await self._forward(exchange)
+        finally:
+            self._in_flight[client] -= 1
+            if not self._in_flight[client]:
+                del self._in_flight[client]
 
     async def _forward(self, exchange: Exchange) -> None:
         deadline = scope_for(headers.timeout_of(exchange.head))
@@ -120,8 +141,12 @@ class HttpForwardRoute:
         async def abort_on_loss(scope: trio.CancelScope) -> None:
             nonlocal problem
             await connection.ended.wait()
-            await trio.sleep(PROXY_LOSS_SECONDS)  # after a graceful shutdown, the response may still arrive
-            problem = httpx.ReadError(f"the endpoint was lost: {connection.reason}")
+            if connection.is_retired:
+                reason = await self._upstreams.silences.until_silent(connection.target)
+            else:
+                reason = connection.reason
+                await trio.sleep(PROXY_LOSS_SECONDS)  # the response may already be on its way
+            problem = httpx.ReadError(f"the endpoint was lost: {reason}")
             scope.cancel()
 
         async with trio.open_nursery() as nursery:

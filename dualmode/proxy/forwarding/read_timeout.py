@@ -14,6 +14,7 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, ErrorCode, Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 from dualmode.proxy.forwarding.refusals import refuse
+from dualmode.proxy.observability.containment import contained
 from dualmode.rpc.timeouts import error_when_late
 
 
@@ -34,7 +35,8 @@ class ReadTimeouts:
             await trio.sleep(min(self.timeout_seconds / 4, limits.TICK_SECONDS))
             now = trio.current_time()
             for call in [call for call, due in self.waiting.items() if due <= now]:
-                call.expire()
+                with contained():
+                    call.expire()
 
 
 class _ReadTimeoutRoute:

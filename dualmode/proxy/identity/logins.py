@@ -26,6 +26,7 @@ from dualmode.proxy.forwarding.grpc_messages import client_error
 from dualmode.proxy.forwarding.retry_rule import is_stale_token
 from dualmode.proxy.identity.proxy_user import PROXY_TOKEN_SECONDS, is_wrong_password, log_in
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
+from dualmode.proxy.observability.containment import contained
 from dualmode.proxy.sharing.token_users import TOKEN_PROBE, TokenUsers
 from dualmode.runtime import log
 
@@ -178,7 +179,8 @@ class Logins:
             )
         self._known[user] = login, trio.current_time() + keep_seconds
         for call in self._waiting.pop(user):
-            call(login)
+            with contained():
+                call(login)
 
     async def _attempt(self, user: str) -> Login:
         try:

@@ -1,7 +1,10 @@
 """The proxy's LeaseKeepAlive handler, which multiplexes client streams onto one upstream stream per identity.
 
-A lease with a renewal in flight is not renewed again; the one response goes to all clients that wait for it. If the
-member is lost, unanswered renewals are resent, which is harmless.
+Each request is forwarded, because the response to an earlier one would promise more time than the lease has. If the
+member is lost, unanswered requests are resent, which is harmless.
+
+A member refuses a lease by ending the stream, without naming the lease. The clients that were waiting then continue on
+private streams, where each receives its own result.
 """
 
 from __future__ import annotations
@@ -13,13 +16,14 @@ from typing import Final, Protocol
 import trio
 from google.protobuf.message import DecodeError
 
-from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
-from dualmode.proxy.sharing.identities import Identity, identity_in, metadata_of
+from dualmode.proxy.limits import QUEUED_REQUESTS
+from dualmode.proxy.observability.containment import contained
+from dualmode.proxy.sharing.identities import Identity, Renew, identity_from, identity_in, metadata_of
 from dualmode.proxy.sharing.resumable_call import ResumableCall
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.rpc.calls import Kind, Method, ServerStream
@@ -34,16 +38,16 @@ class Client(Protocol):
 
     def send_now(self, message: bytes) -> None: ...
 
-    def end(self, error: RpcError | None = None) -> None: ...
-
 
 class _Renewal:
     """One keep-alive request of a client, and its response once that has arrived."""
 
-    __slots__ = ("client", "response")
+    __slots__ = ("client", "lease_id", "response")
 
-    def __init__(self, client: Client) -> None:
-        self.client = client
+    def __init__(self, client: Client, lease_id: int) -> None:
+        #: None once the client has left.
+        self.client: Client | None = client
+        self.lease_id = lease_id
         self.response: bytes | None = None
 
 
@@ -52,74 +56,53 @@ class KeepAlives:
 
     def __init__(self, send: Callable[[bytes], None]) -> None:
         self._send = send
-        #: The requests that wait for the next response, by lease ID.
+        #: The unanswered requests by lease ID, oldest first.
         self._waiting: dict[int, list[_Renewal]] = {}
         #: Each client's requests, oldest first. Responses are sent in this order, as a member sends them.
         self._renewals: dict[Client, deque[_Renewal]] = {}
-        #: After a refusal: the leases that are renewed one at a time to find the refused one. The first is in flight.
-        self._suspects: deque[int] = deque()
 
     def renew(self, client: Client, lease_id: int) -> None:
         """Renew a lease for `client`."""
-        renewal = _Renewal(client)
+        renewal = _Renewal(client, lease_id)
         self._renewals.setdefault(client, deque()).append(renewal)
-        waiting = self._waiting.get(lease_id)
-        if waiting is None:
-            self._waiting[lease_id] = [renewal]
-            if not self._suspects:
-                self._send_for(lease_id)
-        else:
-            waiting.append(renewal)
+        self._forward(renewal)
 
-    def awaits(self, client: Client) -> bool:
-        """Return whether `client` is still owed a response."""
-        return client in self._renewals
+    def owed_to(self, client: Client) -> int:
+        """Return the number of responses that `client` is still owed."""
+        return len(self._renewals.get(client, ()))
 
     def on_response(self, message: bytes) -> None:
         """Deliver a serialized LeaseKeepAliveResponse. Raises DecodeError if it is malformed."""
         lease_id = etcdserverpb.LeaseKeepAliveResponse.FromString(message).ID
-        answered = self._waiting.pop(lease_id, [])
-        for renewal in answered:
-            renewal.response = message
-        for client in dict.fromkeys(renewal.client for renewal in answered):
-            self._notify(client)
-        if self._suspects and self._suspects[0] == lease_id:
-            self._suspects.popleft()
-            self.resend()
+        waiting = self._waiting.get(lease_id)
+        if waiting is None:
+            return
+        renewal = waiting.pop(0)
+        if not waiting:
+            del self._waiting[lease_id]
+        renewal.response = message
+        if renewal.client is not None:
+            self._notify(renewal.client)
 
     @property
     def is_waiting(self) -> bool:
-        """Whether any renewal is unanswered."""
+        """Whether any request is unanswered, including those of clients that have left."""
         return bool(self._waiting)
 
-    def on_refusal(self) -> list[Client]:
-        """Handle a refusal that ended the upstream stream, and return the clients that asked for the refused lease.
-
-        The error does not name the lease. If several were in flight, no client is returned yet, and they are renewed
-        one at a time on the next stream.
-        """
-        if not self._suspects:
-            self._suspects.extend(self._waiting)
-            if len(self._suspects) > 1:
-                return []
-        refused = list(dict.fromkeys(renewal.client for renewal in self._waiting.pop(self._suspects.popleft())))
-        for client in refused:
-            self.leave(client)
-        # The other renewals can be sent together again; another refusal starts another search.
-        self._suspects.clear()
-        self._waiting = {lease_id: waiting for lease_id, waiting in self._waiting.items() if waiting}
-        return refused
-
     def resend(self) -> None:
-        """Send the unanswered renewals, or only the next suspect while searching for a refused lease."""
-        for lease_id in [self._suspects[0]] if self._suspects else self._waiting:
-            self._send_for(lease_id)
+        """Send the unanswered requests of the remaining clients on a new stream."""
+        self._waiting = {}
+        for queue in self._renewals.values():
+            for renewal in queue:
+                if renewal.response is None:
+                    self._forward(renewal)
 
-    def leave(self, client: Client) -> None:
-        """Remove the requests of `client`. Other clients that wait for the same leases still get their responses."""
-        self._renewals.pop(client, None)
-        for waiting in self._waiting.values():
-            waiting[:] = [renewal for renewal in waiting if renewal.client is not client]
+    def leave(self, client: Client) -> list[int]:
+        """Remove `client`, and return the leases for which it is still owed a response, in order."""
+        queue = self._renewals.pop(client, ())
+        for renewal in queue:
+            renewal.client = None
+        return [renewal.lease_id for renewal in queue]
 
     def _notify(self, client: Client) -> None:
         queue = self._renewals[client]
@@ -127,10 +110,11 @@ class KeepAlives:
             queue.popleft()
             client.send_now(response)
         if not queue:
-            del self._renewals[client]
+            self._renewals.pop(client, None)
 
-    def _send_for(self, lease_id: int) -> None:
-        self._send(etcdserverpb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
+    def _forward(self, renewal: _Renewal) -> None:
+        self._waiting.setdefault(renewal.lease_id, []).append(renewal)
+        self._send(etcdserverpb.LeaseKeepAliveRequest(ID=renewal.lease_id).SerializeToString())
 
 
 class KeepAliveService:
@@ -159,19 +143,17 @@ class KeepAliveService:
 
         Raises UNAVAILABLE if no endpoint is reachable.
         """
-        shared = await self._for(identity_in(stream.metadata))
-        shared.clients[stream] = None
-        stream.on_disconnect(shared.answered.set)
+        attachment = _Attachment(await self._for(identity_in(stream.metadata)))
+        attachment.shared.clients[stream] = attachment
         try:
             while (message := await stream.receive()) is not None:
-                shared.keep_alives.renew(stream, decode(etcdserverpb.LeaseKeepAliveRequest, message).ID)
-                await shared.call.wait_for_capacity()
-                if stream.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
-                    await stream.wait_for_capacity()
-            while stream.is_open and shared.keep_alives.awaits(stream):
-                await shared.answered.wait()
+                attachment.shared.keep_alives.renew(stream, decode(etcdserverpb.LeaseKeepAliveRequest, message).ID)
+                await attachment.shared.call.wait_for_capacity()
+                await attachment.until_owed(stream, QUEUED_REQUESTS - 1)
+                await stream.wait_for_capacity()
+            await attachment.until_owed(stream, 0)
         finally:
-            shared.leave(stream)
+            attachment.shared.leave(stream)
 
     async def _for(self, identity: Identity) -> _SharedStream:
         shared = self._shared.get(identity)
@@ -179,53 +161,78 @@ class KeepAliveService:
             connection = await ready_connection(self._upstreams)
             shared = self._shared.get(identity)  # another task may have opened it meanwhile
         if shared is None:
-            assert self._nursery is not None, "run() has started"
-            shared = self._shared[identity] = _SharedStream(self, identity, connection)
-            self._nursery.start_soon(shared.call.run)
+            shared = _SharedStream(self, identity, connection, self._users.renewal_of(identity))
+            self._shared[identity] = shared
         return shared
 
-    def open_stream(self, identity: Identity, connection: UpstreamConnection, owner: _SharedStream) -> ResumableCall:
-        """Open an upstream keep-alive stream for `identity`."""
-        return ResumableCall(
-            self._upstreams, _PATH, metadata_of(identity), connection, owner, renew=self._users.renewal_of(identity)
-        )
+    def start_call(self, owner: _SharedStream, connection: UpstreamConnection, renew: Renew | None) -> ResumableCall:
+        """Open and run the upstream stream of `owner`."""
+        assert self._nursery is not None, "run() has started"
+        call = ResumableCall(self._upstreams, _PATH, metadata_of(owner.identity), connection, owner, renew=renew)
+        self._nursery.start_soon(call.run)
+        return call
 
-    def forget(self, identity: Identity) -> None:
-        """Remove the stream of `identity`, which has ended."""
-        self._shared.pop(identity, None)
+    def forget(self, stream: _SharedStream) -> None:
+        """Let no more clients join `stream`."""
+        if self._shared.get(stream.identity) is stream:
+            del self._shared[stream.identity]
+
+
+class _Attachment:
+    """The upstream stream that currently carries a client's requests."""
+
+    def __init__(self, shared: _SharedStream) -> None:
+        self.shared = shared
+
+    async def until_owed(self, client: ServerStream, count: int) -> None:
+        """Wait until `client` is owed at most `count` responses."""
+        while client.is_open and self.shared.keep_alives.owed_to(client) > count:
+            await self.shared.changed.wait()
 
 
 class _SharedStream:
-    """The upstream keep-alive stream of one identity, and its clients. It is a `resumable_call.Owner`."""
+    """An upstream keep-alive stream of one identity, and its clients. It is a `resumable_call.Owner`."""
 
-    def __init__(self, service: KeepAliveService, identity: Identity, connection: UpstreamConnection) -> None:
+    def __init__(
+        self, service: KeepAliveService, identity: Identity, connection: UpstreamConnection, renew: Renew | None
+    ) -> None:
         self._service = service
-        self._identity = identity
-        self.clients: dict[ServerStream, None] = {}
-        self.answered = Signal()
-        self.call = service.open_stream(identity, connection, self)
+        self.identity = identity
+        self.clients: dict[ServerStream, _Attachment] = {}
+        #: Set when a response has arrived or clients have moved.
+        self.changed = Signal()
+        self._is_private = False
+        self.call = service.start_call(self, connection, renew)
         self.keep_alives = KeepAlives(self.call.send)
 
-    def leave(self, client: ServerStream) -> None:
-        """Remove a client, and end the stream if it was the last."""
-        self.keep_alives.leave(client)
+    def leave(self, client: ServerStream) -> list[int]:
+        """Remove a client, and end the stream if it was the last. Return the leases that it was waiting for."""
+        unanswered = self.keep_alives.leave(client)
         self.clients.pop(client, None)
         if not self.clients:
             self.call.end(RpcError(Code.CANCELLED, "the last keep-alive client has left"))
+        return unanswered
 
     def on_message(self, message: bytes) -> None:
         try:
             self.keep_alives.on_response(message)
         except DecodeError as cause:
             raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed keep-alive response: {cause}") from None
-        self.answered.set()
+        self.changed.set()
 
     def survives(self, error: RpcError) -> bool:
-        """End only the clients of a lease that the user may not renew; the stream is reopened for the others."""
-        if error.code is not Code.PERMISSION_DENIED or not self.keep_alives.is_waiting:
+        """Move the clients that may have caused a refusal to private streams; this one is reopened for the others."""
+        if self._is_private or not self.keep_alives.is_waiting:
             return False
-        for client in self.keep_alives.on_refusal():
-            client.end(error)
+        identity = identity_from(self.call.metadata)
+        for client in [client for client in self.clients if self.keep_alives.owed_to(client)]:
+            private = _SharedStream(self._service, identity, self.call.connection, self.call.renew)
+            private._is_private = True
+            attachment = private.clients[client] = self.clients[client]
+            attachment.shared = private
+            for lease_id in self.leave(client):
+                private.keep_alives.renew(client, lease_id)
+        self.changed.set()
         return True
 
     def on_loss(self, error: RpcError) -> None:
@@ -235,7 +242,8 @@ class _SharedStream:
         self.keep_alives.resend()
 
     def on_end(self, error: RpcError) -> None:
-        self._service.forget(self._identity)
+        self._service.forget(self)
         clients, self.clients = self.clients, {}
         for client in clients:
-            client.end(error)
+            with contained():
+                client.end(error)

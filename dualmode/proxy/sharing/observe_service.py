@@ -12,8 +12,9 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from dualmode import limits
 from dualmode.api import v3electionpb
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, LimitReached, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.forwarding import headers
@@ -21,6 +22,7 @@ from dualmode.proxy.sharing.identities import identity_in
 from dualmode.proxy.sharing.resumable_call import ResumableCall
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.rpc.calls import Kind, Method, ServerStream
+from dualmode.rpc.decode import decode
 
 PATH: Final = b"/v3electionpb.Election/Observe"
 #: Rewrites a serialized message. Raises `RpcError`.
@@ -55,8 +57,9 @@ class ObserveService:
 
     async def observe(self, stream: ServerStream) -> None:
         """Serve one client until it leaves. Raises the member's error if the call is refused."""
-        request = await stream.receive()
-        observer = _Observer(stream, self._inward(request or b""), self._outward)
+        request = await stream.receive() or b""
+        decode(v3electionpb.LeaderRequest, request)  # a member's INTERNAL error would count as its loss and be retried
+        observer = _Observer(stream, self._inward(request), self._outward)
         metadata = headers.metadata(stream.metadata.pairs, stream.metadata.is_gateway)
         connection = await ready_connection(self._upstreams)
         observer.call = ResumableCall(
@@ -68,6 +71,7 @@ class ObserveService:
             renew=self._users.renewal_of(identity_in(stream.metadata)),
             has_one_request=True,
         )
+        stream.on_drained(observer.on_drained)
         observer.on_reconnect()
         await observer.call.run()
         if observer.error is not None:
@@ -97,10 +101,17 @@ class _Observer:
         if newest > self._last_sent:
             self._last_sent = newest
             self._stream.send_now(self._outward(message))
+            if self._stream.unsent_bytes > limits.STREAM_UNSENT_BYTES:
+                self.call.pause(self._stream.peer)
+
+    def on_drained(self) -> None:
+        """Let the member continue if the client has caught up."""
+        if self._stream.unsent_bytes <= limits.STREAM_UNSENT_BYTES:
+            self.call.resume()
 
     def survives(self, error: RpcError) -> bool:
         """Return whether a member's rate limit refused to reopen the stream, which is then tried again."""
-        return self._is_resuming and error.code is Code.RESOURCE_EXHAUSTED
+        return self._is_resuming and isinstance(error, LimitReached)
 
     def on_loss(self, error: RpcError) -> None:
         self._is_resuming = True

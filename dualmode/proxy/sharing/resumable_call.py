@@ -15,22 +15,32 @@ from dualmode.client.calls import ClientStream
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
 from dualmode.errors import Code, RpcError
-from dualmode.http.interface import Pairs
+from dualmode.http.interface import ErrorCode, Pairs
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.endpoints.probing import request_head
 from dualmode.proxy.forwarding.grpc_messages import client_error
 from dualmode.proxy.forwarding.retry_rule import is_endpoint_loss, is_stale_token
-from dualmode.proxy.limits import QUEUED_REQUESTS
-from dualmode.proxy.sharing.identities import Renew, with_token
+from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS, QUEUED_REQUESTS, SILENCE_SECONDS, UNSENT_BYTES
+from dualmode.proxy.observability.containment import contained
+from dualmode.proxy.sharing.identities import Renew, identity_from, token_in, with_token
+from dualmode.proxy.sharing.token_users import probe_token
+from dualmode.runtime import log
 from dualmode.runtime.waking import Signal, WakeUp
 
 #: How long a stream waits for another member. A client that set `hasleader` waits about as long as it would at a
 #: leaderless member.
 PROXY_STREAM_LOST_SECONDS: Final = 60.0
 PROXY_STREAM_LEADERLESS_SECONDS: Final = 10.0
+#: A stream that stays open this long was accepted, because health checks leave a frozen member sooner.
+_ACCEPTED_SECONDS: Final = 2 * SILENCE_SECONDS
 #: The delay before each attempt to reopen a stream.
 PROXY_STREAM_PAUSE_SECONDS: Final = 0.1
+
+#: UNAVAILABLE makes clients reopen their streams.
+_BUG: Final = RpcError(Code.UNAVAILABLE, "dualmode: the stream failed because of an internal error in the proxy")
+
+_log = log.get("proxy")
 
 
 class Owner(Protocol):
@@ -69,7 +79,7 @@ class ResumableCall:
         renew: Renew | None = None,
         has_one_request: bool = False,
     ) -> None:
-        """Start the call on `connection`, which must be able to open a stream."""
+        """Start the call on `connection`, or as after a lost member if that cannot open a stream."""
         self._has_one_request = has_one_request
         self._upstreams = upstreams
         self._cluster_generation = upstreams.cluster_generation
@@ -79,6 +89,8 @@ class ResumableCall:
         self.renew = renew
         self._owner = owner
         self._unsent: list[bytes] = []
+        self._unsent_bytes = 0
+        self._reserved: UpstreamConnection | None = None
         self._wake = WakeUp()
         self._capacity = Signal()
         self._scope = trio.CancelScope()
@@ -90,18 +102,35 @@ class ResumableCall:
 
     def _begin(self, connection: UpstreamConnection) -> ClientStream:
         call = ClientStream(connection)
-        call.start(request_head(connection.target, self._path).plus(*self.metadata))
+        if connection.can_open_stream:
+            call.start(request_head(connection.target, self._path).plus(*self.metadata))
+        else:
+            call.on_reset(ErrorCode.REFUSED_STREAM, False, "its connection has no free stream")
         return call
 
     def send(self, message: bytes) -> None:
         """Queue a message. Callers apply back-pressure with `wait_for_capacity`."""
         self._unsent.append(message)
+        self._unsent_bytes += len(message)
         self._wake.set()
 
     async def wait_for_capacity(self) -> None:
         """Wait until the queue is below its limit or the call has ended."""
-        while len(self._unsent) > QUEUED_REQUESTS and not self.is_over:
+        while (len(self._unsent) > QUEUED_REQUESTS or self._unsent_bytes > UNSENT_BYTES) and not self.is_over:
             await self._capacity.wait()
+
+    def pause(self, client: object) -> None:
+        """Make the member hold back its messages until `resume`, because the only client is not reading them."""
+        self._call.pause()
+        if self._reserved is None and self.connection.reserve(client):
+            self._reserved = self.connection
+
+    def resume(self) -> None:
+        """Undo `pause`."""
+        self._call.resume()
+        reserved, self._reserved = self._reserved, None
+        if reserved is not None:
+            reserved.release()
 
     def end(self, error: RpcError) -> None:
         """End the call permanently and notify the owner."""
@@ -109,23 +138,35 @@ class ResumableCall:
             self.is_over = True
             self._capacity.set()
             self._scope.cancel()
-            self._call.cancel()
+            self._cancel()
             self._owner.on_end(error)
 
+    def _cancel(self) -> None:
+        self._call.cancel()
+        if self._reserved is not None:
+            self.resume()
+
     async def run(self) -> None:
-        """Drive the call, reopening it as necessary, until it ends permanently."""
+        """Drive the call, reopening it as necessary, until it ends permanently. A bug ends only this call."""
         error = RpcError(Code.CANCELLED, "the proxy is closing")
         try:
             with self._scope:
                 is_lost = True
                 while is_lost and not self.is_over:
+                    opened_at = trio.current_time()
                     error, is_lost = await self._serve()
-                    self._call.cancel()
+                    if self.connection.is_retired_by_server or trio.current_time() - opened_at > _ACCEPTED_SECONDS:
+                        self._lost_at = math.inf  # an idle stream gets no message that would end its last outage
+                    self._cancel()
                     if is_lost:
                         self._owner.on_loss(error)
                         is_lost = await self._resume()
+        except Exception:
+            _log.exception("a stream failed; this is a bug in dualmode, please report it")
+            error = _BUG
         finally:
-            self.end(error)
+            with contained():
+                self.end(error)
 
     async def _serve(self) -> tuple[RpcError, bool]:
         """Exchange messages until the upstream stream ends. Return the error and whether the call can be resumed."""
@@ -149,19 +190,33 @@ class ResumableCall:
     def _can_resume(self, error: CallError) -> bool:
         if is_stale_token(error.message):
             return self.renew is not None
-        return is_endpoint_loss(error) or self._owner.survives(error)
+        return is_endpoint_loss(error) or self._owner.survives(client_error(error))
 
     async def _leave(self, scope: trio.CancelScope) -> None:
-        """Cancel `scope` when the proxy leaves the endpoint, even if the endpoint would keep the stream open."""
+        """Cancel `scope` when the proxy leaves the endpoint, even if the endpoint would keep the stream open.
+
+        A stream outlives its token, but could not be reopened with it. It then stays for as long as the member allows.
+        """
         await self.connection.leaving.wait()
-        scope.cancel()
+        if not (self.connection.is_retired_by_server and await self._has_stale_token()):
+            scope.cancel()
+
+    async def _has_stale_token(self) -> bool:
+        identity = identity_from(self.metadata)
+        if self.renew is None and token_in(identity):
+            with trio.move_on_after(CALL_TIMEOUT_SECONDS):
+                try:
+                    await probe_token(self._upstreams, identity)
+                except RpcError as error:
+                    return is_stale_token(error.message)
+        return False
 
     async def _write(self) -> None:
         try:
             while True:
                 await self._wake.wait()
                 while self._unsent:
-                    messages, self._unsent = self._unsent, []
+                    messages, self._unsent, self._unsent_bytes = self._unsent, [], 0
                     for message in messages:
                         await self._call.send(message)
                     self._capacity.set()
@@ -190,7 +245,7 @@ class ResumableCall:
                     continue
                 if self._upstreams.cluster_generation != self._cluster_generation:
                     return False
-                self._unsent.clear()
+                self._unsent, self._unsent_bytes = [], 0
                 self._capacity.set()
                 self.connection = connection
                 self._call = self._begin(connection)

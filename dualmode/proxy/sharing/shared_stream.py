@@ -9,12 +9,14 @@ from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb
 from dualmode.client.connection import UpstreamConnection
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, LimitReached, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.limits import QUEUED_REQUESTS
 from dualmode.proxy.sharing.identities import Identity, Renew, identity_from, metadata_of
 from dualmode.proxy.sharing.resumable_call import ResumableCall
 from dualmode.proxy.sharing.shared_watches import SharedWatches
 from dualmode.proxy.sharing.watches import ClientStream
+from dualmode.runtime.waking import Signal
 
 _PATH: Final = b"/etcdserverpb.Watch/Watch"
 
@@ -38,12 +40,26 @@ class SharedStream:
         self.key: Identity | None = None
         self.call = ResumableCall(upstreams, _PATH, metadata_of(identity), connection, self, renew=renew)
         self._on_end = on_end
+        self._caught_up = Signal()
         self.watches = SharedWatches(self.call.send, on_message)
 
     def use_on_resume(self, identity: Identity, renew: Renew | None) -> None:
         """Use `identity`, a newer valid login of the same user, the next time the stream is reopened."""
         self.call.renew = renew or self.call.renew
         self.call.metadata = metadata_of(identity)
+
+    async def wait_for_capacity(self) -> None:
+        """Wait, after a client's request, while the member has too many creations to answer.
+
+        Each waiting client then gets to send another request, so a flood from one delays the others only briefly.
+        """
+        await self.call.wait_for_capacity()
+        if self.watches.unanswered > QUEUED_REQUESTS and not self.call.is_over:
+            await self._caught_up.wait()
+
+    def _wake_if_caught_up(self) -> None:
+        if self._caught_up.is_awaited and self.watches.unanswered <= QUEUED_REQUESTS:
+            self._caught_up.set()
 
     def leave(self, client: ClientStream) -> None:
         """Remove a client, and end the stream if it was the last."""
@@ -60,10 +76,11 @@ class SharedStream:
             self.watches.on_response(message)
         except DecodeError as cause:
             raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed watch response: {cause}") from None
+        self._wake_if_caught_up()
 
     def survives(self, error: RpcError) -> bool:
         """Return whether a member's rate limit refused to reopen the stream, which is then tried again."""
-        return self._is_resuming and error.code is Code.RESOURCE_EXHAUSTED
+        return self._is_resuming and isinstance(error, LimitReached)
 
     def on_loss(self, error: RpcError) -> None:
         self.watches.interrupt(error)
@@ -72,7 +89,9 @@ class SharedStream:
         self.identity = identity_from(self.call.metadata)
         self._is_resuming = True
         self.watches.resend()
+        self._wake_if_caught_up()
 
     def on_end(self, error: RpcError) -> None:
         self._on_end()
+        self._caught_up.set()
         self.watches.lost(error)

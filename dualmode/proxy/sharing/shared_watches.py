@@ -12,7 +12,7 @@ another separate watch. Both have then delivered everything up to that revision 
 
 A watch that is behind, or starts at a future revision, blocks progress responses for its whole upstream stream. A
 client that is kept waiting by this, or that creates such a future watch (`on_future`), is moved to a private stream
-with `take_over`.
+with `take_over`. So is a client whose requests a member might refuse for the whole stream (see `watch_service.py`).
 
 Responses that the proxy generates itself, such as the cancellation of a shared watch or a duplicate ID error, need the
 current revision in their header. The proxy obtains it by creating a watch and cancelling it immediately.
@@ -35,6 +35,7 @@ from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.proxy.limits import QUEUED_REQUESTS
+from dualmode.proxy.observability.containment import contained
 from dualmode.proxy.sharing.responses import refused
 from dualmode.proxy.sharing.subscriptions import Subscriptions
 from dualmode.proxy.sharing.upstream_responses import UpstreamResponses
@@ -67,6 +68,11 @@ class SharedWatches:
     def upstream_watches(self) -> int:
         """The number of watches at the member."""
         return len(self._subscriptions.upstream.by_id)
+
+    @property
+    def unanswered(self) -> int:
+        """The number of creations that the member has yet to answer."""
+        return len(self._subscriptions.upstream.creating)
 
     @property
     def client_watches(self) -> int:
@@ -159,4 +165,5 @@ class SharedWatches:
         for stream in streams:
             stream.is_gone = True
             stream.watches.clear()
-            stream.client.end(error)
+            with contained():
+                stream.client.end(error)

@@ -38,6 +38,13 @@ TOKEN_PROBE: Final = etcdserverpb.RangeRequest(key=b"\0", serializable=True, cou
 _NO_RESPONSE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED)
 
 
+async def probe_token(upstreams: Upstreams, identity: Identity) -> None:
+    """Make a cheap read as `identity`. Raises RpcError, which is PERMISSION_DENIED only if the token is valid."""
+    # This is not a client's call, so it records no endpoint in the access log.
+    forward = MessageForward(upstreams, on_endpoint=lambda endpoint: None)
+    await forward.unary(_RANGE, CallMetadata(metadata_of(identity)), TOKEN_PROBE)
+
+
 class TokenUsers:
     """The users of known tokens, and the proxy's implementation of `etcdserverpb.Auth/Authenticate`."""
 
@@ -45,11 +52,10 @@ class TokenUsers:
         """`on_login` is called with the token of each client login."""
         self._on_login = on_login
         self._forward = MessageForward(upstreams)
-        #: Token checks are not client calls, so they record no endpoint in the access log.
-        self._own = MessageForward(upstreams, on_endpoint=lambda endpoint: None)
+        self._upstreams = upstreams
         self._users: dict[str, str] = {}
         self._renewals: dict[str, Renew] = {}
-        #: When a member last accepted each token.
+        #: When a member last accepted each of the known tokens.
         self._accepted_at: dict[str, float] = {}
 
     def methods(self) -> list[Method]:
@@ -105,7 +111,7 @@ class TokenUsers:
         if now - self._accepted_at.get(token, -_ACCEPTED_SECONDS) < _ACCEPTED_SECONDS:
             return None
         try:
-            await self._own.unary(_RANGE, CallMetadata(metadata_of(identity)), TOKEN_PROBE)
+            await probe_token(self._upstreams, identity)
         except RpcError as error:
             if error.code in _NO_RESPONSE:
                 raise
@@ -115,5 +121,6 @@ class TokenUsers:
                 return await self.refusal(identity, attempts - 1)
             if error.code is not Code.PERMISSION_DENIED:
                 return RpcError(error.code, error.message)
-        self._accepted_at[token] = now
+        if token in self._users:  # without authentication, members accept any string
+            self._accepted_at[token] = now
         return None

@@ -122,6 +122,8 @@ class UpstreamResponses:
         upstream = self._subscriptions.upstream.take_created(message.watch_id, message.canceled)
         if upstream is None:
             return
+        if not message.canceled:
+            self._subscriptions.upstream.confirmed_revision = response.revision
         if upstream.on_head is not None:
             self._subscriptions.upstream.forget(upstream)
             upstream.on_head(response.head)
@@ -192,13 +194,14 @@ class UpstreamResponses:
         if not response.newest:
             upstream.position = max(upstream.position, response.revision)
             for watch in upstream.members:  # a progress notification
-                if watch.floor <= response.revision:
-                    watch.stream.client.send_now(response.addressed(watch.watch_id))
+                client = watch.stream.client
+                if watch.floor <= response.revision and client.unsent_bytes <= limits.WATCH_STREAM_UNSENT_BYTES:
+                    client.send_now(response.addressed(watch.watch_id))
             return
         kind = upstream.kind
         is_group = self._subscriptions.upstream.groups.get(kind) is upstream
         if is_group and self._subscriptions.upstream.is_awaited(kind):
-            upstream.recent.append(response)
+            self._subscriptions.upstream.keep_recent(upstream, response)
         for batch in upstream.batches():
             if not is_whole or not self._delivery.deliver_to_all(batch, response):
                 for watch in batch.watches:

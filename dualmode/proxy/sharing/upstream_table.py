@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections import Counter
 from collections.abc import Callable
 
 from dualmode.api import etcdserverpb
+from dualmode.proxy.sharing.responses import Response
 from dualmode.proxy.sharing.watches import Kind, UpstreamWatch
 
 
@@ -41,6 +44,9 @@ class UpstreamTable:
         self.ungrouped: dict[Kind, dict[UpstreamWatch, None]] = {}
         #: The unanswered creations, oldest first, which is the order in which the member answers.
         self.creating: dict[UpstreamWatch, None] = {}
+        self._creating_kinds: Counter[Kind] = Counter()
+        #: The revision of the latest confirmed creation. No later one has an older revision.
+        self.confirmed_revision = 0
         #: The cancellations in flight that a client waits for, by upstream watch ID.
         self.ending: dict[int, UpstreamWatch] = {}
 
@@ -50,6 +56,7 @@ class UpstreamTable:
         self._next_id += 1
         self.by_id[upstream.id] = upstream
         self.creating[upstream] = None
+        self._creating_kinds[kind] += 1
         create = etcdserverpb.WatchCreateRequest()
         create.CopyFrom(request)
         create.watch_id = upstream.id
@@ -68,11 +75,14 @@ class UpstreamTable:
                 return None
             upstream = next(iter(self.creating))
         del self.creating[upstream]
+        self._creating_kinds[upstream.kind] -= 1
+        if not self._creating_kinds[upstream.kind]:
+            del self._creating_kinds[upstream.kind]
         return upstream
 
     def is_awaited(self, kind: Kind) -> bool:
         """Return whether a watch of this kind is being created and may join the group."""
-        return any(upstream.kind == kind for upstream in self.creating)
+        return kind in self._creating_kinds
 
     def cancel(self, upstream: UpstreamWatch) -> None:
         """Cancel a watch at the member and remove it from the table."""
@@ -145,6 +155,12 @@ class UpstreamTable:
             self.mark_ungrouped(upstream)
         else:
             self.groups[upstream.kind] = upstream
+
+    def keep_recent(self, group: UpstreamWatch, response: Response) -> None:
+        """Buffer a group's response for the watches that are being created, and drop those that none of them needs."""
+        recent = group.recent
+        del recent[: bisect_right(recent, self.confirmed_revision, key=lambda buffered: buffered.newest)]
+        recent.append(response)
 
     def forget_recent(self, kind: Kind) -> None:
         """Discard a group's buffered responses if no watch is waiting to join it."""

@@ -1,4 +1,8 @@
-"""The proxy's Watch handler, which multiplexes client streams onto one upstream stream per user."""
+"""The proxy's Watch handler, which multiplexes client streams onto one upstream stream per user.
+
+A member ends a whole stream for a request that is too large or that it cannot parse, and limits the watches on a
+stream. A client that could run into any of these first moves to a private stream, where only it is affected.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +10,7 @@ from contextlib import suppress
 from typing import Final, Protocol
 
 import trio
+from google.protobuf.unknown_fields import UnknownFieldSet
 
 from dualmode import limits
 from dualmode.api import etcdserverpb
@@ -13,6 +18,8 @@ from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
+from dualmode.proxy.limits import SHARED_REQUEST_BYTES
+from dualmode.proxy.observability.containment import contained
 from dualmode.proxy.sharing.identities import (
     Identity,
     Renew,
@@ -33,6 +40,9 @@ from dualmode.runtime.waking import Signal
 PROXY_PROGRESS_SECONDS: Final = 10.0
 #: The interval between repeated progress requests while a client waits. Members drop those that arrive too early.
 PROXY_PROGRESS_RETRY_SECONDS: Final = 1.0
+#: The watches on a shared stream at which a client that adds more leaves it. The rest of a member's limit is kept for
+#: watches that are being recreated.
+PROXY_SHARED_WATCHES: Final = limits.WATCHERS_PER_STREAM // 2
 
 
 class WatchRewriting(Protocol):
@@ -83,10 +93,11 @@ class SharedWatchService:
                 is_due = trio.current_time() - noted_at > PROXY_PROGRESS_SECONDS
                 noted_at = trio.current_time() if is_due else noted_at
                 for shared in (*self._shared.values(), *self._private):
-                    for client in shared.watches.retry_progress():
-                        self._nursery.start_soon(self._isolate_if_authenticated, client)
-                    if is_due:
-                        shared.watches.note_progress()
+                    with contained():
+                        for client in shared.watches.retry_progress():
+                            self._nursery.start_soon(self._isolate_if_authenticated, client)
+                        if is_due:
+                            shared.watches.note_progress()
 
     async def watch(self, stream: ServerStream) -> None:
         """Serve one client until it leaves. Raises UNAVAILABLE if no endpoint is reachable."""
@@ -105,7 +116,7 @@ class SharedWatchService:
         try:
             while (message := await stream.receive()) is not None:
                 await self._handle(attachment, client, message)
-                await attachment.shared.call.wait_for_capacity()
+                await attachment.shared.wait_for_capacity()
                 # Stop reading the requests of a client that is not reading the responses.
                 while stream.is_open and stream.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
                     await changed.wait()
@@ -123,7 +134,7 @@ class SharedWatchService:
         attachment = self._attachments.get(client)
         if attachment is None or attachment.shared.watches.has_one_client:
             return
-        with suppress(RpcError):
+        with contained(), suppress(RpcError):
             await attachment.renew_token()
             if await self._users.refusal(attachment.identity) is None:
                 self._isolate(client)
@@ -131,16 +142,16 @@ class SharedWatchService:
     def _isolate(self, client: ClientStream) -> None:
         """Give a client a private upstream stream.
 
-        If the client is alone on its stream, that stream becomes private. Otherwise the client moves to a new stream on
-        the same connection, or stays if the connection has no capacity.
+        If the client is alone on its stream, that stream becomes private. Otherwise the client moves to a new one.
         """
         attachment = self._attachments.get(client)
         if attachment is None or client.is_gone:  # its task may not have noticed the end yet
             return
+        attachment.is_isolated = True
         shared = attachment.shared
         if shared.watches.has_one_client:
             self._make_private(shared)
-        elif shared.call.connection.can_open_stream:
+        else:
             private = attachment.shared = self._open_private(attachment.identity, shared.call.connection)
             private.watches.take_over(shared.watches, client)
 
@@ -159,6 +170,8 @@ class SharedWatchService:
             if self._inside is not None:
                 self._inside.on_create(request.create_request)
             refusal = await self._refusal(attachment, client)
+            if not attachment.is_isolated:
+                self._isolate_if_needed(attachment.shared, client, request.create_request)
             if refusal is None:
                 attachment.shared.watches.create(client, request.create_request)
             else:
@@ -167,6 +180,16 @@ class SharedWatchService:
             attachment.shared.watches.cancel(client, request.cancel_request.watch_id)
         elif kind == "progress_request":
             attachment.shared.watches.request_progress(client)
+
+    def _isolate_if_needed(
+        self, shared: SharedStream, client: ClientStream, request: etcdserverpb.WatchCreateRequest
+    ) -> None:
+        if shared.watches.upstream_watches >= PROXY_SHARED_WATCHES:
+            self._make_private(shared)  # new clients share a new stream
+        # Each of a client's watches needs its own upstream watch again after a pause.
+        is_crowded = shared.watches.upstream_watches + len(client.watches) >= PROXY_SHARED_WATCHES
+        if is_crowded or request.ByteSize() > SHARED_REQUEST_BYTES or len(UnknownFieldSet(request)):
+            self._isolate(client)
 
     async def _refusal(self, attachment: _Attachment, client: ClientStream) -> RpcError | None:
         """Return why a client may not create a watch on a stream opened with another token, or None if it may.
@@ -194,7 +217,7 @@ class SharedWatchService:
             return
         old = attachment.shared
         self._make_private(old)
-        new = await self._for(attachment.identity)
+        new = await self._for(attachment.identity, is_isolated=attachment.is_isolated)
         if attachment.shared is old and not client.is_gone:
             attachment.shared = new
             new.watches.take_over(old.watches, client)
@@ -202,8 +225,8 @@ class SharedWatchService:
             if stream.watches.is_empty:
                 stream.end()
 
-    async def _for(self, identity: Identity) -> SharedStream:
-        if not self._shares:
+    async def _for(self, identity: Identity, *, is_isolated: bool = False) -> SharedStream:
+        if is_isolated or not self._shares:
             return self._open_private(identity, await ready_connection(self._upstreams))
         user = self._users.user_of(identity)
         key = identity if user is None else of_user(identity, user)
@@ -249,7 +272,8 @@ class SharedWatchService:
     def _make_private(self, stream: SharedStream) -> None:
         """Keep a stream for its current clients, and let no others join."""
         self._forget(stream)
-        self._private.add(stream)
+        if not stream.call.is_over:
+            self._private.add(stream)
 
     def _forget(self, stream: SharedStream) -> None:
         """Remove a stream from the tables, so that no client joins it."""
@@ -261,12 +285,14 @@ class SharedWatchService:
 class _Attachment:
     """A client's identity and the upstream stream that currently carries its watches."""
 
-    __slots__ = ("identity", "renew", "shared")
+    __slots__ = ("identity", "is_isolated", "renew", "shared")
 
     def __init__(self, identity: Identity, renew: Renew | None, shared: SharedStream) -> None:
         self.identity = identity
         self.renew = renew
         self.shared = shared
+        #: Whether the client has a private stream and must keep one.
+        self.is_isolated = False
 
     async def renew_token(self) -> None:
         """Replace a token that the proxy obtained for this client if it is no longer valid. Raises RpcError."""

@@ -45,7 +45,7 @@ class Member:
             link.end_stream(stream_id, self.trailers)
 
 
-async def asked_twice(member: Member) -> FakeLink:
+async def asked_twice(member: Member, request: bytes = REQUEST) -> FakeLink:
     """Send the same request on streams 1 and 3, and return the client's link."""
     upstreams: Any = FakeUpstreams()
     watches = SharedWatchService(upstreams, TokenUsers(upstreams))
@@ -54,7 +54,7 @@ async def asked_twice(member: Member) -> FakeLink:
         await nursery.start(watches.run)
         route = CachedRangeRoute(Whole(member.answer), watches, 10 * limits.MIB)
         for stream_id in (1, 3):
-            route.serve(link, stream_id, grpc_head(RANGE), REQUEST)
+            route.serve(link, stream_id, grpc_head(RANGE), request)
         nursery.cancel_scope.cancel()
     return link
 
@@ -119,3 +119,9 @@ async def test_a_failed_or_invalid_response_is_not_cached(member: Member) -> Non
     link = await asked_twice(member)
     assert member.calls == 2
     assert link.answer(1).body == link.answer(3).body == b"".join(member.chunks)
+
+
+async def test_a_large_request_is_not_cached_because_its_watch_could_end_the_shared_stream() -> None:
+    member = Member([ANSWER])
+    await asked_twice(member, frame(pb.RangeRequest(key=bytes(100_000), serializable=True).SerializeToString()))
+    assert member.calls == 2

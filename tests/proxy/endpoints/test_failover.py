@@ -26,11 +26,12 @@ class Connection:
     """A fake connection to an endpoint, which the test closes."""
 
     reason = "lost"
+    reserved_for = None
 
     def __init__(self, target: Url) -> None:
         self.target = target
         self.received_at = trio.current_time()
-        self.leaving = trio.Event()
+        self.leaving = self.ended = trio.Event()
         self.is_cut = False
         self.can_open_stream = True
         self.waiting: list[Callable[[], None]] = []

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from dualmode.client.calls import CLIENT_UNSENT_BYTES
-from dualmode.client.channel import Channel
+from dualmode.client.channel import Channel, open_channel
 from dualmode.client.status import CallError
 from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
@@ -18,13 +18,15 @@ from dualmode.http.interface import ErrorCode, Fields, RequestHead
 from dualmode.http.native import ClientConnection, Http2Options, ServerConnection
 from dualmode.http.options import HTTP2_STREAM_WINDOW_BYTES
 from dualmode.http.routing import Link, Sink
+from dualmode.proxy.endpoints import extra_connections
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.retry_rule import ATTEMPTS
 from dualmode.proxy.limits import UNSENT_BYTES
 from dualmode.proxy.start import PROXY_CONNECTION_WINDOW_BYTES, PROXY_STREAM_WINDOW_BYTES
 from dualmode.rpc.grpc.framing import frame
 from dualmode.urls import parse_address
-from tests.edge.peers import serving, until
+from tests.edge.peers import H2Peer, dial, serving, until
 from tests.edge.toy import Echo, Notes, Streamed, Whole
 from tests.proxy.mock_members import forwarding_to, upstreams_to
 
@@ -142,7 +144,7 @@ async def test_streams_pass_both_ways_with_large_messages() -> None:
             assert await stream.receive() is None
 
 
-async def test_concurrent_calls_share_one_upstream_connection() -> None:
+async def test_the_concurrent_streams_of_a_client_share_one_upstream_connection() -> None:
     async with proxied() as (channel, (member,), _, _):
         answers: list[bytes] = []
 
@@ -155,7 +157,7 @@ async def test_concurrent_calls_share_one_upstream_connection() -> None:
             for number in range(300):
                 nursery.start_soon(call, number)
         assert sorted(answers) == sorted(b"%d" % number for number in range(300))
-        assert member.server.accepted == 1
+        assert member.server.accepted == 2  # the first connection takes no unfinished requests
 
 
 async def test_a_cancelled_call_is_cancelled_at_the_member() -> None:
@@ -354,3 +356,78 @@ async def test_calls_beyond_the_members_stream_limit_get_another_connection() ->
             assert len(server.connections) == 3
             for parked in member.parked:
                 parked.link.respond(parked.stream_id, HEAD, frame(b""), DONE)
+
+
+@asynccontextmanager
+async def neighbours(member: Member, options: Http2Options) -> AsyncIterator[tuple[Channel, str, Upstreams]]:
+    """Yield a channel to a proxy, and the proxy's address for more clients. `options` are the member's limits."""
+    async with serving(member.mux(), http2=options) as (member.server, address):
+        upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(OPTIONS), 1.0)
+        async with forwarding_to(upstreams) as (channel, proxy):
+            assert await _who(channel) == member.name
+            yield channel, proxy._listeners[0].address, upstreams
+
+
+async def start_uploads(address: str, count: int) -> H2Peer:
+    """Connect a client that sends 16,000 bytes of each of `count` requests, and never the rest."""
+    peer = H2Peer(await dial(address))
+    for _ in range(count):
+        stream_id = peer.open(PUT.encode(), (b"content-type", b"application/grpc"), end=False)
+        peer.h2.send_data(stream_id, frame(bytes(100_000))[:16_000])
+    await peer.flush()
+    return peer
+
+
+async def test_unfinished_requests_do_not_use_up_the_members_limit_for_other_clients() -> None:
+    member = Member(b"m")
+    async with neighbours(member, Http2Options(gathered_bytes=65_000)) as (channel, address, upstreams):
+        uploader = await start_uploads(address, 4)
+        await until(lambda: upstreams.calls == 5)
+        with await channel.stream(PUT) as call:
+            await call.send(bytes(40_000))
+            await call.close_send()
+            assert [message async for message in call] == [bytes(40_000), b"m"]
+        await uploader.stream.aclose()
+
+
+async def test_clients_share_reserved_connections_beyond_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(extra_connections, "PROXY_RESERVED_CONNECTIONS", 2)
+    member = Member(b"m")
+    async with neighbours(member, Http2Options()) as (_, address, upstreams):
+        peers = [await start_uploads(address, 2) for _ in range(4)]
+        await until(lambda: upstreams.calls == 1 + 2 * len(peers))
+        assert upstreams.ready is not None
+        assert (len(member.server.connections), upstreams.ready.open_streams) == (3, 0)
+
+
+async def test_unread_responses_do_not_use_up_the_members_limit_for_other_clients() -> None:
+    member, large = Member(b"m"), bytes(3 * PROXY_STREAM_WINDOW_BYTES)
+    async with neighbours(member, Http2Options(queued_bytes=100_000)) as (channel, address, upstreams):
+        member.behaviour = lambda link, stream_id, head, body: link.respond(stream_id, HEAD, frame(large), DONE)
+        first, peer = upstreams.ready, H2Peer(await dial(address))
+        assert first is not None
+        peer.h2.send_data(
+            peer.open(RANGE.encode(), (b"content-type", b"application/grpc"), end=False), frame(b""), True
+        )
+        await peer.flush()
+        await until(lambda: first.reserved_for is not None)
+        assert await channel.unary(RANGE, b"") == large
+        await peer.stream.aclose()
+        await until(lambda: first.reserved_for is None)
+
+
+@pytest.mark.plain
+async def test_a_bug_in_one_call_does_not_fail_the_others_on_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    member = Member(b"m")
+    async with neighbours(member, Http2Options()) as (channel, address, _), trio.open_nursery() as nursery:
+        member.behaviour = member.park
+        nursery.start_soon(channel.unary, PUT, b"waits")
+        await until(lambda: bool(member.parked))
+        member.behaviour = member.answer
+        with monkeypatch.context() as patch:
+            patch.setattr(headers, "grpc_trailers", lambda trailers: 1 / 0)
+            async with open_channel(f"http://{address}") as other:
+                with pytest.raises(CallError) as raised:
+                    await other.unary(PUT, b"fails")
+        assert raised.value.code is Code.INTERNAL
+        member.parked[0].link.respond(member.parked[0].stream_id, HEAD, frame(b""), DONE)

@@ -27,6 +27,7 @@ class FakeMember:
 
     scheme = b"http"
     problem = "nobody is there"
+    reserved_for = None
 
     def __init__(self) -> None:
         self.ready: FakeMember | None = self
@@ -59,8 +60,11 @@ class FakeMember:
 
     after_read = at_flush
 
-    def with_capacity(self, full: FakeMember) -> None:
-        """Return None; there is no other connection."""
+    def for_client(self, first: FakeMember, client: object, *, is_unfinished: bool) -> FakeMember | None:
+        return self if self.can_open_stream else None
+
+    def reserve(self, client: object) -> bool:
+        return False
 
     def when_capacity(self, full: FakeMember, call: Callable[[], None]) -> None:
         self._calls.append(call)

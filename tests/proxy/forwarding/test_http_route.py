@@ -10,22 +10,26 @@ from typing import Any
 
 import pytest
 import trio
+from trio.testing import MockClock, wait_all_tasks_blocked
 
 from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.server import Server
 from dualmode.http.h1.connection import HALF_CLOSED_SECONDS
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, Sink
-from dualmode.proxy.endpoints.connecting import HttpTransports
+from dualmode.proxy.endpoints.connecting import PROXY_IDLE_HTTP_CONNECTIONS, HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.forwarding import http_route
 from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.http_exchange import Exchange
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
 from dualmode.proxy.forwarding.retry_rule import ATTEMPTS
+from dualmode.proxy.limits import SILENCE_SECONDS
 from dualmode.urls import parse_address
 from tests.edge.peers import H2Peer, dial, get, read_all, serving, until
 from tests.edge.toy import OK, Notes, Streamed, Whole, echo
 from tests.proxy.mock_members import transports, upstreams_to
+from tests.rpc.fake_link import FakeLink
 
 
 class Member:
@@ -87,7 +91,7 @@ async def proxied(
     members = [Member(b"m%d" % number) for number in range(count)]
     async with AsyncExitStack() as stack:
         for member in members:
-            member.server, address = await stack.enter_async_context(serving(member.mux()))
+            member.server, address = await stack.enter_async_context(serving(member.mux(), time_limit_seconds=60))
             member.url = f"http://{address}"
         upstreams = upstreams_to([parse_address(member.url) for member in members])
         nursery = await stack.enter_async_context(trio.open_nursery())
@@ -96,7 +100,7 @@ async def proxied(
         departed_clients = DepartedClients()
         nursery.start_soon(departed_clients.run)
         mux = MuxBuilder().fallback(HttpForwardRoute(upstreams, clients, departed_clients)).build()
-        _, address = await stack.enter_async_context(serving(mux))
+        _, address = await stack.enter_async_context(serving(mux, time_limit_seconds=60))
         yield address, members, upstreams
         nursery.cancel_scope.cancel()
 
@@ -351,8 +355,67 @@ async def test_upstream_connections_are_reopened_when_certificates_change() -> N
     target = parse_address("https://127.0.0.1:1")
     async with HttpTransports(tls, 1.0, 0.0) as to_members:
         context = ssl.create_default_context()
-        async with to_members.to(target) as first, to_members.to(target) as second:
+        async with to_members.to(target) as first:
+            pass
+        async with to_members.to(target) as second:
             assert first is second
         context = ssl.create_default_context()
         async with to_members.to(target) as third:
             assert third is not first
+
+
+async def test_connections_are_reused_while_many_others_are_busy() -> None:
+    async with proxied() as (address, (member,), _):
+        peer = H2Peer(await dial(address))
+        for _ in range(PROXY_IDLE_HTTP_CONNECTIONS + 1):
+            peer.open(b"/park")
+        await peer.flush()
+        await until(lambda: len(member.sinks) > PROXY_IDLE_HTTP_CONNECTIONS)
+        before = member.server.accepted
+        for _ in range(5):
+            assert await peer.request(b"/a") == (203, b"m0")
+        assert member.server.accepted - before <= 2  # a connection is returned just after its response has left
+
+
+async def test_the_requests_in_flight_are_limited_for_each_client(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http_route, "PROXY_HTTP_REQUESTS", 2)
+    async with proxied() as (address, (member,), _):
+        greedy = H2Peer(await dial(address))
+        for _ in range(2):
+            greedy.open(b"/park")
+        await greedy.flush()
+        await until(lambda: len(member.sinks) == 2)
+        assert (await greedy.request(b"/a"))[0] == 429
+        assert await H2Peer(await dial(address)).request(b"/a") == (203, b"m0")
+
+
+async def test_an_upload_in_tiny_chunks_is_forwarded_in_few_and_can_be_repeated() -> None:
+    link = FakeLink()
+    exchange = Exchange(link, 1, RequestHead(b"POST", b"http", b"here", b"/v3/kv/range", ()))
+    for _ in range(50_000):
+        exchange.on_data(b"ab", 3)  # with padding
+    exchange.on_end(())
+    for _ in range(2):
+        chunks = [chunk async for chunk in exchange.body()]
+        assert (b"".join(chunks), len(chunks) <= 2) == (b"ab" * 50_000, True)
+    assert link.acknowledged_bytes == 150_000
+
+
+async def test_a_request_outlives_the_retirement_of_the_grpc_connection(mock_clock: MockClock) -> None:
+    mock_clock.rate = 1
+    async with proxied() as (address, (member,), upstreams):
+        stream = await dial(address)
+        await stream.send_all(b"POST /park HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
+        await until(lambda: bool(member.sinks))
+        retired = upstreams.ready
+        assert retired is not None
+        (grpc,) = [connection for connection in member.server.connections if connection._http1 is None]
+        grpc.close()  # as at its maximum age
+        await retired.ended.wait()
+        await until(lambda: upstreams.ready is not None)
+        for _ in range(int(SILENCE_SECONDS / 2)):
+            await wait_all_tasks_blocked()
+            mock_clock.jump(1)
+        await wait_all_tasks_blocked()
+        member.sinks[0].link.respond(member.sinks[0].stream_id, OK, b"late")
+        assert parts(await read_all(stream))[0] == 200

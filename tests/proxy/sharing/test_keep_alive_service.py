@@ -19,18 +19,23 @@ def answer(lease: int) -> bytes:
 
 
 def test_responses_arrive_in_request_order() -> None:
-    """This holds even if one response serves two requests that have a third between them."""
     sent: list[bytes] = []
     keep_alives, client = KeepAlives(sent.append), Client()
     for lease in (5, 6, 5):
         keep_alives.renew(client, lease)
-    assert [pb.LeaseKeepAliveRequest.FromString(it).ID for it in sent] == [5, 6]
+    assert [pb.LeaseKeepAliveRequest.FromString(it).ID for it in sent] == [5, 6, 5]
+    for lease, heard in ((6, []), (5, [5, 6]), (5, [5, 6, 5])):
+        keep_alives.on_response(answer(lease))
+        assert (client.heard, keep_alives.owed_to(client)) == (heard, 3 - len(heard))
+
+
+def test_a_request_is_not_answered_by_a_renewal_that_preceded_it() -> None:
+    """The lease would expire earlier than the second client was told."""
+    keep_alives, first, second = KeepAlives(lambda request: None), Client(), Client()
+    keep_alives.renew(first, 5)
+    keep_alives.renew(second, 5)
     keep_alives.on_response(answer(5))
-    assert client.heard == [5]
-    assert keep_alives.awaits(client)
-    keep_alives.on_response(answer(6))
-    assert client.heard == [5, 6, 5]
-    assert not keep_alives.awaits(client)
+    assert (first.heard, second.heard) == ([5], [])
 
 
 def test_a_disconnecting_client_does_not_consume_another_clients_response() -> None:
@@ -40,6 +45,6 @@ def test_a_disconnecting_client_does_not_consume_another_clients_response() -> N
     keep_alives.renew(stays, 5)
     keep_alives.leave(gone)
     keep_alives.resend()
-    assert len(sent) == 2
+    assert len(sent) == 3
     keep_alives.on_response(answer(5))
     assert (gone.heard, stays.heard) == ([], [5])

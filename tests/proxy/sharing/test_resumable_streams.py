@@ -10,10 +10,13 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
+from dualmode import limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import v3electionpb
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import Sink
+from dualmode.proxy.limits import QUEUED_REQUESTS
+from dualmode.proxy.sharing import watch_service
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
 from dualmode.proxy.sharing.observe_service import ObserveService
 from dualmode.proxy.sharing.resumable_call import PROXY_STREAM_LEADERLESS_SECONDS, PROXY_STREAM_LOST_SECONDS
@@ -38,22 +41,22 @@ class Case:
     def __init__(self, nursery: trio.Nursery, upstreams: FakeUpstreams, methods: list[Any]) -> None:
         self.upstreams = upstreams
         self._routes = grpc_routes(MethodTable(methods))
-        self._link = FakeLink(nursery)
+        self.link = FakeLink(nursery)
         self._newest = -1
 
     def open(self, path: bytes, *messages: Any, fields: Pairs = ()) -> tuple[Sink, Answer]:
         self._newest += 2
-        sink = present(self._routes[path].serve(self._link, self._newest, grpc_head(path, *fields), b""))
+        sink = present(self._routes[path].serve(self.link, self._newest, grpc_head(path, *fields), b""))
         for message in messages:
             data = frame(message.SerializeToString())
             sink.on_data(data, len(data))
-        return sink, self._link.answer(self._newest)
+        return sink, self.link.answer(self._newest)
 
     def ask(self, path: bytes, message: Any) -> Answer:
         """Make a unary call."""
         self._newest += 2
-        self._routes[path].serve(self._link, self._newest, grpc_head(path), frame(message.SerializeToString()))
-        return self._link.answer(self._newest)
+        self._routes[path].serve(self.link, self._newest, grpc_head(path), frame(message.SerializeToString()))
+        return self.link.answer(self._newest)
 
     @property
     def member(self) -> Asked:
@@ -108,8 +111,8 @@ async def test_keep_alives_of_many_clients_share_one_stream() -> None:
         clients = [case.open(KEEP_ALIVE, keep(number // 2)) for number in range(50)]
         await wait_all_tasks_blocked()
         assert len(case.upstreams.asked) == 1
-        assert sorted(asked_for(case.member)) == list(range(25))
-        for message in kept(*range(25)):
+        assert sorted(asked_for(case.member)) == [number // 2 for number in range(50)]
+        for message in kept(*asked_for(case.member)):
             case.member.send(message)
         await wait_all_tasks_blocked()
         for number, (_, answer) in enumerate(clients):
@@ -162,15 +165,12 @@ async def test_a_refused_lease_ends_only_the_client_that_renews_it() -> None:
             await wait_all_tasks_blocked()
         idle = case.open(KEEP_ALIVE)[1]
         case.member.fail(*denied)
-        await case.until_asked(KEEP_ALIVE, 2)
-        assert asked_for(case.member) == [1]
-        case.member.send(kept(1)[0])
-        await wait_all_tasks_blocked()
-        assert asked_for(case.member) == [1, 2]
-        case.member.end(*denied)
-        await case.until_asked(KEEP_ALIVE, 3)
-        assert asked_for(case.member) == [3]
-        case.member.send(kept(3)[0])
+        await case.until_asked(KEEP_ALIVE, 5)
+        _, *private, reopened = case.upstreams.asked
+        assert [asked_for(asked) for asked in (*private, reopened)] == [[1], [2], [3], []]
+        private[0].send(kept(1)[0])
+        private[1].fail(*denied)
+        private[2].send(kept(3)[0])
         await wait_all_tasks_blocked()
         assert answers[1].grpc_status == (7, "etcdserver: permission denied")
         assert [answer.messages for answer in answers] == [kept(1), [], kept(3)]
@@ -412,3 +412,133 @@ async def test_a_private_stream_is_closed_when_its_client_leaves() -> None:
         await wait_all_tasks_blocked()
         assert private.reset_code is not None
         assert shared.reset_code is None
+
+
+def create(key: bytes = b"k") -> Any:
+    return pb.WatchRequest(create_request={"key": key})
+
+
+#: A newer member may know field 99, and fail to parse it.
+UNKNOWN_FIELD = pb.WatchRequest(create_request=pb.WatchCreateRequest.FromString(b"\x0a\x01k\x98\x06\x01"))
+
+
+@pytest.mark.parametrize(
+    "request_", [create(bytes(limits.GRPC_OVERHEAD_BYTES)), UNKNOWN_FIELD], ids=["large", "unknown"]
+)
+@pytest.mark.parametrize("is_first", [True, False])
+async def test_a_watch_request_that_a_member_refuses_ends_only_its_own_stream(request_: Any, is_first: bool) -> None:
+    async with serving() as case:
+        answers = {}
+        for name in ("bad", "good") if is_first else ("good", "bad"):
+            answers[name] = case.open(WATCH, request_ if name == "bad" else create())[1]
+            await wait_all_tasks_blocked()
+        private, shared = case.upstreams.asked if is_first else reversed(case.upstreams.asked)
+        private.fail(8, b"grpc: received message larger than max")
+        shared.send(watch_response(created=True, watch_id=1))
+        await wait_all_tasks_blocked()
+        assert answers["bad"].grpc_status == (8, "grpc: received message larger than max")
+        assert (len(answers["good"].messages), answers["good"].is_ended, len(shared.messages)) == (1, False, 1)
+
+
+async def test_an_oversized_watch_request_is_not_retried_after_a_failover(autojump_clock: MockClock) -> None:
+    async with serving() as case:
+        _, answer = case.open(WATCH, create())
+        await wait_all_tasks_blocked()
+        await case.lose_member()
+        case.member.fail(8, b"grpc: received message larger than max")
+        await wait_all_tasks_blocked()
+        assert answer.grpc_status[0] == 8
+
+
+async def test_a_client_with_many_watches_leaves_the_limit_of_a_stream_to_the_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(watch_service, "PROXY_SHARED_WATCHES", 10)
+    async with serving() as case:
+        case.open(WATCH, create())
+        await wait_all_tasks_blocked()
+        case.open(WATCH, *(create(b"%d" % number) for number in range(30)))
+        await wait_all_tasks_blocked()
+        shared, private = case.upstreams.asked
+        assert (len(shared.messages) <= 10, len(private.messages)) == (True, 30)
+
+
+@pytest.mark.parametrize(("path", "request_"), [(WATCH, create()), (KEEP_ALIVE, keep(1))], ids=["watch", "keep-alive"])
+async def test_a_flood_of_requests_is_held_back_and_lets_other_clients_pass(path: bytes, request_: Any) -> None:
+    async with serving() as case:
+        case.open(path, *[request_] * (QUEUED_REQUESTS + 100))
+        await wait_all_tasks_blocked()
+        forwarded = len(case.member.messages)
+        assert forwarded <= QUEUED_REQUESTS + 1
+        case.open(path, request_)
+        await wait_all_tasks_blocked()
+        assert len(case.member.messages) == forwarded + 1
+        for number in range(1, 201):
+            case.member.send(kept(1)[0] if path == KEEP_ALIVE else watch_response(created=True, watch_id=number))
+        await wait_all_tasks_blocked()
+        assert len(case.member.messages) > QUEUED_REQUESTS + 100
+
+
+async def test_an_observer_that_does_not_read_holds_the_member_back() -> None:
+    async with serving() as case:
+        sink, answer = case.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
+        await wait_all_tasks_blocked()
+        case.link.unsent = limits.STREAM_UNSENT_BYTES + 1
+        for revision in (5, 6, 7):
+            case.member.send(leader(revision))
+            await wait_all_tasks_blocked()
+        assert case.upstreams.acknowledged_bytes == len(frame(leader(5)))
+        assert case.upstreams.reserved_for is case.link.peer
+        case.link.unsent = 0
+        sink.on_drained()
+        assert (case.upstreams.acknowledged_bytes, case.upstreams.reserved_for) == (len(answer.body), None)
+        assert answer.messages == [leader(5), leader(6), leader(7)]
+
+
+async def test_a_malformed_observe_request_fails_immediately() -> None:
+    async with serving() as case:
+        _, answer = case.open(OBSERVE, pb.LeaseKeepAliveRequest(ID=1))
+        await wait_all_tasks_blocked()
+        assert (answer.grpc_status[0], case.upstreams.asked) == (13, [])
+
+
+@pytest.mark.parametrize("is_expired", [True, False])
+async def test_a_watch_that_cannot_be_reopened_outlives_a_goaway(is_expired: bool, autojump_clock: MockClock) -> None:
+    async with serving() as case:
+        _, answer = case.open(WATCH, create(), fields=((b"token", b"t"),))
+        await wait_all_tasks_blocked()
+        first, upstreams = case.member, case.upstreams
+        upstreams.is_retired_by_server = True
+        leaving, upstreams.leaving = upstreams.leaving, trio.Event()
+        leaving.set()
+        await case.until_asked(RANGE, 1)
+        case.member.fail(*(16, b"etcdserver: invalid auth token") if is_expired else (7, b"permission denied"))
+        await trio.sleep(1)
+        assert (first.reset_code is None, len(upstreams.asked)) == ((True, 2) if is_expired else (False, 3))
+        assert not answer.is_ended
+
+
+async def test_a_bug_in_one_stream_does_not_stop_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with serving() as case:
+        answers = []
+        for token in (b"a", b"b"):
+            answers.append(case.open(KEEP_ALIVE, keep(1), fields=((b"token", token),))[1])
+            await wait_all_tasks_blocked()
+        failing, other = case.upstreams.asked
+        with monkeypatch.context() as patch:
+            patch.setattr(case.link, "send_data", lambda *args: 1 / 0)
+            failing.send(kept(1)[0])
+            await wait_all_tasks_blocked()
+        other.send(kept(1)[0])
+        await wait_all_tasks_blocked()
+        assert (answers[0].grpc_status[0], answers[1].messages) == (14, kept(1))
+
+
+async def test_an_idle_stream_survives_any_number_of_outages(autojump_clock: MockClock) -> None:
+    async with serving() as case:
+        _, answer = case.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
+        await wait_all_tasks_blocked()
+        for _ in range(3):
+            case.member.lose(may_have_left=True)
+            await trio.sleep(2 * PROXY_STREAM_LOST_SECONDS)
+        assert (answer.is_ended, len(case.upstreams.asked)) == (False, 4)

@@ -789,3 +789,23 @@ def test_a_malformed_response_raises_a_decode_error() -> None:
     world = World()
     with pytest.raises(DecodeError):
         world.shared.on_response(b"\xff\xff")
+
+
+def test_the_events_buffered_for_joining_watches_do_not_pile_up() -> None:
+    """One watch of the group's kind is being created at all times."""
+    world = World()
+    client, stream = world.client()
+    request, member = pb.WatchCreateRequest(key=b"a"), world.member
+    world.shared.create(stream, request)
+    for _ in range(50):
+        confirmations, member.control = member.control, deque()
+        world.shared.create(stream, request)
+        member.put(b"a")
+        of_group = [event for event in member.events if pb.WatchResponse.FromString(event).watch_id == 1]
+        member.events.clear()
+        for response in (*confirmations, *of_group):
+            world.shared.on_response(response)
+    (group,) = world.shared._subscriptions.upstream.groups.values()
+    assert len(group.recent) <= 2
+    for watch_id in range(50):
+        assert client.revisions(watch_id) == list(range(client.created_at(watch_id) + 1, member.revision + 1))
