@@ -1,1 +1,1 @@
-"""Soak tests, which check that a member's memory stays flat during a simulated day of leases and watches."""
+"""Soak tests, which check that the memory of members and proxies stays flat under a long load."""

@@ -1,0 +1,32 @@
+"""A sample of the proxy soak test, and its criteria. `python -m tests.soak.proxied` runs it for 30 minutes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.soak.proxied import SAMPLES, Usage, grown, run
+
+
+def test_clients_outlast_a_frozen_member(tmp_path: Path) -> None:
+    """Memory is still warming up in so short a run, so it is only sampled."""
+    result = run(tmp_path, 6, print, fills_caches=False)
+    assert result.problems == []
+    assert {name: len(samples) for name, samples in result.usage.items()} == dict.fromkeys(
+        ("m0", "m1", "m2", "proxy"), SAMPLES
+    )
+
+
+@pytest.mark.parametrize(
+    ("leaked_mib", "leaked_descriptors", "found"),
+    [(0, 0, []), (0.1, 0, ["resident_mib"]), (0, 0.2, ["descriptors"])],
+)
+def test_a_leak_is_told_from_a_warm_up_and_from_memtable_flushes(
+    leaked_mib: float, leaked_descriptors: float, found: list[str]
+) -> None:
+    samples = [
+        Usage(min(40 + 2 * number, 80) + number % 5 * 4 + leaked_mib * number, int(30 + leaked_descriptors * number))
+        for number in range(SAMPLES)
+    ]
+    assert [line.split()[1] for line in grown({"proxy": samples})] == found
