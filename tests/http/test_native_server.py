@@ -779,6 +779,33 @@ def test_a_settings_frame_that_moves_many_windows_costs_more() -> None:
     assert_calm_down(wire)
 
 
+def test_data_between_settings_frames_does_not_excuse_them() -> None:
+    wire = Wire(answers=False)
+    wire.feed(*(headers(1 + 2 * number, end=False) for number in range(2000)))
+    pair = settings((4, 1)) + data(1, b"x") + settings((4, 2)) + data(1, b"x")
+    wire.each([pair] * 50)
+    assert wire.ended is None
+    wire.frames.clear()
+    wire.feed(pair * 1300)
+    assert_calm_down(wire)
+    assert len(wire.of_kind(SETTINGS)) < 100
+
+
+@pytest.mark.parametrize("has_response", [True, False])
+def test_a_client_may_cancel_all_its_established_streams(has_response: bool) -> None:
+    wire = Wire(body_limit=STREAMED, answers=False)
+    streams = range(1, 2 * (HTTP2_IDLE_FRAMES_BUDGET + 100), 2)
+    wire.feed(*(headers(stream_id, end=False) for stream_id in streams))
+    if has_response:
+        for stream_id in streams:
+            wire.server.start_response(stream_id, HEAD)
+        wire.server.take_output()
+    else:
+        wire.now += limits.TYPICAL_RESPONSE_SECONDS
+    wire.feed(*map(reset, streams[1:]))
+    assert (wire.ended, wire.server.open_streams) == (None, 1)
+
+
 def test_continuation_flood() -> None:
     wire = Wire()
     wire.feed(frame(HEADERS, 0, 1, block(*PSEUDO)))

@@ -1,12 +1,16 @@
-"""Two budgets that limit the useless work that a peer can cause. Both refill with useful work and with time.
+"""The budgets that limit the useless work that a peer can cause.
 
-The reset budget is charged for each stream that ends early, whether the peer reset it (CVE-2023-44487) or provoked a
-reset (CVE-2025-8671). Each stream that completes refunds one unit.
+The reset budget is charged for each stream that the peer resets right after opening it (CVE-2023-44487), or whose reset
+it provokes (CVE-2025-8671). Each stream that completes refunds one unit.
 
 The idle-frame budget is charged for frames without payload. A useful frame in either direction refills it completely,
 because the client of a busy watch legitimately sends only window updates and pings.
 
-A gRPC connection can carry millions of calls, so nothing is counted over its lifetime.
+A SETTINGS frame can change the window of every stream, so these changes are also limited per read, whatever other
+frames the read holds.
+
+The first two budgets also refill with time. A gRPC connection can carry millions of calls, so nothing is counted over
+its lifetime.
 """
 
 from __future__ import annotations
@@ -22,17 +26,37 @@ from dualmode.http.options import HTTP2_IDLE_FRAMES_BUDGET
 HTTP2_RESETS_PER_SECOND: Final = 33
 #: The refill rate for idle frames. It keeps a client that only sends keepalive pings connected.
 HTTP2_IDLE_FRAMES_PER_SECOND: Final = 100
+#: The stream windows that the SETTINGS frames of one read may change, in about 20 ms.
+HTTP2_WINDOW_CHANGES_PER_READ: Final = 8 * limits.HTTP2_CONCURRENT_STREAMS
 
 
 class Budgets:
     """The budgets of one connection. Its hot path writes `resets_left` and `idle_frames_left` directly."""
 
-    __slots__ = ("idle_frames_left", "refilled_at", "resets_left")
+    __slots__ = ("_read", "_window_changes", "idle_frames_left", "refilled_at", "resets_left")
 
     def __init__(self) -> None:
         self.resets_left = limits.HTTP2_RESET_BUDGET
         self.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
         self.refilled_at = 0.0
+        self._read = 0
+        self._window_changes = 0
+
+    def charge_cancellation(self, has_response: bool, age_seconds: float) -> None:
+        """Charge for a stream that the peer has reset, unless the peer first received or waited for a response."""
+        if not has_response and age_seconds < limits.TYPICAL_RESPONSE_SECONDS:
+            self.charge_reset()
+
+    def charge_window_changes(self, streams: int, read: int) -> None:
+        """Charge for changing the windows of `streams` in the read with the number `read`.
+
+        Raises Http2ConnectionError if that read has changed too many.
+        """
+        if read != self._read:
+            self._read, self._window_changes = read, 0
+        self._window_changes += streams
+        if self._window_changes > HTTP2_WINDOW_CHANGES_PER_READ:
+            raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "too many changes of the initial window size")
 
     def charge_reset(self) -> None:
         """Charge for a stream that ended early. Raises Http2ConnectionError if the budget is exhausted."""
@@ -47,7 +71,7 @@ class Budgets:
             raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "too many frames without payload")
 
     def refill(self, now: float) -> None:
-        """Refill both budgets for the time that has passed."""
+        """Refill the reset and idle-frame budgets for the time that has passed."""
         seconds = now - self.refilled_at
         if seconds < 1.0:
             return

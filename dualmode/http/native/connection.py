@@ -186,6 +186,11 @@ class Connection:
         return len(self._streams)
 
     @property
+    def frame_bytes_due(self) -> int:
+        """The number of bytes that are missing from a partly received frame."""
+        return self._reader.missing_bytes
+
+    @property
     def is_finished(self) -> bool:
         """Whether the socket should be closed once the output has been sent."""
         return self._is_ended or (not self._streams and (self._goaway_last is not None or self._peer_is_leaving))
@@ -193,7 +198,9 @@ class Connection:
     # --- Sending -------------------------------------------------------------------------------------------------
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """Return the number of bytes on a stream that wait for a window."""
+        """Return the number of bytes on a stream that wait for a window, or for stream 0 those of complete bodies."""
+        if not stream_id:
+            return self._outgoing.whole_bytes
         stream = self._streams.get(stream_id)
         return 0 if stream is None else stream.queued_bytes
 
@@ -398,7 +405,8 @@ class Connection:
     # --- Control frames ------------------------------------------------------------------------------------------
 
     def _on_control(self, kind: int, flags: int, stream_id: int, payload: bytes) -> None:
-        self._budgets.charge_idle_frame()
+        if kind != RST_STREAM or stream_id not in self._streams:
+            self._budgets.charge_idle_frame()
         check_shape(kind, stream_id, len(payload))
         if kind == WINDOW_UPDATE:
             self._on_window_update(stream_id, payload)
@@ -430,7 +438,7 @@ class Connection:
         self._remove(stream)
         self._table.note_reset(stream_id, RESET_BY_PEER)
         if not self._is_client:
-            self._budgets.charge_reset()
+            self._budgets.charge_cancellation(stream.head_sent, self._now - stream.opened_at)
 
     def _on_window_update(self, stream_id: int, payload: bytes) -> None:
         increment: int = read_u32(payload, 0)[0] & MAX_WINDOW
@@ -494,6 +502,7 @@ class Connection:
         if not change:
             return
         self._budgets.charge_idle_frame(len(self._streams) // _STREAMS_PER_CHARGE)
+        self._budgets.charge_window_changes(len(self._streams), self._reads)
         self._outgoing.initial_window = initial_window
         for stream in self._streams.values():
             stream.send_window += change

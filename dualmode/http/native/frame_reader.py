@@ -30,6 +30,11 @@ class FrameReader:
         #: An error found after the frames last returned. The caller raises it once it has handled them.
         self.error: Http2ConnectionError | None = None
 
+    @property
+    def missing_bytes(self) -> int:
+        """The number of bytes that are known to be missing from the incomplete frame."""
+        return self._needed_bytes - self._chunks_bytes if self._chunks_bytes else 0
+
     def frames(self, data: bytes, now: float) -> list[Frame]:
         """Return the frames that `data` completes. Check `error` afterwards for an oversized frame.
 

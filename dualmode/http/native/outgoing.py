@@ -82,6 +82,11 @@ class Outgoing:
         """Whether header blocks can be written without a table size update in front."""
         return not self._size_update
 
+    @property
+    def whole_bytes(self) -> int:
+        """A lower bound for the queued bytes of complete bodies."""
+        return max(self.queued_bytes - self.streamed_bytes, 0)
+
     def take(self) -> bytes:
         """Remove and return the bytes that are ready to be sent."""
         parts = self.parts

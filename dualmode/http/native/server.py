@@ -86,6 +86,7 @@ class ServerConnection(Connection):
         stream = Stream(
             stream_id, OPEN, head, body_limit, content_length, self._outgoing.initial_window, self._stream_window
         )
+        stream.opened_at = self._now
         stream.is_head_method = head.method == b"HEAD"
         self._streams[stream_id] = stream
         self._budgets.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
@@ -280,7 +281,7 @@ class ServerConnection(Connection):
             return
         assert not stream.head_sent, "a response has one head"
         outgoing = self._outgoing
-        if outgoing.queued_bytes > self._options.queued_bytes and len(body) > min(outgoing.window, stream.send_window):
+        if outgoing.whole_bytes > self._options.queued_bytes and len(body) > min(outgoing.window, stream.send_window):
             self.reset_stream(stream.stream_id, ErrorCode.ENHANCE_YOUR_CALM)
             return
         self._note_useful_output()

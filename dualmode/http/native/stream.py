@@ -20,6 +20,7 @@ class Stream:
         "head",
         "head_sent",
         "is_head_method",
+        "opened_at",
         "queue",
         "received",
         "response_head",
@@ -64,6 +65,8 @@ class Stream:
         #: Data that waits for a window.
         self.queue: SendQueue | None = None
         self.head_sent = False
+        #: Server only: when the request's head arrived.
+        self.opened_at = 0.0
         #: Whether the request is HEAD, whose response has no body.
         self.is_head_method = False
         #: Client only: whether the final response head has arrived.
