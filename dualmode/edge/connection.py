@@ -5,6 +5,9 @@ returned, each complete request goes to its route, and the responses leave in on
 connection nor a unary call has a task. A route that needs one calls `spawn`, and a connection has one while it waits
 for a peer that is not reading.
 
+A large read is handled in chunks. If it takes too long, the rest waits in the server's backlog, and the socket is not
+read meanwhile. An unexpected exception in any of a connection's work aborts that connection and goes no further.
+
 There is no timer per connection or per read. The server calls `tick` every second or two instead.
 
 A connection is first opening (`edge/handshake.py`), then open, then ending (the write side is shut down and input is
@@ -18,6 +21,7 @@ import random
 import ssl
 from collections.abc import Awaitable, Callable
 from functools import partial
+from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import trio
@@ -25,14 +29,15 @@ import trio
 from dualmode import limits
 from dualmode.edge.flusher import Flusher, FlusherMember
 from dualmode.edge.handshake import Handshake
-from dualmode.edge.handshake_queue import HandshakeQueue
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.polling import Polling
 from dualmode.edge.sniff import WireProtocol
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.streams import Streams
+from dualmode.edge.work_queue import SLICE_SECONDS, WorkQueue
 from dualmode.errors import PeerError
 from dualmode.http.interface import ErrorCode, Fields, HttpServerConnection, RequestHead
+from dualmode.http.native import ServerConnection as Http2ServerConnection
 from dualmode.http.routing import Mux, PeerIdentity, Sink
 from dualmode.runtime import log
 from dualmode.runtime.waking import Signal
@@ -41,7 +46,6 @@ if TYPE_CHECKING:
     import socket
 
     from dualmode.http.h1 import Http1ServerConnection
-    from dualmode.http.native import ServerConnection as Http2ServerConnection
 
 
 class Host(Protocol):
@@ -50,7 +54,8 @@ class Host(Protocol):
     mux: Mux
     options: ServerOptions
     flusher: Flusher
-    handshakes: HandshakeQueue
+    handshakes: WorkQueue
+    backlog: WorkQueue
     polling: Polling
     now: Callable[[], float]
 
@@ -70,6 +75,8 @@ _log = log.get("edge")
 
 #: The most responses to pipelined requests that are written together. It bounds the memory that they take.
 PIPELINED_PER_SEND: Final = 16
+#: The input that is handled between two looks at the clock. It holds at most 455 frames or about 100 requests.
+INPUT_CHUNK_BYTES: Final = 4 * 1024
 
 
 class Connection(FlusherMember):
@@ -78,10 +85,12 @@ class Connection(FlusherMember):
     __slots__ = (
         "_age_limit",
         "_deadline",
+        "_deferred",
         "_flusher",
         "_handshake",
         "_http",
         "_http1",
+        "_is_in_backlog",
         "_is_past_max_age",
         "_left_at_deadline",
         "_polling",
@@ -110,6 +119,9 @@ class Connection(FlusherMember):
         #: The same engine if it is HTTP/1.1, which needs extra handling in `_pause` and `flush`.
         self._http1: Http1ServerConnection | None = None
         self._wanted = Signal()
+        self._is_in_backlog = False
+        #: The input that waits in the server's backlog.
+        self._deferred = b""
         self._streams = Streams(server.options.on_reset)
         #: Reading pauses while more than this is unsent.
         self._unsent_bytes = server.options.unsent_bytes
@@ -184,13 +196,30 @@ class Connection(FlusherMember):
         return http is not None and not self._socket_stream.is_closed and http.is_awaited(stream_id, self._server.now())
 
     def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
-        self._streams.spawn(self, self._server.start_task, function, args)
+        self._streams.spawn(self, self._start_task, function, args)
+
+    def _start_task(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
+        self._server.start_task(self._run_task, function, args)
+
+    async def _run_task(self, function: Callable[..., Awaitable[Any]], args: tuple[Any, ...]) -> None:
+        try:
+            await function(*args)
+        except Exception:
+            self._fail()
+
+    def _fail(self) -> None:
+        """Log the exception that is being handled, and abort the connection."""
+        _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
+        self.abort()
 
     def _sent_all(self) -> None:
         """Resume the streams that paused because of `unsent_bytes`, now that the send queue is empty."""
-        self._resume_requests()
-        with self._flusher:
-            self._streams.drained(self)
+        try:
+            self._resume_requests()
+            with self._flusher:
+                self._streams.drained(self)
+        except Exception:
+            self._fail()
 
     def _resume_requests(self) -> None:
         """Schedule the pipelined HTTP/1.1 requests that were held back."""
@@ -248,6 +277,9 @@ class Connection(FlusherMember):
                 data = self._socket_stream.receive_now()
                 if self._http is None:
                     self._open(data)
+                elif data is not None and len(data) > INPUT_CHUNK_BYTES:
+                    has_time = self._server.backlog.has_time
+                    self._take_in_chunks(data, self._server.options.read_seconds if has_time else 0.0)
                 elif data != b"":  # a TLS record may be incomplete
                     self._take_in(data, self._polling.now)
             if self.is_ending:
@@ -264,8 +296,7 @@ class Connection(FlusherMember):
         except OSError:
             self.abort()  # the peer reset the connection
         except Exception:
-            _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
-            self.abort()
+            self._fail()
 
     def _open(self, data: bytes | None) -> None:
         """Continue the handshake, and create the HTTP engine as soon as the protocol is known."""
@@ -292,7 +323,7 @@ class Connection(FlusherMember):
         now = self._server.now()
         http.start(now)
         if handshake.received:
-            self._take_in(handshake.received, now)
+            self._take_in_chunks(handshake.received, options.read_seconds)
         else:  # no plaintext yet, but the server can send its preface
             self.send_now()
 
@@ -315,17 +346,54 @@ class Connection(FlusherMember):
         if data is None and (self._http1 is None or self._http1.is_finished):
             self._end()
 
+    def _take_in_chunks(self, data: bytes, seconds: float) -> None:
+        """Handle `data` in chunks for about `seconds`, and leave the rest in the server's backlog."""
+        now, until = self._server.now(), perf_counter() + seconds
+        start = 0
+        while start < len(data) and not self.is_ending:
+            if (start or not seconds) and (self._is_in_backlog or perf_counter() >= until):
+                self._defer(data[start:])
+                return
+            end = start + self._body_bytes_due() + INPUT_CHUNK_BYTES
+            self._take_in(data[start:end], now)
+            start = end
+
+    def _body_bytes_due(self) -> int:
+        """Return how many of the next bytes only complete a frame or a body, and so cost little however many."""
+        http = self._http
+        if isinstance(http, Http2ServerConnection):
+            return http.frame_bytes_due
+        return 0 if self._http1 is None else self._http1.body_bytes_due
+
+    def _defer(self, data: bytes) -> None:
+        """Stop reading until the server's backlog has handled `data` and any pipelined requests."""
+        self._deferred += data
+        if not self._is_in_backlog:
+            self._is_in_backlog = True
+            self._server.backlog.defer(self._resume_input, is_started=True)
+
+    def _resume_input(self) -> None:
+        """Handle a slice of the deferred input. Never raises."""
+        data, self._deferred = self._deferred, b""
+        self._is_in_backlog = False
+        try:
+            self._take_in_chunks(data, SLICE_SECONDS)
+            self._resume_requests()
+        except Exception:
+            self._fail()
+        self._wanted.set()
+
     @property
     def _wants_input(self) -> bool:
         """Whether to keep reading. A peer that does not read its responses is not read from."""
-        if self._http1 is not None and not self._http1.wants_input:
+        if self._is_in_backlog or (self._http1 is not None and not self._http1.wants_input):
             return False
         return self._has_capacity
 
     def _wait_in_task(self, wait: Callable[[], Awaitable[None]]) -> None:
         """Stop reading and run `wait` in a task, which resumes reading or closes the connection."""
         self._polling.forget(self._socket_stream.sock)
-        self._server.start_task(wait)
+        self._start_task(wait)
 
     async def _check_names(self) -> None:
         """Continue the handshake after DNS has confirmed that the peer's certificate matches its address."""
@@ -373,8 +441,7 @@ class Connection(FlusherMember):
             if data:
                 self._socket_stream.send(data)
         except Exception:
-            _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
-            self.abort()
+            self._fail()
 
     def flush(self) -> None:
         """Write the engine's output, serve pipelined requests, and close if finished. The flusher calls this."""
@@ -390,13 +457,12 @@ class Connection(FlusherMember):
                     self._streams.handle(self, http.tick(self._server.now()))
                 self._end()
         except Exception:
-            _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
-            self.abort()
+            self._fail()
 
     def _advance(self, http1: Http1ServerConnection) -> None:
         """Serve the pipelined requests that an earlier response has unblocked."""
-        served = 0
-        while http1.has_more and self._has_capacity:
+        served, until = 0, math.inf
+        while http1.has_more and self._has_capacity and not self._is_in_backlog:
             events = http1.tick(self._server.now())
             if not events:
                 break
@@ -404,6 +470,10 @@ class Connection(FlusherMember):
             served += 1
             if served % PIPELINED_PER_SEND == 0:
                 self.send_now()
+                now = perf_counter()
+                until = min(until, now + SLICE_SECONDS)
+                if now >= until:
+                    self._defer(b"")
         self._wanted.set()
 
     @property
@@ -417,18 +487,20 @@ class Connection(FlusherMember):
         return self._deadline is not None
 
     def tick(self, now: float) -> None:
-        """Check the timers. The server calls this and flushes afterwards."""
+        """Check the timers. The server calls this and flushes afterwards. Never raises."""
+        try:
+            self._check_timers(now)
+        except Exception:
+            self._fail()
+
+    def _check_timers(self, now: float) -> None:
         if self._deadline is not None:
             if now >= self._deadline and not self._is_still_sending(now):
                 self.abort()
         elif self._http is not None and self._enforce_lifetime(now):
             http1 = self._http1
-            try:
-                events = self._http.tick(now) if http1 is None else http1.tick(now, self._has_capacity)
-                self._streams.handle(self, events)
-            except Exception:
-                _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
-                self.abort()
+            events = self._http.tick(now) if http1 is None else http1.tick(now, self._has_capacity)
+            self._streams.handle(self, events)
             self._flusher.mark(self)
 
     def _enforce_lifetime(self, now: float) -> bool:
@@ -448,14 +520,23 @@ class Connection(FlusherMember):
                 return False
             self._is_past_max_age = True
             self._age_limit = now + (options.max_age_grace_seconds or math.inf)
-            self.close()
+            self._begin_close(now)
         return True
 
     def close(self) -> None:
-        """Begin a graceful close: calls in flight may finish, and new ones are refused."""
+        """Begin a graceful close: calls in flight may finish, and new ones are refused. Never raises."""
+        try:
+            self._begin_close(self._server.now())
+        except Exception:
+            self._fail()
+
+    def _begin_close(self, now: float) -> None:
         if self._http is None:
             self.abort()
         elif not self.is_ending:
+            if self._http1 is None:
+                # The engine times its two GOAWAY frames from the last time that it was given.
+                self._streams.handle(self, self._http.tick(now))
             self._http.close()
             self._flusher.mark(self)
 

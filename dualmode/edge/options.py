@@ -62,6 +62,8 @@ class ServerOptions:
     on_tick: tuple[Callable[[float], None], ...] = ()
     #: Called when a client may have abandoned a request, so that queued work can be skipped.
     on_reset: Callable[[], None] = lambda: None
+    #: How long one read's input is handled before the rest of it waits for a later event-loop iteration.
+    read_seconds: float = 0.01
     #: The interval at which timers are checked.
     tick_seconds: float = limits.TICK_SECONDS
     #: The time allowed from accept until the protocol is known, including the TLS handshake.

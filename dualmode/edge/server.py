@@ -18,11 +18,12 @@ from dualmode import limits
 from dualmode.edge.admission import host_of
 from dualmode.edge.connection import Connection
 from dualmode.edge.flusher import Flusher
-from dualmode.edge.handshake_queue import HandshakeQueue
 from dualmode.edge.listener import Listener
+from dualmode.edge.log_limiter import LogLimiter
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ServerTls
+from dualmode.edge.work_queue import WorkQueue
 from dualmode.errors import StartError
 from dualmode.http.routing import Mux
 from dualmode.runtime import log
@@ -72,7 +73,9 @@ class Server:
         self.polling = polling or Polling(self.flusher)
         #: The open connections, each with the host that `Admission` counts it under.
         self.connections: dict[Connection, str | None] = {}
-        self.handshakes = HandshakeQueue()
+        self.handshakes = WorkQueue()
+        #: The connections whose input took too long to handle in one iteration.
+        self.backlog = WorkQueue()
         #: The number of connections accepted since start-up, for the metrics.
         self.accepted = 0
         self._listeners = listeners
@@ -82,6 +85,7 @@ class Server:
         self._scope: trio.CancelScope | None = None
         #: Set when a connection closes.
         self._one_less = Signal()
+        self._warnings = LogLimiter()
 
     @property
     def tls(self) -> ServerTls | None:
@@ -96,6 +100,7 @@ class Server:
             nursery.start_soon(self._poll)
             nursery.start_soon(self._tick)
             nursery.start_soon(self.handshakes.run)
+            nursery.start_soon(self.backlog.run)
             nursery.start_soon(self._accept_on_all)
             task_status.started()
 
@@ -187,7 +192,7 @@ class Server:
                 return True
             except OSError as error:
                 if error.errno in _EXHAUSTED:
-                    _log.warning(
+                    self._warn(
                         "cannot accept connections; raise the open file limit (ulimit -n) or free memory",
                         listener=listener.address,
                         error=str(error),
@@ -208,9 +213,13 @@ class Server:
             return
         self.accepted += 1
         listen_socket = listener.listen_socket
-        connection = Connection(
-            self, sock, _address_text(address), listen_socket.allows_plain, listen_socket.allows_tls, self.now()
-        )
+        try:
+            connection = Connection(
+                self, sock, _address_text(address), listen_socket.allows_plain, listen_socket.allows_tls, self.now()
+            )
+        except OSError:  # Some systems refuse to configure a socket that its peer has already reset.
+            sock.close()
+            return
         self.connections[connection] = host
         self.options.admission.enter(host)
         connection.begin()
@@ -226,9 +235,14 @@ class Server:
                 refused=admission.refused,
             )
 
+    def _warn(self, event: str, **fields: object) -> None:
+        """Log a warning that clients can provoke, at a limited rate."""
+        if self._warnings.take(self.now(), event) is not None:
+            _log.warning(event, **fields)
+
     async def _until_capacity(self) -> None:
         if len(self.connections) >= self.options.connections and not self._one_less.is_awaited:
-            _log.warning(
+            self._warn(
                 "too many connections; new ones wait until the open file limit (ulimit -n, LimitNOFILE) permits them",
                 limit=self.options.connections,
             )

@@ -56,3 +56,12 @@ async def test_an_idle_http1_connection_is_closed() -> None:
         assert (await stream.receive_some()).startswith(b"HTTP/1.1 404")
         tick_after(server, 111)
         assert await read_all(stream) == b""
+
+
+async def test_a_call_in_transit_is_served_after_the_first_goaway_of_a_quiet_connection() -> None:
+    async with serving(MUX, options=ServerOptions(max_age_seconds=100, tick_seconds=3600)) as (server, address):
+        peer = H2Peer(await dial(address))
+        await peer.request(b"/")
+        await peer.request(b"/")  # The acknowledgement of SETTINGS has now arrived.
+        tick_after(server, 111)
+        assert (await peer.request(b"/"))[0] == 404

@@ -248,6 +248,11 @@ class Http1ServerConnection:
             return True
         return exchange.unacknowledged < HTTP1_UNREAD_BYTES and len(self._input) < HTTP1_PIPELINED_BYTES // 2
 
+    @property
+    def body_bytes_due(self) -> int:
+        """The number of bytes that are missing from a request body of known length."""
+        return 0 if self._exchange is None else max(self._exchange.remaining_bytes, 0)
+
     def is_awaited(self, stream_id: int, now: float) -> bool:
         """Return whether the client still appears to be waiting.
 

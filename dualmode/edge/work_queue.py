@@ -1,7 +1,7 @@
-"""A limit on the time that TLS handshakes take in each event-loop iteration.
+"""A limit on the time that one kind of connection work takes in each event-loop iteration.
 
-A handshake costs about a millisecond of CPU time. When thousands of clients reconnect together, handling every readable
-socket in one iteration would delay Raft heartbeats past the election timeout. Handshakes beyond the limit wait here.
+A TLS handshake costs about a millisecond of CPU time, and one socket read can hold thousands of requests. Doing all
+such work as it arrives would delay Raft heartbeats past the election timeout. Work beyond the limit waits here.
 """
 
 from __future__ import annotations
@@ -15,20 +15,18 @@ import trio
 
 from dualmode.runtime.waking import WakeUp
 
-#: Time for handshakes per event-loop iteration. The step that exceeds it still runs to completion.
-HANDSHAKE_SLICE_SECONDS: Final = 0.002
+#: Time for a queue's steps per event-loop iteration. The step that exceeds it still runs to completion.
+SLICE_SECONDS: Final = 0.002
 
 
-class HandshakeQueue:
-    """The handshake steps of one server. Peers have their own server, so they never wait behind clients."""
+class WorkQueue:
+    """A queue of connections' steps in one server. Peers have their own server, so they never wait behind clients."""
 
-    def __init__(
-        self, slice_seconds: float = HANDSHAKE_SLICE_SECONDS, clock: Callable[[], float] = perf_counter
-    ) -> None:
+    def __init__(self, slice_seconds: float = SLICE_SECONDS, clock: Callable[[], float] = perf_counter) -> None:
         self._slice_seconds = slice_seconds
         self._clock = clock
         self._spent_seconds = 0.0
-        # Started handshakes go first, so that under overload some clients finish instead of all of them timing out.
+        # Started work goes first, so that under overload some clients finish instead of all of them timing out.
         self._started: deque[Callable[[], None]] = deque()
         self._new: deque[Callable[[], None]] = deque()
         self._wake = WakeUp()

@@ -11,19 +11,19 @@ import pytest
 import trio
 import trio.testing
 
-from dualmode.edge.handshake_queue import HandshakeQueue
 from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.server import Server
 from dualmode.edge.tls import ServerTls, TlsOptions
 from dualmode.edge.tls.session import TlsSession
+from dualmode.edge.work_queue import WorkQueue
 from tests.edge.certificates import Certificates
 from tests.edge.peers import dial_tls, get, serving, until
 
 
-def two_steps_per_slice() -> HandshakeQueue:
+def two_steps_per_slice() -> WorkQueue:
     """Return a queue whose clock makes every step take one second."""
-    return HandshakeQueue(slice_seconds=2, clock=partial(next, itertools.count()))
+    return WorkQueue(slice_seconds=2, clock=partial(next, itertools.count()))
 
 
 class CountingTls(ServerTls):
