@@ -17,12 +17,14 @@ from dualmode.client.values import DeleteResult, KeyValue, KeyValues, PutResult,
 class Condition:
     """A comparison that the server evaluates, created by comparing an attribute of `Key`. It has no truth value."""
 
-    __slots__ = ("message",)
+    __slots__ = ("_others", "message")
 
     def __init__(self, key: bytes, field: str, relation: str, operand: object, range_end: bytes = b"") -> None:
         target = {"create_revision": "CREATE", "mod_revision": "MOD"}.get(field, field.upper())
         fields: dict[str, Any] = {"target": target, "result": relation, field: operand}
         self.message = pb.Compare(key=key, range_end=range_end, **fields)
+        #: Further comparisons that must be true as well.
+        self._others: Sequence[pb.Compare] = ()
 
     def __repr__(self) -> str:
         return f"<dualmode.Condition {_one_line(self.message)}>"
@@ -192,7 +194,7 @@ def request_of(
     """Build a TxnRequest."""
     conditions = [when] if isinstance(when, Condition) else list(when)
     return pb.TxnRequest(
-        compare=[one.message for one in conditions],
+        compare=[message for one in conditions for message in (one.message, *one._others)],
         success=[one.message for one in then],
         failure=[one.message for one in otherwise],
     )

@@ -468,7 +468,7 @@ class AsyncClient:
     def semaphore(
         self, name: Text, limit: int, *, ttl: float = 10, timeout: float | None = None, on_lost: OnLost | None = None
     ) -> AsyncSemaphore:
-        """Return one unacquired permit of the semaphore `name`, which admits `limit` holders at a time.
+        """Return the unacquired semaphore `name`, which admits `limit` holders at a time.
 
         Acquiring it raises ValueError if an earlier contender uses another limit. The options are those of `lock`.
         """

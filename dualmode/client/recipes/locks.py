@@ -8,20 +8,22 @@ from __future__ import annotations
 
 import copy
 import math
-import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
 from time import monotonic
 from typing import Any, Final, Self
 
 from dualmode.api import concurrency, mvccpb
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.key_range import prefix_end
+from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.link import on_fork
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.renewals import now
 from dualmode.client.core.watching import Feed
 from dualmode.client.recipes import queue
+from dualmode.client.recipes.holders import Acquisition, Binding, Holders
 from dualmode.client.recipes.leases import (
     RENEWALS_PER_TTL,
     RETRY_SECONDS,
@@ -45,6 +47,8 @@ _NEVER: Final = -1
 _SHORTEST_CALL_SECONDS: Final = 2.0
 #: A lock that is released sooner than this never opens a watch on its key.
 _WATCH_DELAY_SECONDS: Final = 0.1
+#: The codes of a call that no member has served in time.
+_UNANSWERED: Final = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED})
 _READER_SUFFIX: Final = b".read"
 
 
@@ -52,11 +56,13 @@ class AsyncClaim:
     """A claim on a name, which is the common base of locks, leaderships and semaphores.
 
     A `with` block, or each call of a function that it decorates, acquires it on entry and releases it on exit. Threads
-    and tasks that share one object take turns with it.
+    and tasks may share one object, and each sees its own acquisition.
     """
 
     #: How many holders there may be at a time.
     _limit = 1
+    #: Whether the users of one object wait for each other locally, so that only one of them has a lease.
+    _takes_turns = True
     _key_suffix = b""
     _ignores_values = True
 
@@ -72,6 +78,7 @@ class AsyncClaim:
     ) -> None:
         self._get_cluster = get_cluster
         self._name = as_bytes(name)
+        self._label = self._name.decode(errors="replace")
         self._prefix = concurrency.prefix_of(self._name)
         self._value = as_bytes(value)
         self._ttl_seconds = ttl_seconds
@@ -80,53 +87,51 @@ class AsyncClaim:
         self._reset()
 
     def _reset(self) -> None:
-        self._lease = self._new_lease()
-        self._key, self._revision = b"", 0
-        #: Thread or task -> its lease. One that has lost the claim must not release it for the next.
-        self._takers: dict[object, AsyncLease] = {}
-        #: Guards the attributes above.
-        self._mutex = threading.Lock()
+        self._holders = Holders(self._label, self._new_acquisition())
+        #: How long successive attempts have waited for the cluster to respond.
+        self._unanswered_seconds = 0.0
         _CLAIMS.add(self)
 
     def _after_fork(self) -> None:
         """Make a forked child wait for its parent like any other process. It may still use the parent's `condition`."""
-        self._takers = {}
-        self._mutex = threading.Lock()
+        self._holders = self._holders.for_child()
 
     def __repr__(self) -> str:
-        name = self._name.decode(errors="replace")
-        return f"<dualmode.{type(self).__name__} {name!r}, {'held' if self.is_held else 'not held'}>"
+        return f"<dualmode.{type(self).__name__} {self._label!r}, {'held' if self.is_held else 'not held'}>"
 
     @property
     def lease(self) -> AsyncLease:
         """The lease that releases the claim if the program dies."""
-        return self._lease
+        return self._holders.current().lease
 
     @property
     def key(self) -> bytes:
         """The holder's key in the queue."""
-        return self._key
+        return self._holders.current().key
 
     @property
     def revision(self) -> int:
         """The create revision of `key`, or 0 if not acquired. It grows with each holder: use it as a fencing token."""
-        return self._revision
+        return self._holders.current().revision
 
     @property
     def is_held(self) -> bool:
         """Whether the claim is held. It turns False before the lease expires, and within one TTL of any other loss."""
-        return self._revision > 0 and self._lease.is_alive
+        return self._holders.current().is_held
 
     @property
     def condition(self) -> Condition:
         """A condition for `transact` that is true only while the claim is held, regardless of clocks and pauses."""
-        return Key(self._key or self._prefix).create_revision == (self._revision or _NEVER)
+        condition, *others = map(self._condition_of, self._holders.candidates())
+        condition._others = [other.message for other in others]
+        return condition
 
     async def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:
         """Wait for the claim and return True, or return False after `timeout` seconds (None or -1: no limit).
 
-        With `blocking=False` it does not wait. Raises EtcdError (NOT_FOUND) if the lease is lost while waiting, and
-        RuntimeError if the caller already holds this object.
+        With `blocking=False` or any other timeout of 0 or less it does not wait. Raises EtcdError if the lease is lost
+        while waiting (NOT_FOUND), or once attempts have had no response for the client's timeout. Raises RuntimeError
+        if the caller would wait for itself.
         """
         try:
             await self.take(timeout if blocking else 0)
@@ -136,33 +141,16 @@ class AsyncClaim:
 
     async def take(self, timeout: float | None = None) -> None:
         """Acquire the claim as `acquire` does, but raise TimeoutError instead of returning False."""
-        cluster = self._get_cluster()
-        deadline = math.inf if timeout is None or timeout == -1 else monotonic() + timeout
-
-        def call_seconds() -> float:
-            if timeout == 0:
-                return cluster.timeout
-            return min(cluster.timeout, max(deadline - monotonic(), _SHORTEST_CALL_SECONDS))
-
-        lease = await self._wait_for_local_takers(deadline)
-        try:
-            await lease.grant(timeout=call_seconds())
-        except BaseException:
-            self._disown().let_go()
-            raise
-        try:
-            await self._wait_in_queue(lease, deadline, call_seconds)
-        except BaseException:
-            await self._disown().give_up()  # otherwise later contenders would wait for the lease to expire
-            raise
+        await self._take(timeout, is_block=False)
 
     async def release(self, *, timeout: float | None = None) -> None:
         """Release the claim. If this raises EtcdError, the claim is released when its lease expires."""
-        await self._disown().revoke(timeout=timeout)
+        with self._holders.releasing(is_exit=False) as acquisition:
+            await acquisition.lease.revoke(timeout=timeout)
 
     async def wait_lost(self, timeout: float | None = None) -> bool:
         """Wait until the claim is lost and return True. Return False if it is released first or `timeout` passes."""
-        return await self._lease.wait_lost(timeout)
+        return await self.lease.wait_lost(timeout)
 
     def again(self) -> Self:
         """Return a new object with the same name and settings, which is acquired independently of this one."""
@@ -171,11 +159,12 @@ class AsyncClaim:
         return other
 
     async def __aenter__(self) -> Self:
-        await self.take(self._timeout)
+        await self._take(self._timeout, is_block=True)
         return self
 
     async def __aexit__(self, *exception: Any) -> None:
-        await self._disown().__aexit__(*exception)
+        with self._holders.releasing(is_exit=True) as acquisition:
+            await acquisition.lease.__aexit__(*exception)
 
     def __call__(
         self, function: Callable[Arguments, Awaitable[Result]]
@@ -186,46 +175,61 @@ class AsyncClaim:
         """Return whether a key ahead in the queue counts against the limit."""
         return True
 
-    async def _wait_for_local_takers(self, deadline: float) -> AsyncLease:
-        """Wait until no other thread or task uses this object, and return the caller's new lease."""
-        cluster = self._get_cluster()
-        caller, lease = cluster.link.caller(), self._new_lease()
-        lease._current()
-        while True:
-            with self._mutex:
-                other = self._lease._grant
-                is_over = other is None or other.ended.is_set() or (other.is_granted and not other.remaining_seconds)
-                if other is None or is_over or not self._takers:
-                    self._revision = 0
-                    self._lease = self._takers[caller] = lease
-                    return lease
-                if self._revision and self._takers.get(caller) is self._lease:
-                    raise RuntimeError(f"the caller already holds {self!r}, which is not reentrant")
-            if (seconds := deadline - monotonic()) <= 0:
-                raise self._timed_out()
-            if other.cluster is cluster:
-                await other.ended.wait(min(seconds, max(self._ttl_seconds, 1)))
-            else:  # its flag belongs to another event loop
-                await cluster.link.pause(min(seconds, RETRY_SECONDS))
+    def _condition_of(self, acquisition: Acquisition) -> Condition:
+        return Key(acquisition.key or self._prefix).create_revision == (acquisition.revision or _NEVER)
 
-    def _disown(self) -> AsyncLease:
-        """Return the lease to revoke: the caller's own, or the current one if another thread or task acquired it."""
-        with self._mutex:
-            grant = self._lease._grant
-            link = (self._get_cluster() if grant is None else grant.cluster).link
-            lease = self._takers.pop(link.caller(), None)
-            if lease is None:
-                lease = self._lease
-                self._takers = {caller: other for caller, other in self._takers.items() if other is not lease}
-            if lease is self._lease:
-                self._revision = 0
-            return lease
+    async def _take(self, timeout: float | None, *, is_block: bool) -> None:
+        cluster, holders = self._get_cluster(), self._holders
+        if self._limit == 1 and holders.would_wait_for_itself(cluster.link):
+            raise RuntimeError(f"the caller already holds {self!r}, which is not reentrant")
+        limits = _TimeLimits(cluster, timeout)
+        acquisition = self._new_acquisition()
+        lease = acquisition.lease
+        lease._current()  # creates the grant whose end other users of this object wait for
+        binding = Binding(holders, acquisition, cluster.link, is_block=is_block)
+        try:
+            while (other := holders.admit(binding, takes_turns=self._takes_turns)) is not None:
+                await self._wait_for_local_holder(cluster, other.lease._current(), limits.deadline)
+            await lease.grant(timeout=limits.call_seconds())
+            await self._wait_in_queue(binding, limits)
+        except BaseException as error:
+            holders.withdraw(binding)
+            grant = lease._current()
+            if isinstance(error, CallError) and self._is_out_of_time(error, limits):
+                _revoke_in_background(grant)
+                raise self._timed_out() from error
+            if grant.is_granted:
+                await lease.give_up()  # otherwise later contenders would wait for the lease to expire
+            else:
+                lease.let_go()
+            raise
 
-    async def _wait_in_queue(self, lease: AsyncLease, deadline: float, call_seconds: Callable[[], float]) -> None:
-        grant = lease._current()
+    def _is_out_of_time(self, error: CallError, limits: _TimeLimits) -> bool:
+        """Return whether a call failed only because the caller's timeout is shorter than the client's."""
+        if error.code not in _UNANSWERED or not limits.is_call_shortened:
+            return False
+        # A program that polls with a short timeout must still learn that the cluster is down.
+        self._unanswered_seconds += monotonic() - limits.called_at
+        if self._unanswered_seconds < self._get_cluster().timeout:
+            return True
+        self._unanswered_seconds = 0.0
+        return False
+
+    async def _wait_for_local_holder(self, cluster: Cluster, other: Grant, deadline: float) -> None:
+        """Wait until the acquisition that has the grant `other` may have ended."""
+        if (seconds := deadline - monotonic()) <= 0:
+            raise self._timed_out()
+        if other.cluster is cluster:
+            await other.ended.wait(min(seconds, max(self._ttl_seconds, 1)))
+        else:  # its flag belongs to another event loop
+            await cluster.link.pause(min(seconds, RETRY_SECONDS))
+
+    async def _wait_in_queue(self, binding: Binding, limits: _TimeLimits) -> None:
+        acquisition = binding.acquisition
+        lease, grant = acquisition.lease, acquisition.lease._current()
         cluster = grant.cluster
         key = concurrency.key_of(self._name, lease.id) + self._key_suffix
-        joined_at = await queue.join(cluster, key, self._value, lease.id, call_seconds())
+        joined_at = await queue.join(cluster, key, self._value, lease.id, limits.call_seconds())
         while True:
             read_at = now()
             blockers, revision = await queue.ahead(
@@ -236,64 +240,90 @@ class AsyncClaim:
                 self._limit,
                 self._waits_for,
                 self._ignores_values,
-                call_seconds(),
+                limits.call_seconds(),
             )
-            if not lease.is_alive:
+            self._unanswered_seconds = 0.0
+            if acquisition.is_over:
                 raise queue.left_queue()
             if len(blockers) < self._limit:
                 break
-            await self._wait_for_deletion(grant, blockers, revision, deadline)
-        with self._mutex:
-            if lease is not self._lease:
-                raise queue.left_queue()
-            grant.confirmed_until = read_at + lease.ttl_seconds
-            self._key, self._revision = key, joined_at
+            await self._wait_for_deletion(acquisition, blockers, revision, limits.deadline)
+        grant.confirmed_until = read_at + lease.ttl_seconds
+        if not binding.holders.confirm(binding, key, joined_at, has_permits=self._limit > 1):
+            raise queue.left_queue()
         guard = _KeyGuard(grant, lease.ttl_seconds, key, joined_at, revision)
         cluster.link.start(guard.run, grant.stop)
 
     async def _wait_for_deletion(
-        self, grant: Grant, blockers: list[mvccpb.KeyValue], revision: int, deadline: float
+        self, acquisition: Acquisition, blockers: list[mvccpb.KeyValue], revision: int, deadline: float
     ) -> None:
         """Wait until the queue may have advanced. It is read again at least once per TTL, whatever the watch does."""
         if (seconds := deadline - monotonic()) <= 0:
             raise self._timed_out()
+        grant = acquisition.lease._current()
         first, end = (blockers[0].key, b"") if len(blockers) == 1 else (self._prefix, prefix_end(self._prefix))
         feed = Feed(grant.cluster, first, end, revision + 1, filters=["NOPUT"])
+        acquisition.wake = feed.close
         try:
-            await feed.next(min(seconds, grant.remaining_seconds))
+            if not acquisition.is_released:
+                await feed.next(min(seconds, grant.remaining_seconds))
         except CompactedError:
             pass
         except TimeoutError:
             if monotonic() >= deadline:
                 raise self._timed_out() from None
         finally:
+            acquisition.wake = None
             feed.close()
 
     def _timed_out(self) -> TimeoutError:
-        return TimeoutError(f"timed out waiting for {self._name.decode(errors='replace')!r}")
+        return TimeoutError(f"timed out waiting for {self._label!r}")
 
-    def _new_lease(self) -> AsyncLease:
+    def _new_acquisition(self) -> Acquisition:
         on_lost = self._on_lost
         if on_lost is None:
-            return AsyncLease(self._get_cluster, self._ttl_seconds)
+            return Acquisition(AsyncLease(self._get_cluster, self._ttl_seconds))
 
         async def report() -> None:
-            """Run the callback as the taker of the lost lease, so that `release` there cannot affect a new holder."""
-            caller = lease._current().cluster.link.caller()
-            with self._mutex:
-                self._takers[caller] = lease
-            try:
+            with self._holders.reporting_loss(acquisition, acquisition.lease._current().cluster.link):
                 await call_back(on_lost)
-            finally:
-                with self._mutex:
-                    self._takers.pop(caller, None)
 
-        lease = AsyncLease(self._get_cluster, self._ttl_seconds, on_lost=report)
-        return lease
+        acquisition = Acquisition(AsyncLease(self._get_cluster, self._ttl_seconds, on_lost=report))
+        return acquisition
 
 
 _CLAIMS: Final[weakref.WeakSet[AsyncClaim]] = weakref.WeakSet()
 on_fork(_CLAIMS, AsyncClaim._after_fork)
+
+
+class _TimeLimits:
+    """The deadline of one attempt to acquire a claim, and the timeouts of its calls."""
+
+    def __init__(self, cluster: Cluster, timeout: float | None) -> None:
+        self._cluster = cluster
+        self._waits = timeout is None or timeout > 0
+        self.deadline = math.inf if timeout is None or timeout == -1 else monotonic() + timeout
+        #: When the latest call began, and whether it had less time than the client's timeout.
+        self.called_at, self.is_call_shortened = 0.0, False
+
+    def call_seconds(self) -> float:
+        """Return the timeout of a call that begins now."""
+        self.called_at = monotonic()
+        seconds = max(self.deadline - self.called_at, _SHORTEST_CALL_SECONDS)
+        self.is_call_shortened = self._waits and seconds < self._cluster.timeout
+        return seconds if self.is_call_shortened else self._cluster.timeout
+
+
+def _revoke_in_background(grant: Grant) -> None:
+    """Revoke a lease once the cluster responds again. Its key would otherwise block the queue for a whole TTL."""
+
+    async def revoke() -> None:
+        with suppress(CallError):  # it expires instead
+            await grant.revoke(None)
+
+    grant.end()
+    if grant.is_granted:
+        grant.cluster.link.start(revoke, grant.stop)
 
 
 class _KeyGuard:
@@ -376,7 +406,9 @@ class _AsyncExclusiveClaim(AsyncClaim):
 
     async def proclaim(self, value: Text, *, timeout: float | None = None) -> None:
         """Update the holder's value. Raises EtcdError (FAILED_PRECONDITION) if the claim is not held."""
-        request = request_of(self.condition, [Put(self._key or self._prefix, value, lease=self._lease.id)], [])
+        acquisition = self._holders.current()
+        put = Put(acquisition.key or self._prefix, value, lease=acquisition.lease.id)
+        request = request_of(self._condition_of(acquisition), [put], [])
         response = await self._get_cluster().call(
             "/etcdserverpb.KV/Txn", request, pb.TxnResponse, repeatable=True, timeout=timeout, needs_leader=True
         )
@@ -392,7 +424,7 @@ class AsyncLock(_AsyncExclusiveClaim):
     """A distributed mutex, created by `lock()`. It is compatible with `etcdctl lock` and Go's `concurrency.Mutex`.
 
     A `with` block, or each call of a function that it decorates, acquires it on entry and releases it on exit. Threads
-    and tasks that share one object take turns with it.
+    and tasks that share one object take turns with it, and each sees its own acquisition.
     """
 
 
@@ -401,7 +433,7 @@ class AsyncLeadership(_AsyncExclusiveClaim):
 
 
 class AsyncSemaphore(AsyncClaim):
-    """One permit of a distributed semaphore, created by `semaphore()`. It is used like a lock."""
+    """A distributed semaphore, created by `semaphore()`. It is used like a lock; each acquisition takes one permit."""
 
     _ignores_values = False
 
@@ -418,7 +450,7 @@ class AsyncSemaphore(AsyncClaim):
         if isinstance(limit, bool) or not isinstance(limit, int) or limit < 1:
             raise ValueError(f"the limit of a semaphore must be a positive integer, not {limit!r}")
         super().__init__(get_cluster, name, f"limit={limit}", ttl_seconds, timeout=timeout, on_lost=on_lost)
-        self._limit = limit
+        self._limit, self._takes_turns = limit, limit == 1
 
     def _waits_for(self, earlier: mvccpb.KeyValue) -> bool:
         if earlier.value != self._value:
@@ -430,6 +462,7 @@ class AsyncSemaphore(AsyncClaim):
 class AsyncReadLock(AsyncLock):
     """The shared side of a read-write lock. It waits only for the writers ahead of it."""
 
+    _takes_turns = False
     _key_suffix = _READER_SUFFIX
 
     def _waits_for(self, earlier: mvccpb.KeyValue) -> bool:

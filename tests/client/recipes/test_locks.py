@@ -10,8 +10,10 @@ from pathlib import Path
 import pytest
 
 import dualmode
+from dualmode.client.recipes import locks
 from dualmode.embed.member import wait_until
 from tests.client.programs import Open, everywhere, in_child
+from tests.client.relay import Relay
 from tests.interop.servers import Server
 
 #: How long a holder keeps the lock, so that others contend for it.
@@ -239,3 +241,38 @@ def test_a_timeout_of_minus_one_waits_without_limit(etcd: Server) -> None:
             wait_until(lambda: client.count("minus-one/") == 2, 60, "the thread did not queue")
         thread.join(60)
         assert acquired == [True]
+
+
+@pytest.mark.parametrize("options", [{"blocking": False, "timeout": -1}, {"timeout": 0}, {"timeout": -0.5}])
+def test_a_deadline_that_has_passed_allows_one_attempt(etcd: Server, options: dict[str, float]) -> None:
+    with dualmode.Client(etcd.target) as client:
+        lock = client.lock("one attempt")
+        assert lock.acquire(**options)
+        assert not client.lock("one attempt").acquire(**options)
+        lock.release()
+
+
+@pytest.mark.slow
+def test_a_short_timeout_returns_false_until_the_client_timeout_has_passed(monkeypatch: pytest.MonkeyPatch) -> None:
+    with dualmode.Member() as member, member.client(timeout=60) as patient, member.client(timeout=1) as impatient:
+        patient.get("connects")
+        with monkeypatch.context() as patch:
+            patch.setattr(locks, "_SHORTEST_CALL_SECONDS", 0.1)
+            member.freeze()
+            lock, other = patient.lock("paused", ttl=600), impatient.lock("paused")
+            assert not lock.acquire(timeout=0.1)
+            with pytest.raises(dualmode.EtcdError):
+                any(other.acquire(timeout=0.1) for _ in range(50))
+            member.thaw()
+        assert lock.acquire(timeout=60)
+
+
+@pytest.mark.slow
+def test_a_key_whose_response_was_late_does_not_block_the_queue(etcd: Server) -> None:
+    with Relay(etcd.url) as relay, dualmode.Client(relay.url, timeout=60) as client:
+        lock = client.lock("late response", ttl=600)
+        # The request that reads the queue is the first to contain the end of its range.
+        relay.inject("drop", "response", b"late response0")
+        if not lock.acquire(timeout=0.01):
+            assert lock.acquire(timeout=60)
+        assert (relay.has_struck, client.count("late response/")) == (True, 1)

@@ -1,0 +1,266 @@
+"""Which acquisition a thread, task, pool job or callback sees when several use one lock object."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from multiprocessing.pool import ThreadPool
+from typing import Any
+
+import pytest
+
+import dualmode
+from dualmode.embed.member import wait_until
+from tests.client.programs import Open, everywhere, together, until
+
+
+@pytest.fixture
+def name() -> str:
+    return f"holders-{os.urandom(4).hex()}"
+
+
+@pytest.fixture
+def client(shared_member: dualmode.Member) -> Iterator[dualmode.Client]:
+    with shared_member.client() as client:
+        yield client
+
+
+@pytest.fixture(params=["executor", "multiprocessing", "to_thread"])
+def in_pool(request: pytest.FixtureRequest) -> Iterator[Callable[[Callable[[], Any]], Any]]:
+    """A function that runs a job in a pool with one thread and returns its result."""
+    with ThreadPoolExecutor(1) as executor, ThreadPool(1) as pool, asyncio.Runner() as runner:
+        runner.get_loop().set_default_executor(executor)
+        yield {
+            "executor": lambda job: executor.submit(job).result(),
+            "multiprocessing": pool.apply,
+            "to_thread": lambda job: runner.run(asyncio.to_thread(job)),
+        }[request.param]
+
+
+def in_thread(work: Callable[[], Any]) -> Future[Any]:
+    """Start `work` in a thread of its own."""
+    result: Future[Any] = Future()
+
+    def run() -> None:
+        try:
+            result.set_result(work())
+        except Exception as error:
+            result.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return result
+
+
+def lose(client: dualmode.Client, lock: Any) -> None:
+    lease = lock.lease
+    client.revoke_lease(lease)
+    assert lease.wait_lost(60)
+
+
+def rights(client: dualmode.Client, lock: Any) -> tuple[bool, bool]:
+    """Return whether the caller believes that it holds the lock, and whether its fenced write would succeed."""
+    return lock.is_held, bool(client.transact(lock.condition))
+
+
+def test_a_former_holder_sees_nothing_of_its_successor(client: dualmode.Client, name: str) -> None:
+    with client.campaign(name, "first") as lock:
+        before = lock.key, lock.revision, lock.lease.id
+        lose(client, lock)
+        assert in_thread(lambda: lock.acquire() and rights(client, lock)).result(60) == (True, True)
+        assert (lock.key, lock.revision, lock.lease.id) == before
+        assert rights(client, lock) == in_thread(lambda: rights(client, lock)).result(60) == (False, False)
+        assert lock.wait_lost(0)
+        with pytest.raises(dualmode.EtcdError, match="lost or released"):
+            lock.proclaim("stale")
+    assert client.leader(name).text == "first"
+    lock.release()
+    assert client.leader(name) is None
+
+
+def test_an_abandoned_wait_ends_at_once_and_spares_the_next(client: dualmode.Client, name: str) -> None:
+    lock = client.lock(name, ttl=600)
+    with client.lock(name):
+        abandoned = in_thread(lock.acquire)
+        wait_until(lambda: client.count(name) == 2, 60, "the first thread did not queue")
+        lock.release()
+        successor = in_thread(lock.acquire)
+        assert abandoned.exception(60).code == dualmode.Code.NOT_FOUND
+    assert successor.result(60)
+    assert rights(client, lock) == (True, True)
+    lock.release()
+
+
+def test_the_jobs_of_a_pool_thread_are_separate_contenders(client: dualmode.Client, name: str, in_pool) -> None:
+    lock = client.lock(name)
+    assert in_pool(lock.acquire)
+    assert not in_pool(lambda: lock.acquire(timeout=0.01))
+    assert in_pool(lambda: rights(client, lock)) == (True, True)
+    in_pool(lock.release)
+    assert client.count(name) == 0
+
+
+@pytest.mark.parametrize("steps", [("acquire", "release"), ("__enter__", "__exit__")])
+def test_a_pool_job_cannot_use_or_release_the_lock_of_a_successor(
+    client: dualmode.Client, name: str, in_pool, steps: tuple[str, str], caplog: pytest.LogCaptureFixture
+) -> None:
+    lock = client.lock(name)
+    acquire = getattr(lock, steps[0])
+    release = lock.release if steps[1] == "release" else lambda: lock.__exit__(None, None, None)
+    in_pool(acquire)
+    lose(client, lock)
+    in_pool(acquire)
+    assert in_pool(lambda: rights(client, lock)) == (False, False)
+    assert "before its former holder released it" in caplog.text
+    in_pool(release)  # by either of the two
+    assert (in_pool(lambda: rights(client, lock)), client.count(name)) == ((False, False), 1)
+    in_pool(release)
+    assert client.count(name) == 0
+    in_pool(acquire)
+    assert in_pool(lambda: rights(client, lock)) == (True, True)
+    in_pool(release)
+
+
+def test_a_thread_of_an_unknown_pool_waits_unless_it_is_inside_a_block(client: dualmode.Client, name: str) -> None:
+    lock = client.lock(name)
+
+    def work() -> None:
+        assert [lock.acquire(), lock.acquire(timeout=0.01)] == [True, False]
+        lock.release()
+        with lock, pytest.raises(RuntimeError, match="not reentrant"):
+            lock.acquire(timeout=1)
+
+    in_thread(work).result(60)
+
+
+def test_a_holder_may_acquire_again_without_releasing_a_lost_lock(client: dualmode.Client, name: str) -> None:
+    lock = client.lock(name)
+
+    def work() -> None:
+        lock.acquire()
+        lose(client, lock)
+        lock.acquire()
+
+    in_thread(work).result(60)
+    assert rights(client, lock) == (True, True)
+    lock.release()
+    assert client.count(name) == 0
+
+
+def test_a_block_releases_only_what_its_own_thread_acquired(client: dualmode.Client, name: str) -> None:
+    with client.lock(name) as lock:
+        lock.release()
+        lock.acquire()
+    assert client.count(name) == 0
+    with lock:
+        lock.release()
+        assert in_thread(lock.acquire).result(60)
+    assert rights(client, lock) == (True, True)
+    lock.release()
+
+
+def test_a_retried_release_spares_the_successor(
+    client: dualmode.Client, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    revoke = dualmode.AsyncLease.revoke
+
+    async def lose_the_response(lease: dualmode.AsyncLease, **options: Any) -> None:
+        await revoke(lease, **options)
+        raise dualmode.EtcdError(dualmode.Code.UNAVAILABLE, "the connection failed")
+
+    lock = client.lock(name)
+    lock.acquire()
+    with monkeypatch.context() as patch:
+        patch.setattr(dualmode.AsyncLease, "revoke", lose_the_response)
+        with pytest.raises(dualmode.EtcdError):
+            lock.release()
+    assert in_thread(lock.acquire).result(60)
+    lock.release()
+    assert client.count(name) == 1
+    lock.release()
+    assert client.count(name) == 0
+
+
+def test_a_lock_that_on_lost_acquires_again_passes_to_its_holder(client: dualmode.Client, name: str) -> None:
+    with client.lock(name, on_lost=lambda: lock.acquire()) as lock:
+        for _ in range(2):
+            lose(client, lock)
+            wait_until(lambda: rights(client, lock) == (True, True), 60, "the lock was not regained")
+    assert client.count(name) == 0
+
+
+def test_work_that_outlives_its_block_cannot_use_the_next_holder(shared_member: dualmode.Member, name: str) -> None:
+    async def program() -> None:
+        async with shared_member.async_client() as client:
+            lock, has_successor = client.lock(name), asyncio.Event()
+
+            async def straggle() -> list[bool]:
+                await has_successor.wait()
+                results = [bool(await client.transact(lock.condition))]
+                await lock.release()
+                results.append(await client.count(name) == 1)
+                return results
+
+            async with lock:
+                straggler = asyncio.create_task(straggle())
+            await asyncio.create_task(lock.acquire())
+            has_successor.set()
+            assert await straggler == [False, True]
+            await lock.release()
+
+    asyncio.run(program())
+
+
+def test_a_task_started_in_a_block_may_acquire_through_another_task(shared_member: dualmode.Member, name: str) -> None:
+    async def program() -> None:
+        async with shared_member.async_client() as client:
+            lock = client.lock(name)
+
+            async def contend() -> None:
+                await asyncio.create_task(lock.acquire())  # as `wait_for` does in Python 3.11
+                assert lock.is_held
+                await lock.release()
+
+            async with lock:
+                contender = asyncio.create_task(contend())
+            await contender
+            assert await client.count(name) == 0
+
+    asyncio.run(program())
+
+
+@everywhere
+@pytest.mark.parametrize("kind", ["semaphore", "reader"])
+def test_one_shared_object_admits_several_holders(run, kind: str, url: str, name: str) -> None:
+    inside, counts, keys = [], [], set()
+
+    async def program(open_client: Open) -> None:
+        async with open_client(url) as client:
+            shared = client.semaphore(name, 3) if kind == "semaphore" else client.read_write_lock(name).read()
+
+            async def work() -> None:
+                async with shared:
+                    inside.append(1)
+                    counts.append(len(inside))
+                    await until(lambda: max(counts) >= (3 if kind == "semaphore" else 5))
+                    keys.add(shared.key)
+                    inside.pop()
+
+            await together(*[work] * 5)
+
+    run(program)
+    assert (len(keys), max(counts)) == (5, 3 if kind == "semaphore" else 5)
+
+
+def test_one_thread_may_take_permits_for_others(client: dualmode.Client, name: str, in_pool) -> None:
+    semaphore = client.semaphore(name, 2)
+    assert [semaphore.acquire(blocking=False) for _ in range(3)] == [True, True, False]
+    condition = in_pool(lambda: semaphore.condition)
+    assert client.transact(condition)
+    client.delete(client.get_prefix(name, sort_by="create_revision")[0].key)
+    assert not client.transact(condition), "the job may be working under either permit"
+    for _ in range(2):
+        in_pool(semaphore.release)
+    assert client.count(name) == 0
