@@ -11,7 +11,8 @@ import os
 from collections.abc import Callable, Coroutine, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import AbstractContextManager
 from os import PathLike
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
+from types import FunctionType
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast, overload
 
 from dualmode.client.core.cluster import CLIENT_CALL_SECONDS
 from dualmode.client.core.link import finish
@@ -22,7 +23,7 @@ from dualmode.client.public.environment import options_of
 from dualmode.client.public.readers import AsyncReader
 from dualmode.client.public.users import AsyncUsers
 from dualmode.client.recipes.leases import AsyncLease
-from dualmode.client.recipes.locks import AsyncClaim, AsyncLock, AsyncReadWriteLock
+from dualmode.client.recipes.locks import AsyncClaim, AsyncLock, AsyncReadWriteLock, AsyncSemaphore
 from dualmode.client.recipes.mirror import AsyncMirror
 from dualmode.client.recipes.stm import AsyncSTM
 from dualmode.client.transactions import Condition
@@ -38,12 +39,18 @@ def _blocking(
     method: Callable[Concatenate[Any, Arguments], Coroutine[Any, Any, Result]],
 ) -> Callable[Concatenate[Any, Arguments], Result]:
     """Return a method that runs the wrapped object's coroutine `method` to completion."""
+    run = finish
 
-    @functools.wraps(method)
     def call(self: Any, /, *arguments: Arguments.args, **named: Arguments.kwargs) -> Result:
-        return finish(method(self._inner, *arguments, **named))
+        return run(method(self._inner, *arguments, **named))
 
-    return call
+    # `unittest.mock` follows `__wrapped__` and would take the result for a coroutine function. Without that attribute,
+    # `inspect` needs the signature, and `typing.get_type_hints` the globals in which the annotations were written.
+    blocking: Any = FunctionType(call.__code__, method.__globals__, closure=call.__closure__)
+    functools.update_wrapper(blocking, method)
+    blocking.__signature__ = inspect.signature(method)
+    del blocking.__wrapped__
+    return cast("Callable[Concatenate[Any, Arguments], Result]", blocking)
 
 
 def _wrapping(
@@ -169,6 +176,18 @@ class Mirror(_Wrapper[AsyncMirror], Mapping[bytes, KeyValue]):
     def __getitem__(self, key: Text) -> KeyValue:
         return self._inner[key]
 
+    def __contains__(self, key: object) -> bool:
+        return key in self._inner
+
+    @overload
+    def get(self, key: Text, /) -> KeyValue | None: ...
+    @overload
+    def get(self, key: Text, /, default: KeyValue | Item) -> KeyValue | Item: ...
+    def get(self, key: Text, default: object = None) -> object:
+        return self._inner.get(key, default)
+
+    get.__doc__ = AsyncMirror.get.__doc__
+
     def __iter__(self) -> Iterator[bytes]:
         return iter(self._inner)
 
@@ -269,7 +288,7 @@ class Leadership(_ExclusiveClaim):
 
 
 class Semaphore(_Claim):
-    """One permit of a distributed semaphore, created by `semaphore()`. It is used like a lock."""
+    __doc__ = AsyncSemaphore.__doc__
 
 
 class ReadWriteLock(_Wrapper[AsyncReadWriteLock]):

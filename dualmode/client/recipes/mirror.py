@@ -8,11 +8,11 @@ import threading
 from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, ValuesView
 from itertools import groupby
 from time import monotonic
-from typing import Final, Self
+from typing import Final, Self, TypeVar, overload
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster, retry_backoff
-from dualmode.client.core.link import Flag
+from dualmode.client.core.link import Flag, finish
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.watching import Responses, event_of
 from dualmode.client.recipes.leases import GetCluster, call_back
@@ -21,7 +21,10 @@ from dualmode.client.values import Event, KeyValue, Text, as_bytes, prefix_inter
 from dualmode.errors import Code
 
 OnChange = Callable[[Event], Awaitable[object] | object]
+Default = TypeVar("Default")
 
+#: How long the first use in a forked child waits for the changes since the fork.
+_CATCH_UP_SECONDS: Final = 1.0
 _PAGE_KEYS: Final = 1000
 #: Reloading is retried after these errors. Any other stops the mirror.
 _TRANSIENT: Final = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED})
@@ -41,8 +44,10 @@ class AsyncMirror(Mapping[bytes, KeyValue]):
         self._on_change = on_change
         self._keys: dict[bytes, KeyValue] = {}
         self._revision = 0
-        #: Guards `_keys` and `_revision` against readers in other threads.
-        self._mutex = threading.RLock()
+        #: Process id -> its `_mutex`. A thread of the parent may have held the parent's during a fork.
+        self._mutexes = {os.getpid(): threading.RLock()}
+        #: In a forked child, tells whether the changes since the fork have been applied.
+        self._has_caught_up: Callable[[], bool] | None = None
         self._cluster: Cluster | None = None
         self._pid = os.getpid()
         self._responses: Responses | None = None
@@ -58,6 +63,17 @@ class AsyncMirror(Mapping[bytes, KeyValue]):
         self._check()
         with self._mutex:
             return self._keys[as_bytes(key)]
+
+    def __contains__(self, key: object) -> bool:
+        return super().__contains__(key)  # declared so that type checkers accept str keys
+
+    @overload
+    def get(self, key: Text, /) -> KeyValue | None: ...
+    @overload
+    def get(self, key: Text, /, default: KeyValue | Default) -> KeyValue | Default: ...
+    def get(self, key: Text, default: object = None) -> object:
+        """Return the KeyValue of `key`, or `default` if there is no such key."""
+        return super().get(as_bytes(key), default)
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self.copy())
@@ -83,18 +99,22 @@ class AsyncMirror(Mapping[bytes, KeyValue]):
     @property
     def revision(self) -> int:
         """The revision that the contents reflect."""
+        self._resume_after_fork()
         return self._revision
 
     @property
     def is_connected(self) -> bool:
         """Whether the mirror is following the cluster. While it reconnects, reads return the last known contents."""
-        return self._is_running and self._responses is not None and self._responses.is_connected
+        self._resume_after_fork()
+        is_current = self._pid == os.getpid() and self._has_caught_up is None
+        return is_current and self._is_running and self._responses is not None and self._responses.is_connected
 
     async def start(self) -> Self:
         """Load the prefix, call `on_change` for each key, start following changes, and return this object."""
+        self._resume_after_fork()
         if not self._is_running:
             cluster = self._cluster = self._get_cluster()
-            self._pid, self._error = os.getpid(), None
+            self._pid, self._error, self._has_caught_up = os.getpid(), None, None
             await self._reload(cluster)
             responses = self._watch(cluster)
             await responses.begin()
@@ -132,20 +152,52 @@ class AsyncMirror(Mapping[bytes, KeyValue]):
     def _is_running(self) -> bool:
         return self._stop is not None and not self._stop.is_set()
 
+    @property
+    def _mutex(self) -> threading.RLock:
+        """The mutex that guards `_keys` and `_revision` against readers in other threads."""
+        return self._mutexes.get(os.getpid()) or self._mutexes.setdefault(os.getpid(), threading.RLock())
+
     def _check(self) -> None:
-        """Raise if the contents cannot be trusted. In a forked child, restart the background job."""
+        """Raise if the contents cannot be trusted."""
         cluster = self._cluster
         if cluster is None or not self._revision:
             raise RuntimeError("the mirror has not been started: use it in an `async with` block, or call start()")
-        if self._pid != os.getpid():
-            was_running = self._is_running
-            if was_running:
-                cluster.link.check_owner()
-            self._pid, self._mutex = os.getpid(), threading.RLock()
-            if was_running:
-                self._follow_in_background(cluster, self._watch(cluster))
+        self._resume_after_fork()
+        if self._pid != os.getpid() and self._is_running:
+            cluster.link.check_owner()
         if self._error is not None:
             raise self._error.with_traceback(None)
+
+    def _resume_after_fork(self) -> None:
+        """In a forked child of a blocking client, restart the background job and wait briefly for it to catch up."""
+        cluster = self._cluster
+        if self._pid == os.getpid() or cluster is None or not self._is_running or not cluster.link.is_current():
+            return
+        with self._mutex:
+            if self._pid != os.getpid():
+                self._has_caught_up = lambda: False
+                self._follow_in_background(cluster, self._watch(cluster))
+                self._pid = os.getpid()
+        deadline = monotonic() + _CATCH_UP_SECONDS
+        while (advanced := self._advanced) is not None and self._has_caught_up is not None and self._is_running:
+            if not finish(advanced.wait(deadline - monotonic())):
+                return
+
+    async def _find_backlog(self, cluster: Cluster) -> None:
+        """Find out how far the watch of a forked child must get before the contents are current."""
+        first, end = prefix_interval(self._prefix)
+        request = pb.RangeRequest(
+            key=first, range_end=end, limit=1, keys_only=True, sort_order="DESCEND", sort_target="MOD"
+        )
+        page: pb.RangeResponse = await cluster.call(
+            "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True, needs_leader=True
+        )
+        newest = page.kvs[0].mod_revision if page.kvs else 0
+        # Only deletions can follow the newest put, so the number of keys shows when the last one has arrived.
+        self._has_caught_up = lambda: (
+            self._revision >= page.header.revision or (self._revision >= newest and len(self._keys) == page.count)
+        )
+        self._wake(cluster)
 
     def _watch(self, cluster: Cluster) -> Responses:
         first, end = prefix_interval(self._prefix)
@@ -173,12 +225,14 @@ class AsyncMirror(Mapping[bytes, KeyValue]):
 
     async def _follow(self, cluster: Cluster, responses: Responses, stop: Flag) -> None:
         try:
+            if self._has_caught_up is not None:
+                await _patiently(self._find_backlog, cluster, stop)
             while not stop.is_set():
                 try:
                     response = await responses.next()
                 except CompactedError as error:
                     LOGGER.info("reloading the mirror of %r: %s", self._prefix, error.message)
-                    await self._reload_patiently(cluster, stop)
+                    await _patiently(self._reload, cluster, stop)
                     responses = self._watch(cluster)
                     continue
                 if response is None:
@@ -188,15 +242,6 @@ class AsyncMirror(Mapping[bytes, KeyValue]):
                         await self._apply(cluster, list(events), revision)
         finally:
             responses.close()
-
-    async def _reload_patiently(self, cluster: Cluster, stop: Flag) -> None:
-        backoff = retry_backoff()
-        while True:
-            try:
-                return await self._reload(cluster)
-            except CallError as error:
-                if error.code not in _TRANSIENT or await stop.wait(backoff.next_delay_seconds()):
-                    raise
 
     async def _reload(self, cluster: Cluster) -> None:
         """Read the whole prefix and apply the differences."""
@@ -244,6 +289,19 @@ class AsyncMirror(Mapping[bytes, KeyValue]):
                 LOGGER.exception("the on_change callback of the mirror of %r failed", self._prefix)
 
     def _wake(self, cluster: Cluster) -> None:
+        if self._has_caught_up is not None and self._has_caught_up():
+            self._has_caught_up = None
         advanced, self._advanced = self._advanced, cluster.link.flag()
         if advanced is not None:
             advanced.set()
+
+
+async def _patiently(read: Callable[[Cluster], Awaitable[None]], cluster: Cluster, stop: Flag) -> None:
+    """Call `read` until it succeeds, fails permanently or `stop` is set."""
+    backoff = retry_backoff()
+    while True:
+        try:
+            return await read(cluster)
+        except CallError as error:
+            if error.code not in _TRANSIENT or await stop.wait(backoff.next_delay_seconds()):
+                raise

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import threading
 
 import pytest
 
 import dualmode
 from dualmode import Delete, Put
 from dualmode.client.recipes import mirror as mirror_module
+from dualmode.embed.member import wait_until
 from tests.client.programs import Open, everywhere, in_child, until
 from tests.client.relay import Relay
 from tests.interop.servers import Server
@@ -100,3 +102,53 @@ async def test_it_raises_instead_of_serving_stale_data_once_it_is_refused() -> N
                 await mirror.wait_for(100, 60)
             with pytest.raises(dualmode.EtcdError):
                 mirror.get("a")
+
+
+@pytest.mark.parametrize("first_use", ["is_connected", "revision"])
+def test_a_forked_child_is_connected_only_once_it_has_caught_up(
+    url: str, prefix: str, first_use: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mirror_module, "_CATCH_UP_SECONDS", 0)
+    seen: list[str] = []
+    may_continue = threading.Event()
+
+    def on_change(event: dualmode.Event) -> None:
+        seen.append(event.text)
+        may_continue.wait(60)
+
+    def child() -> None:
+        client.put(prefix + "a", "1")
+        client.put(prefix + "b", "2")
+        client.delete(prefix + "a")
+        getattr(mirror, first_use)
+        wait_until(lambda: seen, 60, "the child does not follow the changes")
+        assert not mirror.is_connected
+        may_continue.set()
+        wait_until(lambda: mirror.is_connected, 60, "the child did not catch up")
+        assert (texts(mirror), seen[:2]) == ({"b": "2"}, ["1", "2"])
+
+    with dualmode.Client(url) as client, client.mirror(prefix, on_change=on_change) as mirror:
+        in_child(child)
+        may_continue.set()
+
+
+def test_the_first_read_in_a_forked_child_is_current(url: str, prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mirror_module, "_CATCH_UP_SECONDS", 60)
+
+    def child() -> None:
+        client.put(prefix + "a", "new")
+        assert (mirror.get(prefix + "a").text, mirror.get(prefix + "b", 7), mirror.is_connected) == ("new", 7, True)
+
+    with dualmode.Client(url) as client, client.mirror(prefix) as mirror:
+        in_child(child)
+
+
+async def test_an_asynchronous_mirror_is_disconnected_in_a_forked_child(etcd: Server, prefix: str) -> None:
+    def child() -> None:
+        assert not mirror.is_connected
+        with pytest.raises(dualmode.EtcdError):
+            len(mirror)
+
+    async with dualmode.AsyncClient(etcd.target) as client, client.mirror(prefix) as mirror:
+        in_child(child)
+        assert mirror.is_connected
