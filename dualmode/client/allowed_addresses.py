@@ -1,4 +1,4 @@
-"""The rule for which addresses a proxy may use.
+"""The rule for which addresses a proxy or a client may use.
 
 The configured endpoints are authoritative. An address discovered from the cluster must pass the same checks and never
 widens access:
@@ -6,7 +6,7 @@ widens access:
 - A member list is followed only if the member that returned it advertises the address at which it was reached. Behind a
   proxy, a load balancer or a forwarded port, the listed addresses would bypass the configured path.
 - If any endpoint is configured with https, no discovered endpoint is used over http.
-- Every endpoint must belong to the cluster that the proxy serves, and must not lead back to this proxy.
+- Every endpoint must belong to the same cluster, and must not lead back to the proxy that uses it.
 
 An endpoint that is merely unhealthy (a learner, leaderless or unresponsive) is used only if there is no healthy one.
 """
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 NO_LEADER: Final = "it has no leader"
 A_LEARNER: Final = "it is a learner"
+OTHER_CLUSTER: Final = "it belongs to cluster"
 DRAINING: Final = "it reports that it is not serving"
 
 
@@ -45,9 +46,13 @@ class EndpointInfo:
 
 
 class EndpointRule:
-    """The configured (`named`) and discovered (`learned`) endpoints of a proxy, and the cluster they must belong to."""
+    """The configured (`named`) and discovered (`learned`) endpoints, and the cluster they must belong to."""
 
-    def __init__(self, named: Iterable[Url] = (), cluster_id: int = 0, *, follows_new_cluster: bool = False) -> None:
+    def __init__(
+        self, named: Iterable[Url] = (), cluster_id: int = 0, *, follows_new_cluster: bool = False, owner: str = "proxy"
+    ) -> None:
+        """`owner` is "proxy" or "client", for messages."""
+        self._owner = owner
         self._follows_new_cluster = follows_new_cluster
         #: Whether this process has reached the cluster, rather than only read its ID from the cluster file.
         self._is_confirmed = False
@@ -90,9 +95,10 @@ class EndpointRule:
         if self.cluster_id and info.cluster_id != self.cluster_id:
             if target in self.named:
                 self._other_clusters[target] = info.cluster_id
+            verb = "serves" if self._owner == "proxy" else "uses"
             return (
-                f"it belongs to cluster {info.cluster_id:x}, and this proxy serves {self.cluster_id:x}; "
-                "if the cluster was restored or replaced, restart the proxy with the new cluster's endpoints"
+                f"{OTHER_CLUSTER} {info.cluster_id:x}, and this {self._owner} {verb} {self.cluster_id:x}; "
+                f"if the cluster was restored or replaced, restart the {self._owner} with the new cluster's endpoints"
             )
         return ""
 
@@ -126,7 +132,7 @@ class EndpointRule:
 def counts(requested: Sequence[str], advertised: Iterable[Sequence[str]]) -> bool:
     """Return whether a member advertises the address at which it was reached, so that its member list may be followed.
 
-    `requested` and each item of `advertised` hold the resolved addresses of one URL (see `same_address.addresses_of`).
+    `requested` and each item of `advertised` hold the resolved addresses of one URL.
     """
     return any(not set(requested).isdisjoint(one) for one in advertised)
 

@@ -40,7 +40,7 @@ class Relay:
 
     def __init__(self, target: str) -> None:
         split = urlsplit(target)
-        self._target = (split.hostname, split.port)
+        self.redirect(target)
         # This socket never listens. It reserves the port while the listener is closed.
         self._reservation = _bound(0)
         self._port = self._reservation.getsockname()[1]
@@ -62,6 +62,11 @@ class Relay:
         self._reservation.close()
         for pipe in self._pipes.copy():
             pipe.reset()
+
+    def redirect(self, target: str) -> None:
+        """Forward new connections to the server at `target`."""
+        split = urlsplit(target)
+        self._target = (split.hostname, split.port)
 
     def inject(self, fault: Fault, stage: Stage, marker: bytes = b"") -> None:
         """Arrange one fault. The stages of a call apply to the first request that contains `marker`."""

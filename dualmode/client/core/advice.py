@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from dualmode import errors
+from dualmode.client.allowed_addresses import OTHER_CLUSTER
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 
@@ -21,6 +22,7 @@ _BY_MESSAGE: Final = {
     "certificate verify failed": (
         "Pass the CA certificate as ca_file=. If the server's certificate is for another name, pass server_name=."
     ),
+    OTHER_CLUSTER: "Check that the endpoints, and the URLs that the members advertise, lead to one cluster.",
     "wrong version number": "If the server does not use TLS on this port, use http://.",
     "onnection refused": "No server is listening at this address. The default client port is 2379.",
     "ame or service not known": "The endpoint's host name could not be resolved.",

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from dualmode import errors, limits
 from dualmode.client import status
+from dualmode.client.allowed_addresses import OTHER_CLUSTER
 from dualmode.client.core.advice import advice
 from dualmode.client.core.endpoints import call_seconds, synchronized
 from dualmode.client.core.logger import LOGGER
@@ -52,6 +53,7 @@ _TOKEN_ERRORS: Final = frozenset(
     }
 )
 _AUTHENTICATE: Final = "/etcdserverpb.Auth/Authenticate"
+_MEMBER_LIST: Final = "/etcdserverpb.Cluster/MemberList"
 #: The time allowed for a new connection in the first round of the endpoints. Later rounds allow more.
 _FIRST_CONNECT_SECONDS: Final = 2.0
 #: With less time than this left, a retry would only replace the real error with a timeout.
@@ -91,6 +93,7 @@ class Cluster:
         #: The endpoint in use comes first. The list is replaced, never changed, because threads share it.
         self.servers = list(servers)
         self._configured = list(servers)
+        self._guard = servers[0].guard
         self._user = user
         self._password = password
         #: The metadata that authenticates a call, or None if the client must log in first.
@@ -194,13 +197,17 @@ class Cluster:
             return self.link.stream(server, path, tuple(call.metadata), seconds, connect_seconds)
 
     async def read_stream(
-        self, path: str, read: Callable[[Stream, float], Awaitable[Result]], timeout: float | None = None
+        self,
+        path: str,
+        read: Callable[[Stream, float], Awaitable[Result]],
+        timeout: float | None = None,
+        metadata: Pairs = (),
     ) -> Result:
         """Return `await read(stream, remaining_seconds)` for a new stream, retrying as for a repeatable call."""
         seconds = self.timeout if timeout is None else call_seconds(timeout)
         retries = Retries(self, path, monotonic() + seconds)
         while True:
-            stream = await self.stream(path, timeout=seconds, failures=retries.failures)
+            stream = await self.stream(path, metadata, timeout=seconds, failures=retries.failures)
             try:
                 return await read(stream, retries.deadline - monotonic())
             except TimeoutError:
@@ -233,18 +240,31 @@ class Cluster:
         servers = self.servers
         if servers[0] is server:
             self.servers = [*servers[1:], server]
+            self._guard.follow_replacement(one.url for one in servers)
 
     async def sync_endpoints(self, timeout: float | None = None) -> None:
-        """Add the client URLs of the voting members to the endpoints, and drop those of removed members."""
-        from dualmode.api import etcdserverpb as pb
+        """Add the client URLs of the voting members to the endpoints, and drop those of removed members.
 
-        request = pb.MemberListRequest(linearizable=True)
-        path = "/etcdserverpb.Cluster/MemberList"
-        response = await self.call(
-            path, request, pb.MemberListResponse, repeatable=True, timeout=timeout, needs_leader=True
-        )
-        urls = [url for member in response.members if not member.isLearner for url in member.clientURLs]
-        self.servers = synchronized(self.servers, self._configured, urls)
+        Nothing changes if the responding member does not advertise the address at which it was reached.
+        """
+        from dualmode.api import etcdserverpb as pb
+        from dualmode.client.core.discovery import may_follow
+
+        async def list_members(stream: Stream, remaining_seconds: float) -> tuple[Server, bytes, float]:
+            deadline = monotonic() + remaining_seconds
+            stream.send(pb.MemberListRequest(linearizable=True).SerializeToString(), is_last=True)
+            await stream.complete(deadline)
+            return stream.server, await stream.receive() or b"", deadline
+
+        self._guard.is_active = True  # before the call, so that a configured endpoint selects the cluster
+        metadata = REQUIRE_LEADER if len(self.servers) > 1 else ()
+        server, message, deadline = await self.read_stream(_MEMBER_LIST, list_members, timeout, metadata)
+        response = pb.MemberListResponse.FromString(message)
+        if await may_follow(self.link, server.url, response, deadline - monotonic()):
+            urls = [url for member in response.members if not member.isLearner for url in member.clientURLs]
+            self.servers = synchronized(self.servers, self._configured, urls)
+        else:
+            LOGGER.info("ignoring the member list, because the member at %s does not advertise that URL", server.url)
 
     def _start_auto_sync(self) -> None:
         """Start the auto-sync job once in each process."""
@@ -310,12 +330,16 @@ class Retries:
         self._backoff = retry_backoff()
         self._logins = self._misdirections = 0
         self._may_have_left = False
+        #: The latest failure at an endpoint of another cluster, which a later failure elsewhere must not hide.
+        self._stray_message = ""
 
     async def after(self, error: CallError, server: Server, metadata: Any, repeatable: bool) -> float:
         """Wait until the next attempt is due and return its timeout, or raise `error` if there will be none."""
         cluster = self._cluster
         if cluster.link.is_closed:
             raise status.closed(error.may_have_left) from None
+        if OTHER_CLUSTER in error.message:
+            self._stray_message = error.message
         delay_seconds = self._delay_seconds(error, server, metadata, repeatable)
         if delay_seconds is None or monotonic() + delay_seconds + _SHORTEST_ATTEMPT_SECONDS > self.deadline:
             raise self._explained(error, server) from None
@@ -357,6 +381,8 @@ class Retries:
             LOGGER.info("%s failed at %s: %s", self._path, server.url, error.message)
         if (remedy := advice(error, server.tls is None)) and not getattr(error, "__notes__", None):
             error.add_note(remedy)
+        if self._stray_message and error.code == Code.UNAVAILABLE and OTHER_CLUSTER not in error.message:
+            error.add_note(f"An earlier attempt failed with: {self._stray_message}")
         return error.with_traceback(None)
 
 

@@ -2,26 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
+from dualmode.client.allowed_addresses import dialable
+from dualmode.client.core.cluster_guard import ClusterGuard
 from dualmode.client.request_heads import RequestHeads
-from dualmode.urls import Url, parse_address, parse_url
+from dualmode.urls import Url, parse_address
 
 if TYPE_CHECKING:
     from dualmode.edge.tls import ClientTls
 
 #: About three years, which stands for "no timeout": gRPC cannot express a longer one.
 FOREVER_SECONDS: Final = 1e8
+_WILDCARDS: Final = ("0.0.0.0", "::")  # noqa: S104
 _TLS_ARGUMENTS: Final = ("ca_file", "cert_file", "key_file", "server_name")
 
 
 class Server:
     """An endpoint and its TLS settings. Links key their connections by the identity of this object."""
 
-    __slots__ = ("heads", "tls", "url")
+    __slots__ = ("guard", "heads", "tls", "url")
 
-    def __init__(self, url: Url, tls: ClientTls | None) -> None:
+    def __init__(self, url: Url, tls: ClientTls | None, guard: ClusterGuard | None = None) -> None:
+        """`guard` is shared by the endpoints of one client."""
+        self.guard = guard or ClusterGuard([url])
         self.url = url
         self.tls = tls
         self.heads = RequestHeads(url)
@@ -53,27 +58,27 @@ def servers_of(
         from dualmode.edge.tls import ClientTls, ClientTlsOptions  # slow to import, and most `ctl` runs do without
 
         tls = ClientTls(ClientTlsOptions(ca_file, cert_file, key_file, server_name, insecure, protocols=("h2",)))
-    return [Server(url, tls if url.is_tls else None) for url in urls]
+    guard = ClusterGuard(urls)
+    return [Server(url, tls if url.is_tls else None, guard) for url in urls]
 
 
-def synchronized(current: list[Server], configured: list[Server], advertised: Iterable[str]) -> list[Server]:
+def synchronized(current: list[Server], configured: list[Server], advertised: Sequence[str]) -> list[Server]:
     """Return the endpoints to use, given the client URLs that the members advertise.
 
-    The configured endpoints are always kept. An advertised URL is used only if it has the scheme of the configured
-    ones, so that a client that uses TLS never sends its credentials in the clear.
+    The configured endpoints are always kept. An advertised URL is used only if the rule permits it and the client
+    can reach it: it names a host, and it uses TLS only if the client has TLS settings.
     """
     tls = next((server.tls for server in configured if server.tls is not None), None)
-    urls = []
-    for text in advertised:
-        try:
-            url = parse_url(text)
-        except ValueError:
-            continue
-        if url.scheme == ("http" if tls is None else "https") and url.host not in ("", "0.0.0.0", "::"):  # noqa: S104
-            urls.append(url)
+    guard = configured[0].guard
+    guard.rule.learn(
+        url
+        for url in dialable(advertised)
+        if not url.is_unix and url.host not in _WILDCARDS and (tls is not None or not url.is_tls)
+    )
+    urls = guard.rule.learned
     kept = [server for server in current if server in configured or server.url in urls]
     known = {server.url for server in kept}
-    return kept + [Server(url, tls) for url in dict.fromkeys(urls) if url not in known]
+    return kept + [Server(url, tls, guard) for url in urls if url not in known]
 
 
 def call_seconds(timeout: float | None) -> float:

@@ -4,7 +4,8 @@ A driver feeds received bytes to `Session.receive` and sends what `take_output` 
 
 A request is held back until the server has shown that it is alive, first by its HTTP/2 preface and, after an idle
 period, by acknowledging a probe. A frozen server or a connection that a firewall has dropped therefore fails a call
-before the request is sent, and even a write can safely be retried on another connection.
+before the request is sent, and even a write can safely be retried on another connection. If the client has a
+choice of endpoints, the request also waits until the server has shown that it belongs to the client's cluster.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 
 from dualmode.client import status
+from dualmode.client.core.cluster_guard import Inquiry
 from dualmode.client.status import CallError
 from dualmode.errors import Code, DualmodeError, PeerError, RpcError
 from dualmode.http.interface import (
@@ -31,7 +33,7 @@ from dualmode.http.interface import (
 from dualmode.http.native import frames
 from dualmode.http.native.client import ClientConnection
 from dualmode.http.options import Http2Options
-from dualmode.rpc.grpc.framing import PREFIX_BYTES, Unframer
+from dualmode.rpc.grpc.framing import PREFIX_BYTES, Unframer, frame
 
 if TYPE_CHECKING:
     from dualmode.client.core.endpoints import Server
@@ -79,6 +81,16 @@ class Waiter(Protocol):
 
     async def wait(self, timeout_seconds: float) -> None:
         """Wait until `wake` is called or the timeout passes. Returning early is allowed."""
+
+
+class _NoWaiter:
+    """The waiter of a call that the session itself makes."""
+
+    def wake(self) -> None:
+        """Do nothing: the session examines the call after each read."""
+
+    async def wait(self, timeout_seconds: float) -> None:
+        """Return immediately."""
 
 
 class Exchange:
@@ -188,6 +200,11 @@ class Session:
         self._received_at = self._stream_freed_at = now
         self._probed_at: float | None = None
         self._reason = "transport is closing"
+        self._guard = server.guard
+        #: The ID that the server reported, which may be 0, or None until the guard has admitted the connection.
+        self._cluster_id: int | None = None
+        self._inquiry = Inquiry()
+        self._inquiry_call: Exchange | None = None
         self._tls = None
         if server.tls is not None:
             try:
@@ -208,23 +225,33 @@ class Session:
 
     @property
     def call_count(self) -> int:
-        """The number of calls in flight or waiting to be sent."""
-        return len(self._calls) + len(self._held)
+        """The number of the callers' calls that are in flight or waiting to be sent."""
+        own = self._inquiry_call
+        return len(self._calls) + len(self._held) - (own is not None and not own.is_ended)
+
+    @property
+    def _is_cleared(self) -> bool:
+        """Whether requests need not wait for the server's cluster ID."""
+        return self._cluster_id is not None or not self._guard.is_active
 
     def start(self, exchange: Exchange, now: float) -> None:
         """Send a call, or hold it back until the server has responded and a stream is free."""
         exchange.since = now
+        if self._cluster_id:
+            self._close_if_client_moved()
         if self.is_over or self._is_leaving:
             exchange.end(status.lost(self._reason, may_have_left=False))
             return
         if self._is_verified and now - self._received_at > IDLE_SECONDS:
             self._is_verified = False
             self._probe(now)
-        if self._is_verified and not self._held and self._http.can_open_stream():
+        if self._is_verified and not self._held and self._is_cleared and self._http.can_open_stream():
             self._open(exchange, now)
         else:
             self._held[exchange] = None
             exchange.check_at = self._held_until(exchange)
+            if self._is_verified and not self._is_cleared:
+                self._identify(now)
 
     def send(self, exchange: Exchange, data: bytes, is_last: bool, now: float) -> None:
         """Send framed messages on a stream, and expect a response. `is_last` closes the sending side."""
@@ -252,7 +279,7 @@ class Session:
         exchange.check_at = self._held_until(exchange)
         if now < exchange.check_at:
             return False
-        if self._is_verified:
+        if self._is_verified and self._is_cleared:
             self.is_saturated = True
             del self._held[exchange]
             return True
@@ -304,7 +331,7 @@ class Session:
             self._is_greeted = self._is_verified = True
             self.is_suspect = False
             self._handle(self._http.receive(data, now))
-            if self._held:
+            if self._held or self._inquiry_call is not None:
                 self._open_held(now, was_verified)
         if is_closed:
             hint = ": the server closed the connection without responding; it may require https:// or a certificate"
@@ -313,9 +340,11 @@ class Session:
     def tick(self, now: float) -> None:
         """Run the connection's timers. The driver calls this about once a second."""
         self._handle(self._http.tick(now))
+        self._close_if_client_moved()
         if self._held and self._is_verified:
             self._open_held(now, True)
-        if not self.is_usable and not self._held and all(exchange.is_ended for exchange in self._calls.values()):
+        own = self._inquiry_call
+        if not self.is_usable and not self._held and all(one.is_ended or one is own for one in self._calls.values()):
             self.lose(self._reason)
         self._resets_left = min(self._resets_left + _RESETS_PER_TICK, _RESET_BURST)
 
@@ -323,6 +352,8 @@ class Session:
         """Mark the connection as finished and fail all its calls."""
         if not self.is_over:
             self.is_over, self._reason = True, reason
+        if self._cluster_id is None:
+            self._guard.note_unusable(self.server.url)
         calls, self._calls = self._calls, {}
         for stream_id, exchange in calls.items():
             exchange.end(status.lost(reason, may_have_left=stream_id <= self._newest_sent_stream))
@@ -340,6 +371,11 @@ class Session:
         self._calls[stream_id] = exchange
 
     def _open_held(self, now: float, was_verified: bool) -> None:
+        if not self._is_cleared:
+            self._identify(now)
+            if self._cluster_id is None:
+                return
+            was_verified = False
         while self._held and self._http.can_open_stream():
             exchange = next(iter(self._held))
             del self._held[exchange]
@@ -353,15 +389,53 @@ class Session:
                 exchange.check_at = self._held_until(exchange)
                 exchange.waiter.wake()
 
+    def _identify(self, now: float) -> None:
+        """Take the next step towards the server's cluster ID, and close the connection if the guard refuses it."""
+        if self.is_over or self._is_leaving:
+            return
+        inquiry, call = self._inquiry, self._inquiry_call
+        if call is not None:
+            if not call.is_ended and (inquiry.is_unary or not call.messages):
+                return
+            self._inquiry_call = None
+            self._cancel(call, status.cancelled())
+            try:
+                cluster_id = inquiry.conclude(call.messages[0] if call.messages else None, call.error)
+            except CallError as error:
+                self._inquiry = Inquiry()
+                self._fail_held(error.message, error)
+                return
+            if cluster_id is not None:
+                if reason := self._guard.admit(self.server.url, cluster_id):
+                    self.lose(reason)
+                else:
+                    self._cluster_id = cluster_id
+                return
+        if self._http.can_open_stream():
+            head = self.server.heads.head(inquiry.path, (), None)
+            call = self._inquiry_call = Exchange(head, frame(inquiry.request), 0.0, 0.0, True)
+            call.waiter, call.is_half_closed = _NoWaiter(), inquiry.is_unary
+            self._open(call, now)
+
+    def _close_if_client_moved(self) -> None:
+        """Close a connection to a cluster that the client has left, so that it never uses two at once."""
+        if self._cluster_id and self._cluster_id != self._guard.rule.cluster_id:
+            self.lose("the client has moved to another cluster")
+
     def _held_until(self, exchange: Exchange) -> float:
+        if not self._is_cleared:
+            return exchange.since + exchange.connect_seconds
         if self._is_verified:
             return max(exchange.since, self._stream_freed_at) + STREAM_WAIT_SECONDS
         return exchange.since + (exchange.silence_seconds if self._is_greeted else exchange.connect_seconds)
 
-    def _fail_held(self, reason: str) -> None:
+    def _fail_held(self, reason: str, cause: CallError | None = None) -> None:
         held, self._held = self._held, {}
         for exchange in held:
-            exchange.end(self.not_sent(reason))
+            if cause is not None and cause.retry_after_seconds is not None:
+                exchange.end(CallError(cause.code, reason, may_have_left=False, trailers=cause.trailers))
+            else:
+                exchange.end(self.not_sent(reason))
 
     def _check_silence(self, exchange: Exchange, now: float) -> None:
         """Tell a slow call from a dead connection by probing the server."""

@@ -1,0 +1,102 @@
+"""Keeping a client with one cluster, by the rule in `client/allowed_addresses.py`.
+
+An address can lead to another cluster at any time, because names and IP addresses are reused. Every connection of a
+client that has a choice of endpoints therefore asks for the cluster ID before it carries a request or a password.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from dualmode import errors
+from dualmode.client.allowed_addresses import EndpointInfo, EndpointRule
+from dualmode.client.core.logger import LOGGER
+from dualmode.client.status import CallError
+from dualmode.errors import Code
+from dualmode.urls import Url
+
+_STATUS: Final = "/etcdserverpb.Maintenance/Status"
+_WATCH: Final = "/etcdserverpb.Watch/Watch"
+#: The codes with which a server fails to respond now, but may respond later.
+_TRANSIENT: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL, Code.CANCELLED, Code.RESOURCE_EXHAUSTED)
+
+
+class ClusterGuard:
+    """The cluster that a client belongs to. All endpoints, threads and event loops of the client share it."""
+
+    def __init__(self, configured: Sequence[Url]) -> None:
+        self.rule = EndpointRule(configured, follows_new_cluster=True, owner="client")
+        #: Whether connections must identify their cluster. A client's only endpoint is authoritative.
+        self.is_active = len(configured) > 1
+        #: The endpoints that failed since one of them reported another cluster, or None if none has.
+        self._unusable: set[Url] | None = None
+
+    def admit(self, url: Url, cluster_id: int) -> str:
+        """Return why a connection to `url` must not be used, or "" if it may. The first ID selects the cluster."""
+        info = EndpointInfo(cluster_id)
+        if not self.rule.cluster_id:
+            self.rule.accept(info)
+        if reason := self.rule.refuses(url, info):
+            self._unusable = self._unusable or set()
+            return reason
+        self.rule.accept(info)
+        self._unusable = None
+        return ""
+
+    def note_unusable(self, url: Url) -> None:
+        """Record that a connection to `url` ended without having been admitted."""
+        if (unusable := self._unusable) is not None:
+            unusable.add(url)
+
+    def follow_replacement(self, endpoints: Iterable[Url]) -> None:
+        """Move to a restored or replaced cluster, if all `endpoints` failed and most configured ones lead to it."""
+        unusable, former_id = self._unusable, self.rule.cluster_id
+        if unusable is None or not unusable.issuperset(endpoints):
+            return
+        self._unusable = None
+        if self.rule.adopt_new_cluster():
+            LOGGER.warning(
+                "cluster %x is unreachable and the configured endpoints now lead to cluster %x, which the client "
+                "uses from now on; it assumes that the cluster was restored or replaced",
+                former_id,
+                self.rule.cluster_id,
+            )
+
+
+class Inquiry:
+    """The calls, without credentials, that find a server's cluster ID.
+
+    Status may require a user. The inquiry then creates a watch, because even its refusal has a response header.
+    """
+
+    def __init__(self) -> None:
+        #: The method and the serialized request of the next call.
+        self.path, self.request = _STATUS, b""
+
+    @property
+    def is_unary(self) -> bool:
+        """Whether the call ends by itself. Otherwise it must be cancelled after its first response."""
+        return self.path == _STATUS
+
+    def conclude(self, response: bytes | None, error: CallError | None) -> int | None:
+        """Return the cluster ID, 0 if the server does not report it, or None if another call is needed.
+
+        Raises `error` if the server may report its ID later.
+        """
+        from google.protobuf.message import DecodeError  # slow to import, and most `ctl` runs do without
+
+        from dualmode.api import etcdserverpb as pb
+
+        if response is not None:
+            try:
+                return (pb.StatusResponse if self.is_unary else pb.WatchResponse).FromString(response).header.cluster_id
+            except DecodeError:
+                return 0
+        if self.is_unary:
+            create = pb.WatchCreateRequest(key=b"\0")
+            self.path, self.request = _WATCH, pb.WatchRequest(create_request=create).SerializeToString()
+            return None
+        if error is not None and error.code in _TRANSIENT and error.message != errors.NOT_SUPPORTED_FOR_LEARNER.message:
+            raise error
+        return 0

@@ -1,0 +1,39 @@
+"""Deciding whether a client may follow a member list, by the rule in `client/allowed_addresses.py`."""
+
+from __future__ import annotations
+
+import socket
+from typing import TYPE_CHECKING
+
+from dualmode.client.allowed_addresses import counts, dialable, own_urls
+from dualmode.client.status import CallError
+from dualmode.errors import Code
+
+if TYPE_CHECKING:
+    from dualmode.api.etcdserverpb import MemberListResponse
+    from dualmode.client.core.link import Link
+    from dualmode.urls import Url
+
+
+async def may_follow(link: Link, reached: Url, response: MemberListResponse, timeout_seconds: float) -> bool:
+    """Return whether the server at `reached`, which sent `response`, advertises that address. Raises CallError."""
+    # A proxy that lists itself and its fellow proxies gives them no IDs.
+    own = own_urls(response) or dialable([url for one in response.members if not one.ID for url in one.clientURLs])
+    if reached in own:
+        return True
+    resolved: list[list[str]] = []
+    done = link.start(lambda: link.in_thread(lambda: resolved.extend([_addresses_of(url) for url in (reached, *own)])))
+    if not await done.wait(max(timeout_seconds, 0.0)):
+        raise CallError(Code.DEADLINE_EXCEEDED, f"the addresses of the member at {reached} were not resolved in time")
+    return bool(resolved) and counts(resolved[0], resolved[1:])
+
+
+def _addresses_of(url: Url) -> list[str]:
+    """Return one string per resolved address of `url`. This blocks."""
+    if url.is_unix:
+        return [url.path]
+    try:
+        hosts = {str(found[4][0]) for found in socket.getaddrinfo(url.host, url.port, type=socket.SOCK_STREAM)}
+    except (OSError, UnicodeError):
+        hosts = {url.host.lower()}
+    return [f"{host} {url.port}" for host in hosts]

@@ -1,0 +1,181 @@
+"""A client stays with its cluster, whichever address leads to another one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+import dualmode
+from dualmode.client.core.cluster_guard import ClusterGuard
+from dualmode.embed.ports import Port
+from dualmode.urls import parse_url
+from tests.client.programs import Open, everywhere, on_asyncio, until
+from tests.client.relay import Relay
+from tests.interop.servers import Server, start_etcd
+
+A, B, C = (parse_url(f"http://{name}:1") for name in "abc")
+
+
+@pytest.fixture(scope="module")
+def ours() -> Iterator[dualmode.Member]:
+    with dualmode.Member() as member:
+        yield member
+
+
+@pytest.fixture
+def other() -> Iterator[dualmode.Member]:
+    with dualmode.Member(bcrypt_cost=4) as member:
+        yield member
+
+
+def revision_of(member: dualmode.Member) -> int:
+    with member.client() as client:
+        return client.status().revision
+
+
+def enable_authentication(client: dualmode.Client) -> None:
+    client.users.add("root", "secret")
+    client.users.add_role("root")
+    client.users.grant_role("root", "root")
+    client.users.enable()
+
+
+async def is_refused(client: dualmode.AsyncClient) -> bool:
+    """Try to write, and return whether the attempt was refused because of the cluster ID."""
+    try:
+        await client.put("order", "1", timeout=0.5)
+    except dualmode.EtcdError as error:
+        return "it belongs to cluster" in " ".join([error.message, *getattr(error, "__notes__", ())])
+    raise AssertionError("the write succeeded")
+
+
+@pytest.mark.slow
+@everywhere
+def test_an_advertised_address_of_another_cluster_is_never_used(run, other: dualmode.Member) -> None:
+    port = Port()
+    url = port.url("http")
+
+    async def program(open_client: Open) -> None:
+        async with open_client(url, timeout=60) as client:
+            assert await client.sync_endpoints() == [url, other.url]
+            member.kill()
+            await until(lambda: is_refused(client))
+            member.start()
+            await client.put("order", "2")
+
+    with dualmode.Member(listen_client_urls=url, advertise_client_urls=[url, other.url]) as member:
+        run(program)
+    port.release()
+    assert revision_of(other) == 1
+
+
+@pytest.mark.slow
+@everywhere
+def test_an_endpoint_that_is_reused_by_another_cluster_is_skipped(
+    run, ours: dualmode.Member, other: dualmode.Member
+) -> None:
+    async def program(open_client: Open) -> None:
+        async with open_client(relay.url, ours.url, timeout=60) as client, client.watch("reused") as events:
+            await client.put("reused", "1")
+            assert (await events.next(60)).text == "1"
+            relay.redirect(other.url)
+            relay.inject("reset", "idle")
+            assert (await client.get("reused")).text == "1"
+            await client.put("reused", "2")
+            assert (await events.next(60)).text == "2"
+
+    with Relay(ours.url) as relay:
+        run(program)
+    assert revision_of(other) == 1
+
+
+@pytest.mark.slow
+def test_another_event_loop_keeps_the_cluster(other: dualmode.Member) -> None:
+    with dualmode.Member() as member:
+        client = dualmode.AsyncClient(member.url, other.url, timeout=60)
+        on_asyncio(lambda _: client.put("a", "1"))
+    on_asyncio(lambda _: until(lambda: is_refused(client)))
+    assert revision_of(other) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("program", ["dualmode", "etcd"])
+def test_another_cluster_with_authentication_gets_no_password(program: str, other: dualmode.Member, tmp_path) -> None:
+    with (
+        dualmode.Member(bcrypt_cost=4) as member,
+        other if program == "dualmode" else start_etcd(tmp_path) as stranger,
+        Relay(stranger.url) as relay,
+    ):
+        for url in (member.url, stranger.url):
+            with dualmode.Client(url, timeout=60) as client:
+                enable_authentication(client)
+        client = dualmode.AsyncClient(member.url, relay.url, user="root", password="secret", timeout=60)
+        on_asyncio(lambda _: client.put("a", "1"))
+        member.kill()
+        relay.inject("stall", "request", b"secret")
+        on_asyncio(lambda _: until(lambda: is_refused(client)))  # the new loop has to log in
+        assert not relay.has_struck
+
+
+@pytest.mark.slow
+@everywhere
+def test_a_client_follows_its_configured_endpoints_to_a_replacement(
+    run, ours: dualmode.Member, other: dualmode.Member, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def program(open_client: Open) -> None:
+        async with open_client(first.url, second.url, timeout=60) as client, client.watch("replaced") as events:
+            await client.put("replaced", "1")
+            await events.next(60)
+            for relay in (first, second):
+                relay.redirect(other.url)
+            first.inject("reset", "idle")
+            assert await client.get("replaced") is None
+            with pytest.raises(dualmode.CompactedError, match="restored or replaced"):
+                await events.next(60)
+
+    with Relay(ours.url) as first, Relay(ours.url) as second:
+        run(program)
+    assert "now lead to cluster" in caplog.text
+
+
+@pytest.mark.slow
+@everywhere
+def test_a_member_list_is_followed_only_from_an_advertised_address(run, etcd: Server, ours: dualmode.Member) -> None:
+    async def program(open_client: Open) -> None:
+        async with open_client(relay.url, timeout=60) as client:
+            assert await client.sync_endpoints() == [relay.url]
+        by_name = ours.url.replace("127.0.0.1", "localhost")
+        async with open_client(by_name, timeout=60) as client:
+            assert await client.sync_endpoints() == [by_name, ours.url]
+
+    with Relay(etcd.url) as relay:
+        run(program)
+
+
+@pytest.mark.parametrize(
+    ("round_of_attempts", "cluster_id"),
+    [
+        ({A: 2, B: 2, C: 2}, 2),
+        ({A: 2, B: 2, C: None}, 2),
+        ({A: 2, B: None, C: None}, 1),  # one stray endpoint during an outage
+        ({A: 2, B: 3, C: None}, 1),
+        ({A: 2, B: 2, C: 1}, 1),  # the cluster is still reachable
+        ({A: 2, B: 2}, 1),  # the cluster may still be reachable
+    ],
+)
+def test_only_a_majority_of_the_configured_endpoints_replaces_an_unreachable_cluster(
+    round_of_attempts: dict, cluster_id: int
+) -> None:
+    guard = ClusterGuard([A, B, C])
+    assert not guard.admit(A, 1)
+    for url, reported in round_of_attempts.items():
+        if reported is None or guard.admit(url, reported):
+            guard.note_unusable(url)
+            guard.follow_replacement([A, B, C])
+    assert guard.rule.cluster_id == cluster_id
+
+
+def test_only_a_configured_endpoint_may_withhold_its_cluster_id() -> None:
+    guard = ClusterGuard([A, B])
+    assert (guard.admit(A, 1), guard.admit(B, 0), guard.admit(C, 0)) == ("", "", "it does not report its cluster ID")
