@@ -6,6 +6,7 @@ With authentication enabled the gRPC status calls require a user, and a `Cluster
 from __future__ import annotations
 
 import http.client
+import re
 import time
 from collections.abc import Mapping
 from typing import Any, Final
@@ -26,6 +27,14 @@ def leads(url: str, files: Mapping[str, Any], timeout_seconds: float) -> bool:
     """Return whether the member at `url` is the leader and has a quorum."""
     metrics = _page(url, "/metrics", files, timeout_seconds) or b""
     return b"\netcd_server_is_leader 1\n" in metrics and has_quorum(url, files, timeout_seconds)
+
+
+def has_watchers(url: str, files: Mapping[str, Any], timeout_seconds: float) -> bool:
+    """Return whether the member at `url` reports that it serves a watch. A Unix socket is not asked."""
+    if not url.startswith("http"):
+        return False
+    metrics = _page(url, "/metrics", files, timeout_seconds) or b""
+    return re.search(rb"\netcd_debugging_mvcc_watcher_total [1-9]", metrics) is not None
 
 
 def _page(url: str, path: str, files: Mapping[str, Any], timeout_seconds: float) -> bytes | None:

@@ -12,9 +12,11 @@ import inspect
 import itertools
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import pytest
+
+from dualmode.testing.former_option import DESTINATION, OPTION, FormerOption
 
 if TYPE_CHECKING:
     from dualmode import AsyncClient, Client, Cluster, Member
@@ -24,31 +26,29 @@ Shared = TypeVar("Shared", "Member", "Cluster")
 #: A member or cluster, the client that resets it, and the options that it was created with.
 Kept = tuple[Shared, "Client", dict[str, Any]]
 
-_OPTION: Final = "--etcd-endpoints"
-_DESTINATION: Final = "dualmode_endpoints"
-
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     """Add `--dualmode-endpoints`, and also `--etcd-endpoints` if the project has loaded this plugin by name."""
     _add_option(parser, "--dualmode-endpoints")
+    pluginmanager.register(FormerOption(parser))
     if pluginmanager.has_plugin(__name__):
-        _add_option(parser, _OPTION)
+        _add_option(parser, OPTION)
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_load_initial_conftests(parser: pytest.Parser, args: list[str]) -> Generator[None, object, None]:
     """Add `--etcd-endpoints` if it is used and the project has not defined an option of that name itself."""
     yield
-    if any(argument.partition("=")[0] == _OPTION for argument in args):
-        _, unknown = parser.parse_known_and_unknown_args([f"{_OPTION}=x"])
+    if any(argument.partition("=")[0] == OPTION for argument in args):
+        _, unknown = parser.parse_known_and_unknown_args([f"{OPTION}=x"])
         if unknown:
-            _add_option(parser, _OPTION)
+            _add_option(parser, OPTION)
 
 
 def _add_option(parser: pytest.Parser, name: str) -> None:
     parser.getgroup("dualmode").addoption(
         name,
-        dest=_DESTINATION,
+        dest=DESTINATION,
         metavar="URL[,URL]",
         help="use an existing etcd for the `etcd` and `async_etcd` fixtures; it must be empty, and the tests empty it",
     )
@@ -104,7 +104,7 @@ def _etcd_clusters() -> Iterator[list[Kept[Cluster]]]:
 
 @pytest.fixture(scope="session")
 def _etcd_external(pytestconfig: pytest.Config) -> ExternalMember | None:
-    endpoints = pytestconfig.getoption(_DESTINATION)
+    endpoints = pytestconfig.getoption(DESTINATION)
     if not endpoints:
         return None
     from dualmode.testing.external import ExternalMember
@@ -118,7 +118,7 @@ def _etcd_external(pytestconfig: pytest.Config) -> ExternalMember | None:
 def etcd_member(
     _etcd_external: ExternalMember | None, _etcd_members: list[Kept[Member]], etcd_options: dict[str, Any]
 ) -> Member:
-    """A single-member cluster with an empty store and no history."""
+    """A single-member cluster with an empty store. It has no history either, unless a watch is still open."""
     if _etcd_external is not None:
         _etcd_external.empty()
         return cast("Member", _etcd_external)

@@ -7,6 +7,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dualmode import Client, Code, EtcdError
+from dualmode.client.core.cluster import CLIENT_CALL_SECONDS
+from dualmode.client.core.watching import is_watching
+from dualmode.embed.monitoring import has_watchers
 
 if TYPE_CHECKING:
     from dualmode import Cluster, Member
@@ -33,12 +36,20 @@ def needs_replacing(client: Client, size: int) -> bool:
 
 
 def restore_member(member: Member, client: Client) -> None:
-    """Make a member run again, at the same URL, and discard its revision history if its data is temporary."""
+    """Make a member run again, at the same URL, and discard its revision history if its data is temporary.
+
+    The history is kept for a watch that outlives a test, which would otherwise end and miss the deletions.
+    """
     member.start()
-    if member._plan.directory and client.status().revision > 1:
+    if member._plan.directory and client.status().revision > 1 and not _is_watched(member):
         member.kill()
         shutil.rmtree(Path(member._plan.directory, "data", "member"))
         member.start()
+
+
+def _is_watched(member: Member) -> bool:
+    """Return whether any program watches the member, or a watch of this process is yet to reconnect to it."""
+    return is_watching(member.url) or has_watchers(member.url, member._plan.client_files, CLIENT_CALL_SECONDS)
 
 
 def restore_cluster(cluster: Cluster, _: Client) -> None:

@@ -205,16 +205,56 @@ def _run(text: str, tmp_path: Path, *options: str) -> str:
 
 
 HISTORY = """
-urls = set()
+urls, watches = set(), []
 
 def test_writes(etcd, etcd_member):
     urls.add(etcd_member.url)
     etcd.put("a", "old")
+    watches.append(etcd.watch("a"))  # closed with the fixture's client
 
 def test_sees_no_earlier_event(etcd, etcd_member):
     assert urls == {etcd_member.url}
     assert etcd.put("a", "new").revision == 2
     assert etcd.watch("a", from_revision=1).next(30).text == "new"
+"""
+#: Watches that an application opens once and follows in every test.
+LASTING_WATCH = """
+import functools, dualmode, pytest
+
+@functools.cache
+def watch_at(url):
+    return dualmode.Client(url).watch("settings/", prefix=True)
+
+@pytest.mark.parametrize("number", range(3))
+def test_change_arrives(etcd, etcd_member, number):
+    events = watch_at(etcd_member.url)
+    if number:
+        assert events.next(30).is_delete
+    etcd.put(f"settings/{number}", "on")
+    assert events.next(30).name == f"settings/{number}"
+    if number == 1:
+        etcd_member.kill()
+"""
+LASTING_WATCH_OF_ANOTHER_CLIENT = """
+import functools, json, urllib.request, pytest
+
+@functools.cache
+def watch_at(url):
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    lines = opener.open(f"{url}/v3/watch", b'{"create_request": {"key": "YQ=="}}', 30)
+    assert json.loads(lines.readline())["result"]["created"]
+    return lines
+
+@pytest.mark.parametrize("types", [["PUT"], ["DELETE", "PUT"]])
+def test_change_arrives(etcd, etcd_member, types):
+    lines = watch_at(etcd_member.url)
+    etcd.put("a", "on")
+    assert [json.loads(lines.readline())["result"]["events"][0].get("type", "PUT") for _ in types] == types
+"""
+READS_OPTION = """
+def test_option(pytestconfig):
+    for name in ("--etcd-endpoints", "etcd_endpoints"):
+        assert pytestconfig.getoption(name) == {!r}
 """
 UNRELATED = """
 import sys, pytest
@@ -246,6 +286,32 @@ def test_own_option(pytestconfig):
 def test_a_test_sees_no_history_of_earlier_tests(tmp_path: Path) -> None:
     said = _run(HISTORY, tmp_path)
     assert "2 passed" in said, said
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("text", "count"), [(LASTING_WATCH, 3), (LASTING_WATCH_OF_ANOTHER_CLIENT, 2)], ids=["dualmode", "another client"]
+)
+def test_a_watch_continues_from_test_to_test(text: str, count: int, tmp_path: Path) -> None:
+    output = _run(text, tmp_path)
+    assert f"{count} passed" in output, output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("option", ["", "--etcd-endpoints", "--dualmode-endpoints"])
+def test_a_project_can_read_the_former_option(option: str, tmp_path: Path) -> None:
+    output = _run(READS_OPTION.format("a:1" if option else None), tmp_path, *([f"{option}=a:1"] if option else []))
+    assert "1 passed" in output, output
+
+
+@pytest.mark.slow
+def test_a_conftest_in_a_subdirectory_can_define_the_former_option(tmp_path: Path) -> None:
+    (tmp_path / "sub").mkdir()
+    conftest = "def pytest_addoption(parser):\n    parser.addoption('--etcd-endpoints', default='theirs')\n"
+    (tmp_path / "sub" / "conftest.py").write_text(conftest)
+    (tmp_path / "sub" / "test_sub.py").write_text(READS_OPTION.format("theirs"))
+    output = _run("", tmp_path)
+    assert "1 passed" in output, output
 
 
 @pytest.mark.slow

@@ -7,6 +7,7 @@ because the server refuses it, it raises.
 from __future__ import annotations
 
 import math
+import weakref
 from time import monotonic
 from typing import Any, Final
 
@@ -80,6 +81,7 @@ class Responses:
         self._failures = 0
         self._last_error: CallError | None = None
         self._has_renewed_token = self._is_closed = False
+        _WATCHES.add(weakref.ref(self, _WATCHES.discard))
 
     def __del__(self) -> None:
         """Cancel the stream of a watch that the program abandoned, for example with `break`."""
@@ -89,6 +91,11 @@ class Responses:
     def is_connected(self) -> bool:
         """Whether a member has confirmed the current stream."""
         return self._stream is not None and not self._confirm_by and not self._is_member_behind
+
+    def follows(self, url: str) -> bool:
+        """Return whether the watch is open and `url` is one of its endpoints."""
+        is_open = not (self._is_closed or self._cluster.link.is_closed) and self._rollback is None
+        return is_open and any(str(server.url) == url for server in self._cluster.servers)
 
     async def begin(self) -> None:
         """Wait until a member confirms the watch. Raises CallError, at the latest after the client's timeout."""
@@ -259,6 +266,15 @@ class Responses:
             cluster.note_failure(stream.server, stream.metadata, error)
         self._failures += 1
         self._retry_at = monotonic() + self._backoff.next_delay_seconds()
+
+
+#: Every watch of this process. Unlike a WeakSet, a set can be copied while other threads add to it.
+_WATCHES: Final[set[weakref.ref[Responses]]] = set()
+
+
+def is_watching(url: str) -> bool:
+    """Return whether this process has an open watch, connected or not, with the endpoint `url`."""
+    return any((watch := reference()) is not None and watch.follows(url) for reference in _WATCHES.copy())
 
 
 def event_of(message: Any) -> Event:

@@ -1,0 +1,42 @@
+"""`--etcd-endpoints`, the former name of `--dualmode-endpoints`, which a project may also define for itself.
+
+Defining the option in every run would make such a project fail. Its value is therefore stored where `getoption` finds
+it, without defining it.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import pytest
+
+OPTION: Final = "--etcd-endpoints"
+#: The attribute of `config.option` for `--dualmode-endpoints`.
+DESTINATION: Final = "dualmode_endpoints"
+_FORMER_DESTINATION: Final = "etcd_endpoints"
+
+
+class FormerOption:
+    """A pytest plugin that lets a project read the endpoints under their former names, unless it uses those itself."""
+
+    def __init__(self, parser: pytest.Parser) -> None:
+        self._parser = parser
+        #: The values of all options, or None while the former name is not this plugin's.
+        self._values: dict[str, object] | None = None
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_configure(self, config: pytest.Config) -> None:
+        """Store the value before the project's own hooks can ask for it."""
+        values = vars(config.option)
+        values[OPTION] = values[DESTINATION]  # `getoption` looks up an undefined name as it is
+        if _FORMER_DESTINATION not in values:
+            values[_FORMER_DESTINATION] = values[DESTINATION]
+            self._values = values
+
+    def pytest_plugin_registered(self, plugin: object) -> None:
+        """Give the name up to a conftest.py that is found during collection and defines the option."""
+        if self._values is not None and hasattr(plugin, "pytest_addoption"):
+            defaults = vars(self._parser.parse_known_args([]))
+            if _FORMER_DESTINATION in defaults:
+                self._values[_FORMER_DESTINATION] = defaults[_FORMER_DESTINATION]
+                self._values = None
