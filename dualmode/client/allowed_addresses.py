@@ -15,8 +15,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from dualmode.urls import Url, parse_url
 
@@ -29,8 +28,7 @@ OTHER_CLUSTER: Final = "it belongs to cluster"
 DRAINING: Final = "it reports that it is not serving"
 
 
-@dataclass(frozen=True, slots=True)
-class EndpointInfo:
+class EndpointInfo(NamedTuple):
     """The result of probing an endpoint."""
 
     #: 0 if the endpoint did not report it.

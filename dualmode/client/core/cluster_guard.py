@@ -31,6 +31,7 @@ class ClusterGuard:
         self.is_active = len(configured) > 1
         #: The endpoints that failed since one of them reported another cluster, or None if none has.
         self._unusable: set[Url] | None = None
+        self._warnings: dict[Url, str] = {}
 
     def admit(self, url: Url, cluster_id: int) -> str:
         """Return why a connection to `url` must not be used, or "" if it may. The first ID selects the cluster."""
@@ -39,6 +40,9 @@ class ClusterGuard:
             self.rule.accept(info)
         if reason := self.rule.refuses(url, info):
             self._unusable = self._unusable or set()
+            if reason != self._warnings.get(url):  # a watch retries without raising, so only the log shows the cause
+                self._warnings[url] = reason
+                LOGGER.warning("not using the endpoint %s: %s", url, reason)
             return reason
         self.rule.accept(info)
         self._unusable = None

@@ -10,7 +10,7 @@ from __future__ import annotations
 import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from types import TracebackType
 from typing import Any, Final, Protocol
@@ -140,7 +140,7 @@ class EndpointConnector:
         if self.rule.accept(info):
             self.on_cluster()
         if not info.problem and await is_draining(connection):
-            return replace(info, problem=DRAINING)
+            return info._replace(problem=DRAINING)
         return info
 
     def adopt_new_cluster(self) -> bool:

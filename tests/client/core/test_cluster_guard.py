@@ -176,6 +176,12 @@ def test_only_a_majority_of_the_configured_endpoints_replaces_an_unreachable_clu
     assert guard.rule.cluster_id == cluster_id
 
 
+def test_a_refused_endpoint_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    guard = ClusterGuard([A, B])
+    assert [bool(guard.admit(*report)) for report in ((A, 1), (B, 2), (B, 2))] == [False, True, True]
+    assert caplog.text.count("http://b:1: it belongs to cluster 2, and this client uses 1") == 1
+
+
 def test_only_a_configured_endpoint_may_withhold_its_cluster_id() -> None:
     guard = ClusterGuard([A, B])
     assert (guard.admit(A, 1), guard.admit(B, 0), guard.admit(C, 0)) == ("", "", "it does not report its cluster ID")

@@ -307,11 +307,12 @@ def test_a_lagging_member_is_not_mistaken_for_a_restored_cluster(etcd: Server, m
 
 
 def test_a_watch_does_not_resume_on_another_cluster(etcd: Server, shared_member: dualmode.Member) -> None:
-    with Relay(etcd.url) as relay:
-        client = dualmode.Client(relay.url, shared_member.url)
+    with Relay(etcd.url) as relay, dualmode.Client(relay.url) as client:
         events = client.watch("elsewhere")
-    with client, pytest.raises(dualmode.CompactedError, match="restored or replaced"):
-        events.next(60)
+        relay.redirect(shared_member.url)
+        relay.inject("reset", "idle")
+        with pytest.raises(dualmode.CompactedError, match="restored or replaced"):
+            events.next(60)
 
 
 @pytest.mark.slow
