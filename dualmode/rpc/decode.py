@@ -9,6 +9,7 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from dualmode.api.fields import is_repeated
 from dualmode.errors import Code, RpcError
 
 _SHORT_BYTES: Final = 16 * 1024
@@ -52,7 +53,7 @@ def check_types(message: Any) -> None:
         return
     for descriptor, value in message.ListFields():
         if descriptor.message_type is not None:
-            for part in value if descriptor.is_repeated else (value,):
+            for part in value if is_repeated(descriptor) else (value,):
                 check_types(part)
 
 

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from dualmode.api import authpb, etcdserverpb, mvccpb, v3electionpb
 from dualmode.api import etcdserverpb as pb
+from dualmode.api.fields import is_repeated
 from dualmode.errors import Code, RpcError
 from dualmode.rpc.gateway.json_decode import decode
 from dualmode.rpc.gateway.json_encode import encode
@@ -55,7 +56,7 @@ def contents(descriptor: Any, depth: int = 3) -> st.SearchStrategy[dict[str, Any
             value = st.sampled_from([*(number.number for number in field.enum_type.values), 77])
         else:
             value = _BY_TYPE[_TYPE_NAMES[field.type]]
-        fields[field.name] = st.lists(value, max_size=2) if field.is_repeated else value
+        fields[field.name] = st.lists(value, max_size=2) if is_repeated(field) else value
 
     def one_of_each(arguments: dict[str, Any]) -> dict[str, Any]:
         for oneof in descriptor.oneofs:

@@ -9,6 +9,8 @@ from typing import Any, Final
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
+from dualmode.api.fields import is_repeated
+
 #: Characters that Go escapes by default, to make JSON safe inside HTML.
 _JSON_ESCAPES: Final = {
     "<": "\\u003c",
@@ -44,7 +46,7 @@ def as_struct(message: Message) -> dict[str, Any]:
                 result.setdefault(name, None)
             continue
         value = getattr(message, field.name)
-        if field.is_repeated:
+        if is_repeated(field):
             if len(value):
                 result[field.name] = [_value(field.type, item) for item in value]
         elif field.type == FieldDescriptor.TYPE_MESSAGE:

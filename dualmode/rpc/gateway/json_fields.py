@@ -13,6 +13,8 @@ from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
 
+from dualmode.api.fields import is_repeated
+
 
 class Shape(IntEnum):
     """The JSON representation of a value. etcd's messages have no floats or maps."""
@@ -77,7 +79,7 @@ def _field(descriptor: Any) -> JsonField:
         name=descriptor.name,
         prefix=f'"{descriptor.name}":',
         shape=_SHAPES[kind],
-        is_repeated=descriptor.is_repeated,
+        is_repeated=is_repeated(descriptor),
         has_presence=descriptor.has_presence,
         bounds=_RANGES.get(kind, (0, 0)),
         numbers={value.name: value.number for value in values},
