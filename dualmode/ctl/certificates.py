@@ -23,6 +23,16 @@ ORGANIZATION: Final = "dualmode development"
 _BACKDATED: Final = datetime.timedelta(minutes=5)
 SERVER: Final = (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH)
 CLIENT: Final = (ExtendedKeyUsageOID.CLIENT_AUTH,)
+#: The names of RFC 5280 section 4.2.1.12. Other purposes are shown as numbers.
+_PURPOSES: Final = {
+    ExtendedKeyUsageOID.SERVER_AUTH: "serverAuth",
+    ExtendedKeyUsageOID.CLIENT_AUTH: "clientAuth",
+    ExtendedKeyUsageOID.CODE_SIGNING: "codeSigning",
+    ExtendedKeyUsageOID.EMAIL_PROTECTION: "emailProtection",
+    ExtendedKeyUsageOID.TIME_STAMPING: "timeStamping",
+    ExtendedKeyUsageOID.OCSP_SIGNING: "OCSPSigning",
+    ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE: "anyExtendedKeyUsage",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +142,7 @@ def _describe_extension(value: x509.ExtensionType) -> list[tuple[str, str]]:
     if isinstance(value, x509.SubjectAlternativeName):
         return [("hosts", ", ".join(str(name.value) for name in value))]
     if isinstance(value, x509.ExtendedKeyUsage):
-        return [("for", ", ".join(purpose._name for purpose in value))]
+        return [("for", ", ".join(_PURPOSES.get(purpose, purpose.dotted_string) for purpose in value))]
     if isinstance(value, x509.BasicConstraints):
         return [("authority", "yes")] if value.ca else []
     return []
