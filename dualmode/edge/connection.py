@@ -75,8 +75,6 @@ _log = log.get("edge")
 
 #: The most responses to pipelined requests that are written together. It bounds the memory that they take.
 PIPELINED_PER_SEND: Final = 16
-#: The input that is handled between two looks at the clock. It holds at most 455 frames or about 100 requests.
-INPUT_CHUNK_BYTES: Final = 4 * 1024
 
 
 class Connection(FlusherMember):
@@ -84,6 +82,7 @@ class Connection(FlusherMember):
 
     __slots__ = (
         "_age_limit",
+        "_chunk_bytes",
         "_deadline",
         "_deferred",
         "_flusher",
@@ -119,6 +118,7 @@ class Connection(FlusherMember):
         #: The same engine if it is HTTP/1.1, which needs extra handling in `_pause` and `flush`.
         self._http1: Http1ServerConnection | None = None
         self._wanted = Signal()
+        self._chunk_bytes = server.options.chunk_bytes
         self._is_in_backlog = False
         #: The input that waits in the server's backlog.
         self._deferred = b""
@@ -277,7 +277,7 @@ class Connection(FlusherMember):
                 data = self._socket_stream.receive_now()
                 if self._http is None:
                     self._open(data)
-                elif data is not None and len(data) > INPUT_CHUNK_BYTES:
+                elif data is not None and len(data) > self._chunk_bytes:
                     has_time = self._server.backlog.has_time
                     self._take_in_chunks(data, self._server.options.read_seconds if has_time else 0.0)
                 elif data != b"":  # a TLS record may be incomplete
@@ -354,7 +354,7 @@ class Connection(FlusherMember):
             if (start or not seconds) and (self._is_in_backlog or perf_counter() >= until):
                 self._defer(data[start:])
                 return
-            end = start + self._body_bytes_due() + INPUT_CHUNK_BYTES
+            end = start + self._body_bytes_due() + self._chunk_bytes
             self._take_in(data[start:end], now)
             start = end
 

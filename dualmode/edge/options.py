@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 #: The time limit from accepting a connection to the end of its TLS handshake.
 HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
 
+#: The input that is handled between two looks at the clock. It holds at most 455 frames or about 100 requests.
+INPUT_CHUNK_BYTES: Final = 4 * 1024
+
 #: File descriptors reserved for files, peers and the store, as in etcd.
 RESERVED_DESCRIPTORS: Final = 150
 
@@ -62,6 +65,8 @@ class ServerOptions:
     on_tick: tuple[Callable[[float], None], ...] = ()
     #: Called when a client may have abandoned a request, so that queued work can be skipped.
     on_reset: Callable[[], None] = lambda: None
+    #: A larger read is handled in chunks of this size.
+    chunk_bytes: int = INPUT_CHUNK_BYTES
     #: How long one read's input is handled before the rest of it waits for a later event-loop iteration.
     read_seconds: float = 0.01
     #: The interval at which timers are checked.

@@ -10,9 +10,8 @@ from typing import Any
 import pytest
 import trio
 
-from dualmode.edge.connection import INPUT_CHUNK_BYTES
 from dualmode.edge.mux import MuxBuilder
-from dualmode.edge.options import ServerOptions
+from dualmode.edge.options import INPUT_CHUNK_BYTES, ServerOptions
 from dualmode.edge.tls import ServerTls, TlsOptions
 from dualmode.http.interface import Classifier, RequestHead
 from dualmode.http.native import ServerConnection
@@ -88,7 +87,7 @@ async def test_an_exception_in_a_certificate_check_closes_only_that_connection(c
             if self.is_broken:
                 raise ValueError("a certificate that cannot be decoded")
 
-    tls = Undecodable(TlsOptions(cert_file=certs.cert, key_file=certs.key))
+    tls = Undecodable(TlsOptions(certs.cert, certs.key), print)
     options = ServerOptions(tls=tls, enforces_revocation=True, tick_seconds=0.01)
     mux = MuxBuilder().build()
     async with serving(mux, "https://127.0.0.1:0", options=options) as (server, address):
