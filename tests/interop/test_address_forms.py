@@ -1,0 +1,17 @@
+"""Peers, the proxy, ctl and the Python client accept the same addresses and host names as etcd."""
+
+import json
+
+import pytest
+
+from tests.interop.address_forms import HOSTS, LISTEN_HOSTS
+from tests.interop.namespaces import run_in_namespaces
+
+pytestmark = [pytest.mark.interop, pytest.mark.slow]
+
+
+def test_every_form_behaves_as_in_etcd(tmp_path):
+    observed = json.loads(run_in_namespaces("tests.interop.address_forms", directory=tmp_path, timeout_seconds=300))
+    assert len(observed["dialling"]) == 9
+    assert observed["dialling"] == dict.fromkeys(observed["dialling"], HOSTS)
+    assert observed["listening"] == {"dualmode": LISTEN_HOSTS, "etcd": LISTEN_HOSTS}
