@@ -90,10 +90,10 @@ class Bucket:
                     progress("bytes downloaded", file.tell())
             yield path
 
-    def _chunks(self, name: str) -> Iterator[memoryview]:
+    def _chunks(self, name: str) -> Iterator[bytes]:
         with self._translated(f"download {self.address_of(name)}"):
             # obstore resumes an interrupted response, and fails if it cannot.
-            yield from map(memoryview, self._store.get(name).stream(_DOWNLOAD_CHUNK_BYTES))
+            yield from self._store.get(name).stream(_DOWNLOAD_CHUNK_BYTES)
 
     def store(self, source: Path, name: str, progress: Progress) -> None:
         size_bytes = source.stat().st_size

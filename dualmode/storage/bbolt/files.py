@@ -32,7 +32,11 @@ class MappedFile:
         self.data = data
         self.has_hash = has_hash(len(data))
         size = len(data) - HASH_BYTES if self.has_hash else len(data)
-        self.bbolt = BboltFile(data, size)
+        self.bbolt = BboltFile(data, size, self.release)
+
+    def release(self) -> None:
+        """Leave the pages read so far to the page cache, or the process would appear to be as large as the file."""
+        self.data.madvise(mmap.MADV_DONTNEED)
 
     def check_hash(self) -> None:
         """Raise `StorageError` if the file has no hash or the hash does not match."""
@@ -42,6 +46,7 @@ class MappedFile:
         size = self.bbolt.size
         for start in range(0, size, limits.SNAPSHOT_READ_BYTES):
             digest.update(self.data[start : min(start + limits.SNAPSHOT_READ_BYTES, size)])
+            self.release()
         expected = self.data[size:]
         if digest.digest() != expected:
             raise StorageError(f"expected sha256 {_numbers(expected)}, got {_numbers(digest.digest())}")
