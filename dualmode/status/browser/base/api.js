@@ -11,11 +11,12 @@ class ServerError extends Error {
 
 class NoResponse extends Error {}
 
+const requestHeaders = () => ({ "content-type": "application/json", ...(session.token && { authorization: session.token }) });
+
 async function send(path, options, seconds) {
   const controller = new AbortController(), timer = setTimeout(() => controller.abort(), 1000 * seconds);
   try {
-    const headers = { "content-type": "application/json", ...(session.token && { authorization: session.token }) };
-    const response = await fetch(path, { ...options, headers, signal: controller.signal });
+    const response = await fetch(path, { ...options, headers: requestHeaders(), signal: controller.signal });
     return { status: response.status, text: await response.text() };
   } catch {
     throw new NoResponse(controller.signal.aborted ? `no response within ${seconds} s` : "no connection to the server");

@@ -2,7 +2,7 @@
 // Describes the cluster's problems: the affected members, the consequence and the remedy.
 
 const ALARMS = {
-  NOSPACE: name => [`${name} has reached its storage quota, so the cluster refuses writes. Delete unneeded keys and compact, or raise the quota. Then run:`, "dualmode ctl alarm disarm"],
+  NOSPACE: name => [`${name} has reached its storage quota, so the cluster refuses writes. Open "Space by prefix" below to see what uses it. Delete unneeded keys and compact, or raise the quota. Then run:`, "dualmode ctl alarm disarm"],
   CORRUPT: name => [`The data of ${name} differs from the others': the cluster refuses to serve. Replace this member, then run:`, "dualmode ctl alarm disarm"],
 };
 
