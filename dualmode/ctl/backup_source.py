@@ -2,13 +2,66 @@
 
 from __future__ import annotations
 
+from collections.abc import Generator
+from contextlib import ExitStack
 from pathlib import Path
+from typing import Final
 
+from google.protobuf.message import DecodeError
+
+from dualmode.api import mvccpb
+from dualmode.api.key_range import TO_THE_END
+from dualmode.backups.catalogue import newest_backup
+from dualmode.backups.fetching import plaintext
+from dualmode.backups.locations import open_location, single_file
 from dualmode.backups.names import ENCRYPTED_SUFFIX
+from dualmode.backups.verification import check_name, newest_revision_in
+from dualmode.ctl.command_line.flags import path
 from dualmode.ctl.errors import bad_arguments
+from dualmode.ctl.progress import Progress, print_status
+from dualmode.errors import StorageError
+from dualmode.storage.bbolt.files import open_mapped
+from dualmode.storage.bbolt.summary import revision_of
+
+IDENTITY: Final = path("identity", "File with the age secret key of an encrypted backup.")
 
 
 def require_identity(name: str, identity: Path | None) -> None:
     """Raise CommandError if the file `name` is encrypted and --identity was not given."""
     if name.endswith(ENCRYPTED_SUFFIX) and identity is None:
         raise bad_arguments(f"{name} is encrypted: specify the secret key file with --identity")
+
+
+def backup_records(
+    source: str, identity: Path | None, key: bytes, range_end: bytes
+) -> Generator[tuple[mvccpb.KeyValue, bool], None, None]:
+    """Yield (record, whether it is a deletion) for each version in a range of a backup, oldest first.
+
+    The backup's hash is verified first. Close the iterator to remove its temporary files. Raises DualmodeError.
+    """
+    newest = None
+    if file := single_file(source):
+        location, name = file
+    else:
+        newest = newest_backup(open_location(source))
+        location, name = newest.location, newest.name
+    require_identity(name, identity)
+    print_status(f"reading {location.address_of(name)}")
+    progress = Progress()
+    end = None if range_end == TO_THE_END else range_end or key + b"\0"
+    with ExitStack() as stack:
+        snapshot = stack.enter_context(plaintext(location, name, identity, progress=progress))
+        mapped = stack.enter_context(open_mapped(snapshot))
+        if newest is not None:
+            check_name(newest, newest_revision_in(snapshot))
+        try:
+            if not mapped.has_hash:
+                raise StorageError("it has no hash, so it is truncated or was copied from a data dir")
+            mapped.check_hash()
+            for count, (revision, data) in enumerate(mapped.bbolt.items(b"key")):
+                progress("records read", count)
+                record = mvccpb.KeyValue.FromString(data)
+                if record.key >= key and (end is None or record.key < end):
+                    yield record, revision_of(revision)[2]
+        except (StorageError, DecodeError) as error:
+            raise StorageError(f"{location.address_of(name)} is damaged: {error}; use another backup") from None

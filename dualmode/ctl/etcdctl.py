@@ -55,6 +55,9 @@ _COMMANDS: Final = {
     "backup": "backups.BACKUP",
     "check": "checks.CHECK",
     "edit": "edit.EDIT",
+    "du": "du.DU",
+    "changes": "changes.CHANGES",
+    "undo": "undo.UNDO",
     "top": "top.TOP",
     "completion": "completion.COMPLETION",
     "version": "version.ETCDCTL_VERSION",
@@ -67,4 +70,5 @@ CTL: Final = Command(
 Global flags may appear anywhere. Each has an environment variable, such as ETCDCTL_ENDPOINTS for --endpoints.""",
     shared_flags=GLOBAL_FLAGS,
     commands=LazyCommands(_COMMANDS),
+    unabbreviated=("changes", "undo"),  # In etcdctl, `ch` means `check` and `u` means `user`.
 )

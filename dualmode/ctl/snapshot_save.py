@@ -31,4 +31,5 @@ def save(options: GlobalOptions, file: Path, endpoint: str) -> int:
     except OSError as error:
         raise StorageError(f"could not write {file}: {error.strerror}") from None
     except CallError as error:
-        raise StorageError(f"cannot take a snapshot from {session.url_of(endpoint)}: {error}") from None
+        remedy = "; use a user that has the role root" if "permission denied" in error.message else ""
+        raise StorageError(f"cannot take a snapshot from {session.url_of(endpoint)}: {error}{remedy}") from None

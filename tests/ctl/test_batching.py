@@ -1,11 +1,11 @@
-"""How `make-mirror` splits operations into transactions."""
+"""How `make-mirror` and `undo` split operations into transactions."""
 
 from __future__ import annotations
 
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.ctl.commands.mirror import batches
+from dualmode.ctl.batching import batches
 
 
 @pytest.mark.parametrize(

@@ -103,6 +103,9 @@ def test_top_shows_rates_and_replica_lag():
 def test_commands_can_be_abbreviated(capsys):
     assert run("compact") == 128
     assert "compaction command needs 1 argument" in capsys.readouterr().err
+    for short, name in (("ch", "check"), ("u", "user")):  # Commands that etcdctl lacks do not make these ambiguous.
+        assert run(short, "--help") == 0
+        assert f"dualmode ctl {name} " in capsys.readouterr().out
     assert run("e") == 1  # edit, elect, endpoint
     assert 'unknown command "e" for "dualmode ctl"' in capsys.readouterr().err
     assert run("gett") == 1

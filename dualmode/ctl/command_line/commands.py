@@ -30,6 +30,7 @@ class Command:
         flags: Sequence[Flag] = (),
         shared_flags: Sequence[Flag] = (),
         commands: Mapping[str, Command] | Iterable[Command] = (),
+        unabbreviated: Sequence[str] = (),
         is_hidden: bool = False,
     ) -> None:
         self.name = name
@@ -43,13 +44,15 @@ class Command:
         self.commands: Mapping[str, Command] = (
             commands if isinstance(commands, Mapping) else {command.name: command for command in commands}
         )
+        #: The subcommands that must be written in full.
+        self._unabbreviated = unabbreviated
         self.is_hidden = is_hidden
 
     def named(self, word: str) -> Command | None:
         """Return the subcommand whose name is `word` or is the only one starting with it, or else None."""
         if word in self.commands:
             return self.commands[word]
-        matches = [name for name in self.commands if name.startswith(word)]
+        matches = [name for name in self.commands if name.startswith(word) and name not in self._unabbreviated]
         return self.commands[matches[0]] if len(matches) == 1 else None
 
 

@@ -20,7 +20,7 @@ from dualmode.backups.verification import check_name, check_not_truncated, newes
 from dualmode.client.core.link import finish
 from dualmode.client.status import CallError
 from dualmode.config.durations import SECOND, format_duration
-from dualmode.ctl.backup_source import require_identity
+from dualmode.ctl.backup_source import IDENTITY, require_identity
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, duration, path, text
@@ -262,7 +262,7 @@ BACKUP: Final = Command(
             "LOCATION|FILE",
             help="Create a data dir from the newest backup in LOCATION, or from FILE. Accepts the flags of "
             "`dualmode snapshot restore`.",
-            flags=[path("identity", "File with the age secret key of an encrypted backup."), *restore_command().flags],
+            flags=[IDENTITY, *restore_command().flags],
         ),
     ],
 )

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
-from dualmode.ctl.commands.key_ranges import interval
+from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.session import BLOCKING_LINK, Session, command
 from dualmode.runtime.varints import read_varint, varint
@@ -133,8 +133,7 @@ GET: Final = Command(
     "KEY [RANGE_END]",
     help="Print a key, the keys from KEY up to but excluding RANGE_END, or all keys with a prefix.",
     flags=[
-        boolean("prefix", "Select all keys that start with KEY."),
-        boolean("from-key", "Select all keys that are greater than or equal to KEY."),
+        *RANGE_FLAGS,
         number("limit", "Maximum number of keys to return (default 0, no limit)."),
         number("rev", "Revision to read at (default 0, the current one)."),
         text("order", "Sort order: ASCEND or DESCEND."),

@@ -1,4 +1,4 @@
-"""Conversion of the arguments and flags of `get`, `del`, `watch` and `role` into key ranges."""
+"""Conversion of the arguments and flags of commands such as `get` and `del` into key ranges."""
 
 from __future__ import annotations
 
@@ -6,9 +6,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from dualmode.api.key_range import prefix_end
+from dualmode.ctl.command_line.flags import boolean
 from dualmode.ctl.errors import bad_arguments
 
 _EVERYTHING: Final = b"\0"
+RANGE_FLAGS: Final = (
+    boolean("prefix", "Select all keys that start with KEY."),
+    boolean("from-key", "Select all keys that are greater than or equal to KEY."),
+)
 
 
 def as_bytes(word: str) -> bytes:

@@ -14,7 +14,7 @@ from dualmode.ctl import standard_input
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, text
 from dualmode.ctl.command_line.numbers import parse_int
-from dualmode.ctl.commands.key_ranges import as_bytes, interval
+from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, as_bytes, interval
 from dualmode.ctl.errors import bad_arguments
 from dualmode.ctl.output import keys as output
 from dualmode.ctl.session import Session, command
@@ -104,8 +104,7 @@ DELETE: Final = Command(
     "KEY [RANGE_END]",
     help="Delete a key, the keys from KEY up to but excluding RANGE_END, or a prefix, and print their number.",
     flags=[
-        boolean("prefix", "Select all keys that start with KEY."),
-        boolean("from-key", "Select all keys that are greater than or equal to KEY."),
+        *RANGE_FLAGS,
         boolean("prev-kv", "Print the previous keys and values."),
         boolean("range", "Ignored: RANGE_END needs no confirmation. Accepted for compatibility with etcdctl."),
     ],

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable
 from typing import Any, Final
 
 import trio
@@ -13,6 +13,7 @@ from dualmode.api import mvccpb
 from dualmode.api.key_range import prefix_end
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.watching import Responses
+from dualmode.ctl.batching import batches
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.claims import UNLIMITED_TIMEOUT_SECONDS
@@ -26,8 +27,6 @@ _PAGE_KEYS: Final = 1000
 #: A member's default limits on a transaction, less a margin for the header that it adds.
 _MAX_OPERATIONS: Final = limits.MAX_TXN_OPERATIONS
 _MAX_BYTES: Final = limits.MAX_REQUEST_BYTES - 1024
-#: The encoding overhead of an operation in a transaction: its tag and length.
-_FRAME_BYTES: Final = 5
 _REPORT_INTERVAL_SECONDS: Final = 30
 
 
@@ -57,24 +56,6 @@ async def mirror(session: ConcurrentSession, words: tuple[str, ...], **flags: An
                 request = pb.TxnRequest(success=batch)
                 await target.call("/etcdserverpb.KV/Txn", request, pb.TxnResponse, repeatable=True)
                 copied.keys += len(batch)
-
-
-def batches(operations: list[pb.RequestOp], max_count: int, max_bytes: int) -> Iterator[list[pb.RequestOp]]:
-    """Split `operations`, in order, into batches of at most `max_count` operations and `max_bytes` bytes.
-
-    An oversized operation gets a batch of its own, since the destination may have a higher limit.
-    """
-    batch: list[pb.RequestOp] = []
-    batch_bytes = 0
-    for operation in operations:
-        size_bytes = operation.ByteSize() + _FRAME_BYTES
-        if batch and (len(batch) == max_count or batch_bytes + size_bytes > max_bytes):
-            yield batch
-            batch, batch_bytes = [], 0
-        batch.append(operation)
-        batch_bytes += size_bytes
-    if batch:
-        yield batch
 
 
 class Copied:

@@ -7,9 +7,9 @@ from typing import Final
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import Flag, boolean
+from dualmode.ctl.command_line.flags import Flag
 from dualmode.ctl.commands.auth import call
-from dualmode.ctl.commands.key_ranges import interval
+from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
 from dualmode.ctl.errors import bad_arguments, check_count
 from dualmode.ctl.output import accounts as output
 from dualmode.ctl.session import Session, command
@@ -96,8 +96,7 @@ def _revoked(role: str, key: bytes, range_end: bytes) -> str:
 
 def _range_flags() -> list[Flag]:
     return [
-        boolean("prefix", "Select all keys that start with KEY."),
-        boolean("from-key", "Select all keys that are greater than or equal to KEY."),
+        *RANGE_FLAGS,
     ]
 
 

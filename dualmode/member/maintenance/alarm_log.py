@@ -9,7 +9,8 @@ from dualmode.member.state.alarms import CORRUPT, NOSPACE, Alarms
 from dualmode.runtime import log
 
 _MESSAGES: Final = {
-    NOSPACE: "alarm raised: requests that need space are refused. Delete keys, compact, then disarm the alarm",
+    NOSPACE: "alarm raised: requests that need space are refused. Delete keys, compact, then disarm the alarm. "
+    "`dualmode ctl du` shows what uses the space",
     CORRUPT: (
         "alarm raised: writes are refused because a member's data differs. Replace that member, then disarm the alarm"
     ),

@@ -1,0 +1,143 @@
+"""The `undo` command, which returns a key or range to its state at an earlier revision or in a backup."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from dualmode.ctl.backup_source import IDENTITY, backup_records
+from dualmode.ctl.command_line.commands import Command
+from dualmode.ctl.command_line.flags import boolean, number, text
+from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
+from dualmode.ctl.errors import CommandError, bad_arguments
+from dualmode.ctl.history import History, with_remedies
+from dualmode.ctl.output.report import Record, check_form, counted, key_text, render_report
+from dualmode.ctl.progress import Progress, print_status
+from dualmode.ctl.session import BLOCKING_LINK, Session, command
+from dualmode.ctl.termination import clean_up_on_signal
+from dualmode.ctl.undoing import Outcome, State, Write, check_leases, execute, plan
+
+#: The outcomes that leave a key as it is, and what the user can do about each.
+_REMEDIES: Final = {
+    Outcome.CONFLICT: "a later --until-rev undoes those changes too",
+    Outcome.LEASE_EXPIRED: "--without-expired-leases restores such keys as permanent ones",
+    Outcome.TOO_LARGE: "raise the members' --max-request-bytes or --max-txn-ops",
+}
+
+
+@command
+async def undo(
+    session: Session,
+    words: tuple[str, ...],
+    prefix: bool,
+    from_key: bool,
+    rev: int,
+    backup: str,
+    identity: Path | None,
+    until_rev: int,
+    only_deleted: bool,
+    without_expired_leases: bool,
+    apply: bool,
+) -> None:
+    """Show or make the writes that return a range to an earlier state."""
+    if len(words) not in (1, 2):
+        raise bad_arguments("undo takes a key, and optionally a range end")
+    if bool(rev) == bool(backup):
+        raise bad_arguments("specify the earlier state with either --rev or --backup; `changes` lists the revisions")
+    if identity and not backup:
+        raise bad_arguments("--identity needs --backup")
+    if until_rev and until_rev <= rev:
+        raise bad_arguments("--until-rev must be later than --rev, which is the revision to return to")
+    check_form(session.options.form)
+    key, range_end = interval(words, prefix, from_key)
+    cluster = session.cluster(BLOCKING_LINK)
+    history, progress = History(cluster, key, range_end), Progress()
+    # Everything is read before the first write, so that a compaction cannot leave the range half restored.
+    with with_remedies("read the current keys", "read", "choose a later --until-rev, or leave it out"):
+        until_rev = until_rev or await history.current_revision()
+        if backup:
+            earlier = _state_in_backup(backup, identity, key, range_end)
+        else:
+            with with_remedies(f"read revision {rev}", "read", "use --backup with a backup from before the change"):
+                earlier = await _state_at(history, rev, progress)
+        writes = await plan(history, until_rev, earlier, only_deleted)
+        await check_leases(cluster, writes, without_expired_leases)
+    if apply and writes:
+        print_status(f"writing; if this is interrupted, run it again with --until-rev {until_rev}")
+        with with_remedies("write the keys", "readwrite", ""):
+            await execute(cluster, writes, lambda count: progress(f"keys written, of {len(writes)}", count))
+    records: list[Record] = [{"action": it.action, "outcome": it.outcome.value, "key": it.key} for it in writes]
+    simple = "\n".join([*map(_describe, writes), *_summary(writes, apply, until_rev)])
+    session.write(render_report(session.options.form, simple, {"keys": records}, until_revision=until_rev))
+    if apply and (skipped := _skipped(writes)):
+        raise CommandError(f"not everything was undone. {' '.join(skipped)}")
+
+
+async def _state_at(history: History, revision: int, progress: Progress) -> State:
+    state: State = {}
+    async for page in history.pages(revision):
+        state.update((kv.key, (kv.value, kv.lease)) for kv in page)
+        progress("keys read", len(state))
+    return state
+
+
+def _state_in_backup(source: str, identity: Path | None, key: bytes, range_end: bytes) -> State:
+    state: State = {}
+    with clean_up_on_signal(), closing(backup_records(source, identity, key, range_end)) as records:
+        for kv, is_deletion in records:
+            if is_deletion:
+                state.pop(kv.key, None)
+            else:
+                state[kv.key] = kv.value, kv.lease
+    return state
+
+
+def _describe(write: Write) -> str:
+    if write.outcome in (Outcome.PLANNED, Outcome.DONE):
+        return f"{write.action} {key_text(write.key)}"
+    return f"skip   {key_text(write.key)} ({write.outcome})"
+
+
+def _summary(writes: Sequence[Write], is_applied: bool, until_revision: int) -> list[str]:
+    if not writes:
+        return ["There is nothing to undo."]
+    counts = Counter(write.action for write in writes if write.outcome in (Outcome.PLANNED, Outcome.DONE))
+    created, changed, deleted = counted(counts["create"], "key"), f"{counts['change']:,}", f"{counts['delete']:,}"
+    if is_applied:
+        return [f"Created {created}, changed {changed} and deleted {deleted}."]
+    return [
+        f"This would create {created}, change {changed} and delete {deleted}.",
+        *_skipped(writes),
+        f"Nothing was written. To write, add: --apply --until-rev {until_revision}",
+    ]
+
+
+def _skipped(writes: Sequence[Write]) -> list[str]:
+    counts = Counter(write.outcome for write in writes)
+    return [
+        f"{counted(counts[outcome], 'key')} skipped ({outcome}): {remedy}."
+        for outcome, remedy in _REMEDIES.items()
+        if counts[outcome]
+    ]
+
+
+UNDO: Final = Command(
+    "undo",
+    undo,
+    "KEY [RANGE_END]",
+    help="Return a key or range to its state at an earlier revision or in a backup. Without --apply, only show what "
+    "would be created, changed and deleted.",
+    flags=[
+        *RANGE_FLAGS,
+        number("rev", "Revision to return to: the one before the unwanted change.", 0, 0),
+        text("backup", "Return to the state in this backup file, or in the newest backup in this directory or URL."),
+        IDENTITY,
+        number("until-rev", "Last revision to undo; keys changed later are left alone (default: the current).", 0, 0),
+        boolean("only-deleted", "Only bring back deleted keys; change and delete nothing."),
+        boolean("without-expired-leases", "Restore keys whose lease has expired as permanent keys."),
+        boolean("apply", "Make the changes."),
+    ],
+)
