@@ -88,6 +88,8 @@ def main(argv: Sequence[str], environ: Mapping[str, str], run_mode: Runner | Non
     try:
         if command in TOOLS:
             return TOOLS[command](arguments, environ)
+        if not command and argv and (meant := _intended_command(argv[0])):
+            raise ConfigError([f"'{argv[0]}' is not a valid flag, did you mean `dualmode {meant}`?"])
         from dualmode import start
 
         return start.serve(command, arguments, environ, run_mode or start.run)
@@ -109,6 +111,19 @@ def split_command(argv: Sequence[str]) -> tuple[str, list[str]]:
     if argv and (argv[0] in TOOLS or argv[0] in _MODES):
         return argv[0], list(argv[1:])
     return "", list(argv)
+
+
+def _intended_command(word: str) -> str:
+    """Return the command that a first argument was probably meant to be, or "" if it is a flag or resembles none."""
+    if word.startswith("-"):
+        return ""
+    from difflib import get_close_matches
+
+    from dualmode.ctl.etcdctl import CTL
+
+    commands = {name: f"ctl {name}" for name in CTL.commands}
+    commands |= {name: name for name in (*_MODES, *TOOLS)} | {words[0]: " ".join(words) for words in _ETCD_PROXIES}
+    return next((commands[name] for name in get_close_matches(word, commands, n=1, cutoff=0.7)), "")
 
 
 def _help(arguments: Sequence[str], environ: Mapping[str, str]) -> int:

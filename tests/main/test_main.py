@@ -132,11 +132,21 @@ def test_configuration_errors_prevent_startup(dualmode: Dispatcher) -> None:
 
 
 def test_a_single_error_is_reported_in_the_singular(dualmode: Dispatcher) -> None:
-    assert dualmode("gateway") == 2
+    assert dualmode("nonsense") == 2
     assert dualmode.err.splitlines()[:2] == [
         "dualmode: 1 error in the configuration; nothing was started:",
-        "  'gateway' is not a valid flag",
+        "  'nonsense' is not a valid flag",
     ]
+
+
+@pytest.mark.parametrize(
+    ("line", "meant"),
+    [("memebr", "member"), ("prxy --help", "proxy"), ("put a b", "ctl put"), ("gateway", "gateway start")],
+)
+def test_an_unknown_command_gets_a_suggestion(dualmode: Dispatcher, line: str, meant: str) -> None:
+    assert dualmode(line) == 2
+    assert f"did you mean `dualmode {meant}`?" in dualmode.err
+    assert "1 error" in dualmode.err
 
 
 def test_the_log_is_configured_before_anything_runs(dualmode: Dispatcher) -> None:
