@@ -64,6 +64,7 @@ def _server(member: MemberServer) -> Bindings:
         "etcd_disk_wal_fsync_duration_seconds": lambda: member.wal_sync_seconds,
         "etcd_disk_wal_write_bytes_total": lambda: member.log_writer.written_bytes,
         "etcd_debugging_snap_save_total_duration_seconds": lambda: member.log_compactor.seconds,
+        "etcd_snap_fsync_duration_seconds": lambda: member.log_compactor.sync_seconds,
         "etcd_disk_backend_snapshot_duration_seconds": lambda: member.snapshot_files.seconds,
     }
 
@@ -100,6 +101,8 @@ def _store(member: MemberServer) -> Bindings:
         "etcd_mvcc_db_total_size_in_use_in_bytes": lambda: store.in_use_size,
         "etcd_disk_backend_commit_duration_seconds": lambda: store.backend.write_seconds,
         "etcd_disk_backend_defrag_duration_seconds": lambda: member.maintenance.defragmentation_seconds,
+        "etcd_mvcc_hash_duration_seconds": lambda: member.maintenance.hasher.hash_seconds,
+        "etcd_mvcc_hash_rev_duration_seconds": lambda: member.maintenance.hasher.revision_hash_seconds,
         "etcd_disk_defrag_inflight": lambda: int(member.maintenance.is_defragmenting),
         "etcd_debugging_mvcc_current_revision": lambda: store.revision,
         "etcd_debugging_mvcc_compact_revision": lambda: store.compacted,
@@ -173,13 +176,15 @@ def _timed(effect: Effect, done: Histogram, refused: Histogram, now: Callable[[]
 
 
 def peer_bindings(transport: PeerTransport) -> Bindings:
-    """Return, for each metric name, a function that reads its value for every peer."""
+    """Return, for each metric name, a function that reads its value, usually for every peer."""
     own_id = f"{transport.identity.member_id:x}"
 
     def per_peer(read: Callable[[RemotePeer], Any], *labels: str) -> Callable[[], Value]:
         return lambda: {(*labels, f"{peer.member_id:x}"): read(peer) for peer in _peers(transport)}
 
     return {
+        "etcd_snap_db_save_total_duration_seconds": lambda: transport.snapshot_save_seconds,
+        "etcd_snap_db_fsync_duration_seconds": lambda: transport.snapshot_sync_seconds,
         "etcd_network_active_peers": per_peer(lambda peer: int(peer.active_since is not None), own_id),
         "etcd_network_known_peers": per_peer(lambda peer: 1, own_id),
         "etcd_network_disconnected_peers_total": per_peer(lambda peer: peer.counters.disconnects, own_id),

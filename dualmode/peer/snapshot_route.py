@@ -113,7 +113,9 @@ class _IncomingSnapshot:
 
     async def _take(self, message: Message, rest: bytes) -> None:
         """Write the database to a file and pass it on. Raises `PeerError`, `OSError` or `_UnusableError`."""
+        began = trio.current_time()
         file = await self._write_file(message, rest)
+        self._transport.snapshot_save_seconds.observe(trio.current_time() - began)
         try:
             await self._transport.receiver.receive_snapshot(message, file)
         except DualmodeError as failure:
@@ -176,7 +178,9 @@ class _IncomingSnapshot:
             while chunk:
                 await trio.to_thread.run_sync(_write_all, descriptor, chunk)
                 chunk = await self._next()
+            began = trio.current_time()
             await trio.to_thread.run_sync(platform.sync_file, descriptor)
+            self._transport.snapshot_sync_seconds.observe(trio.current_time() - began)
         finally:
             os.close(descriptor)
 

@@ -32,6 +32,7 @@ from dualmode.peer.remote_peer import RemotePeer
 from dualmode.raft import Message
 from dualmode.runtime import log
 from dualmode.runtime.lazy_imports import lazily
+from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.task_owner import TaskOwner
 
 if TYPE_CHECKING:
@@ -93,6 +94,9 @@ class PeerTransport:
         #: The receiver of incoming messages, set by `run`.
         self.receiver: RaftReceiver
         self.snapshot_dir = snapshot_dir
+        #: The time to write a received snapshot to its file, and the part of it spent syncing, in etcd's buckets.
+        self.snapshot_save_seconds = Histogram(exponential_buckets(0.1, 2, 10))
+        self.snapshot_sync_seconds = Histogram(exponential_buckets(0.001, 2, 14))
         #: The unsent bytes on a stream above which messages are dropped.
         self.unsent_bytes = unsent_bytes
         self.peers: dict[int, RemotePeer] = {}

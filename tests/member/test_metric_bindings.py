@@ -15,3 +15,13 @@ async def test_a_disabled_quota_is_not_reported_as_a_full_store(
     """Alerts divide the size by the quota, so a quota of 0 would exceed every threshold."""
     async with start_member(tmp_path, quota_bytes=quota_bytes) as member:
         assert bindings(member)["etcd_server_quota_backend_bytes"]() == shown
+
+
+async def test_hashes_are_timed(tmp_path: Path, start_member: StartMember) -> None:
+    async with start_member(tmp_path) as member:
+        hasher, values = member.maintenance.hasher, bindings(member)
+        await hasher.everything()
+        await hasher.by_revision(0)
+        await hasher.by_revision(0)
+        assert values["etcd_mvcc_hash_duration_seconds"]().count == 1
+        assert values["etcd_mvcc_hash_rev_duration_seconds"]().count == 2

@@ -189,6 +189,7 @@ async def test_a_snapshot_is_received_in_small_chunks(end: End) -> None:
     [(taken, content)] = end.heard.received
     assert taken.snapshot == state
     assert content == b"database"
+    assert (end.transport.snapshot_save_seconds.count, end.transport.snapshot_sync_seconds.count) == (1, 1)
 
 
 async def test_a_snapshot_fails_if_its_directory_is_missing(end: End) -> None:

@@ -10,6 +10,7 @@ from google_crc32c import extend as extend_crc
 
 from dualmode.api.key_range import prefix_end
 from dualmode.rpc.calls import Turn
+from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.hashing import HASH_STEP_BYTES, HashRun, StoreHash
 from dualmode.storage.mvcc.store import Store
@@ -107,6 +108,9 @@ class Hasher:
         self._slots = trio.Semaphore(MAX_CONCURRENT_HASHES)
         #: By compacted revision, oldest first.
         self._compaction_hashes: dict[int, StoreHash] = {}
+        #: The durations of `everything` and `by_revision`, in etcd's buckets.
+        self.hash_seconds = Histogram(exponential_buckets(0.01, 2, 15))
+        self.revision_hash_seconds = Histogram(exponential_buckets(0.01, 2, 15))
 
     async def by_revision(self, revision: int) -> StoreHash:
         """Return HashKV at `revision`, or at the current one if that is 0. Raises COMPACTED or FUTURE_REVISION."""
@@ -114,7 +118,7 @@ class Hasher:
             return kept._replace(current_revision=self._store.revision)
         async with self._slots:
             run = self._store.start_hash(revision)
-            await self._complete(run)
+            self.revision_hash_seconds.observe(await self._complete(run))
             return run.result()
 
     async def keep_compaction_hash(self, previous: int, revision: int) -> None:
@@ -139,14 +143,15 @@ class Hasher:
         """Return the hash of all buckets, and the revision at which it was taken."""
         async with self._slots:
             run = BucketsRun(self._store.backend.view())
-            await self._complete(run)
+            self.hash_seconds.observe(await self._complete(run))
             return run.crc, run.revision
 
-    async def _complete(self, run: Run) -> None:
-        size = StepSize(self._max_rows)
+    async def _complete(self, run: Run) -> float:
+        """Take all steps of `run`, and return how many seconds that took."""
+        size, began = StepSize(self._max_rows), time.perf_counter()
         while True:
             started = time.perf_counter()
             if run.step(size.rows):
-                return
+                return time.perf_counter() - began
             size.note(time.perf_counter() - started)
             await self._turn()

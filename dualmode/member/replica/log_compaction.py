@@ -100,6 +100,8 @@ class LogCompactor:
         self._taken = Signal()
         #: The duration of log snapshots.
         self.seconds = Histogram(exponential_buckets(0.001, 2, 14))
+        #: The part of it that makes the store durable.
+        self.sync_seconds = Histogram(exponential_buckets(0.001, 2, 14))
 
     def note_applied(self, index: int) -> None:
         """Schedule a log snapshot if one is due now that the store has applied `index`."""
@@ -181,7 +183,9 @@ class LogCompactor:
     async def _flush_and_mark(self, snapshot: LogSnapshot) -> None:
         # The flush makes all passes durable, including the one that recorded the previous log snapshot. A start
         # therefore no longer needs the log before that one.
+        began = trio.current_time()
         await self._run_blocking(self._store.backend.flush)
+        self.sync_seconds.observe(trio.current_time() - began)
         kept = self._wal_segments_kept or sys.maxsize
         await self._log_writer.release(self.newest.index, kept if self._has_space() else 1)
         await self._log_writer.mark_snapshot(snapshot.index, snapshot.term)

@@ -79,6 +79,7 @@ async def test_membership_survives_restarts_after_a_kill_following_a_log_snapsho
         await put_many(member, 400)
         await member.log_compactor.wait_until_taken()
         assert member.log_compactor.newest.index >= 1000
+        assert member.log_compactor.sync_seconds.count >= 1
         directory = killed(first)
     for _ in range(3):
         async with running_member(directory, segment_bytes=SMALL_SEGMENTS, snapshot_count=1000) as member:
