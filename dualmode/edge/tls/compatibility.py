@@ -16,6 +16,8 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from dualmode.edge.tls.certificates import PARSE_ERRORS
+
 _MIN_RSA_BITS: Final = 2048
 _NETSCAPE_TYPE: Final = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
 #: The bits of nsCertType for a TLS client and a TLS server, in the byte after the DER header of the bit string.
@@ -32,7 +34,7 @@ def find_problems(certificate: x509.Certificate, others: Sequence[x509.Certifica
     `others` are the remaining certificates of its file and the trusted CAs, as far as they are known.
     """
     problems: list[str] = []
-    with suppress(ValueError, UnsupportedAlgorithm, x509.DuplicateExtension):  # OpenSSL reports malformed certificates
+    with suppress(*PARSE_ERRORS):  # OpenSSL reports malformed certificates
         problems.extend(_key_problems(certificate))
         problems.extend(_purpose_problems(certificate))
         problems.extend(_issuer_problems(certificate, others))

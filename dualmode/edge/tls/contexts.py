@@ -1,21 +1,15 @@
-"""SSL contexts built from TLS options, and reloaded when their files change.
-
-Certificates and CA bundles are rotated while the server runs. At most once per TLS_RELOAD_SECONDS, a handshake or a
-revocation check compares the files with those that the context was built from. It compares contents rather than times,
-so it notices a symlink that is switched to a file of the same age and size. If the new files cannot be loaded, for
-example because they are half written, the old context stays in use and the error is reported once.
-"""
+"""SSL contexts built from TLS options, and reloaded when their files change."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from dualmode.edge.log_limiter import LogLimiter
 from dualmode.edge.tls.ciphers import OBSOLETE_NAMES, openssl_ciphers, tls_version
+from dualmode.edge.tls.reloaded_files import ReloadedFiles, read_file
 from dualmode.edge.tls.session import PeerChain, TlsSession
 from dualmode.errors import PeerError, StartError
 from dualmode.runtime.lazy_imports import lazily
@@ -24,11 +18,9 @@ if TYPE_CHECKING:
     import ssl
 
     from dualmode.edge.tls.peer_address import PeerNameVerifier
+    from dualmode.edge.tls.revocation import RevocationList
 else:  # not loaded unless TLS is used
     ssl = lazily("ssl")
-
-#: The minimum time between checks of the files. There is no check while the context is unused.
-TLS_RELOAD_SECONDS: Final = 1.0
 
 ALPN = ["h2", "http/1.1"]
 
@@ -74,62 +66,6 @@ class ClientTlsOptions:
     cipher_suites: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class _Loaded:
-    context: ssl.SSLContext
-    revoked: frozenset[int]
-
-
-class _Reloading:
-    """A context that is rebuilt when the contents of its files change."""
-
-    def __init__(
-        self,
-        files: Sequence[str],
-        load: Callable[[], _Loaded],
-        report: Callable[[str], None],
-        can_fail: bool = True,
-    ) -> None:
-        """Load the context now if that can fail, and otherwise on first use.
-
-        Loading the system's CAs takes a tenth of a member's start-up time, and a member without TLS never needs them.
-        """
-        self._files = [file for file in files if file]
-        self._load = load
-        self._report = report
-        self._contents = self._read()
-        self._loaded: _Loaded | None = load() if can_fail else None
-        self._checked_at = float("-inf")
-        self._error = ""
-
-    def current(self, now: float) -> _Loaded:
-        """Return the context to use at `now`, in monotonic seconds, reloading it if necessary."""
-        if now - self._checked_at >= TLS_RELOAD_SECONDS:
-            self._checked_at = now
-            self._check()
-        if self._loaded is None:
-            self._loaded = self._load()
-        return self._loaded
-
-    def _check(self) -> None:
-        try:
-            contents = self._read()
-            if contents == self._contents:
-                return
-            self._loaded = self._load()
-        except StartError as error:
-            # Keep the old context. Report the error once rather than at every check.
-            if str(error) != self._error:
-                self._error = str(error)
-                self._report(f"TLS files changed but cannot be loaded; still using the previous ones: {error}")
-            return
-        self._contents, self._error = contents, ""
-        self._report(f"TLS files changed and were loaded: {', '.join(self._files)}")
-
-    def _read(self) -> list[bytes]:
-        return [_read(file) for file in self._files]
-
-
 class ServerTls:
     """The TLS configuration of a server, which creates sessions and checks client certificates."""
 
@@ -148,31 +84,36 @@ class ServerTls:
         self._wall_clock = wall_clock
         if obsolete := [name for name in settings.cipher_suites if name in OBSOLETE_NAMES]:
             report(f"ignoring obsolete cipher suites; remove them from --cipher-suites: {', '.join(obsolete)}")
-        files = (settings.cert_file, settings.key_file, settings.trusted_ca_file, settings.crl_file)
-        self._reloading = _Reloading(files, lambda: _load_server(settings), report)
+        files = (settings.cert_file, settings.key_file, settings.trusted_ca_file)
+        self._context = ReloadedFiles(files, lambda: _load_server(settings), report)
+        # Reloaded separately, so that a damaged certificate cannot hold up a revocation.
+        crl_file = settings.crl_file
+        self._revoked = ReloadedFiles([crl_file], lambda: _load_revoked(crl_file), report) if crl_file else None
         #: Limits the log lines about rejected clients.
         self.refusals = LogLimiter()
         self._callers = callers
 
     def session(self, now: float) -> TlsSession:
         """Create the session for an accepted connection."""
-        return TlsSession(self._reloading.current(now).context, server_side=True)
+        return TlsSession(self._context.current(now), server_side=True)
 
     def check_validity(self, chain: PeerChain, now: float) -> None:
         """Raise PeerError if a certificate in a client's chain has expired or is on the revocation list."""
         if chain.expires_at < self._wall_clock():
             raise PeerError("TLS: the client's certificate or a CA certificate in its chain has expired")
-        revoked = self._reloading.current(now).revoked
-        for position, number in enumerate(chain.serial_numbers):
-            if number in revoked:
+        if self._revoked is None:
+            return
+        revoked = self._revoked.current(now)
+        for position, certificate in enumerate(chain.certificates):
+            if certificate in revoked:
                 which = "a CA certificate in the client's chain" if position else "the client's certificate"
-                raise PeerError(f"TLS: {which} is revoked (serial number {number:x})")
+                raise PeerError(f"TLS: {which} is revoked (serial number {certificate[1]:x})")
 
     def check_client(self, session: TlsSession, now: float) -> None:
         """Apply the checks that follow the handshake: expiry, revocation and allowed names. Raises PeerError."""
         settings = self.settings
         # OpenSSL does not verify a resumed session again. TLS 1.2 can resume by session ID even without tickets.
-        if session.is_resumed or self._reloading.current(now).revoked:
+        if session.is_resumed or (self._revoked is not None and self._revoked.current(now)):
             self.check_validity(session.peer_chain(), now)
         if not (settings.allowed_common_names or settings.allowed_hostnames):
             return
@@ -214,11 +155,11 @@ class ClientTls:
         self.settings = settings
         files = (settings.cert_file, settings.key_file, settings.trusted_ca_file)
         can_fail = any((*files, settings.cipher_suites, settings.min_version != "TLS1.2", settings.max_version))
-        self._reloading = _Reloading(files, lambda: _load_client(settings), report, can_fail)
+        self._context = ReloadedFiles(files, lambda: _load_client(settings), report, can_fail)
 
     def context(self, now: float) -> ssl.SSLContext:
         """Return the current context, for libraries such as httpx that perform TLS themselves."""
-        return self._reloading.current(now).context
+        return self._context.current(now)
 
     def session(self, now: float, host: str) -> TlsSession:
         """Create the session for a connection to `host`, which is the name to verify unless `server_name` is set."""
@@ -226,7 +167,7 @@ class ClientTls:
         return TlsSession(self.context(now), server_side=False, server_hostname=hostname)
 
 
-def _load_server(settings: TlsOptions) -> _Loaded:
+def _load_server(settings: TlsOptions) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _apply_common(context, settings)
     context.set_alpn_protocols(ALPN)
@@ -244,10 +185,10 @@ def _load_server(settings: TlsOptions) -> _Loaded:
         # resumption. Tickets are also expensive: OpenSSL parses the client's certificate again for each one.
         context.num_tickets = 0
         context.options |= ssl.OP_NO_TICKET
-    return _Loaded(context, _load_revoked(settings.crl_file))
+    return context
 
 
-def _load_client(settings: ClientTlsOptions) -> _Loaded:
+def _load_client(settings: ClientTlsOptions) -> ssl.SSLContext:
     from dualmode.edge.tls.host_names import ClientContext
 
     context = ClientContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -265,7 +206,7 @@ def _load_client(settings: ClientTlsOptions) -> _Loaded:
         _load_pair(context, settings.cert_file, settings.key_file or settings.cert_file)
         if settings.is_nameless:
             _refuse_common_name(settings.cert_file)
-    return _Loaded(context, frozenset())
+    return context
 
 
 def _apply_common(context: ssl.SSLContext, settings: TlsOptions | ClientTlsOptions) -> None:
@@ -293,7 +234,7 @@ def _apply_common(context: ssl.SSLContext, settings: TlsOptions | ClientTlsOptio
 
 
 def _load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
-    certificate, key = _read(cert_file), _read(key_file)
+    certificate, key = read_file(cert_file), read_file(key_file)
 
     def refuse() -> str:
         # OpenSSL would prompt for the passphrase on the terminal, and the server would hang.
@@ -311,7 +252,7 @@ def _load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
 
 
 def _load_authorities(context: ssl.SSLContext, file: str) -> None:
-    data = _read(file)
+    data = read_file(file)
     try:
         context.load_verify_locations(cafile=file)
     except ssl.SSLError as error:
@@ -320,32 +261,25 @@ def _load_authorities(context: ssl.SSLContext, file: str) -> None:
         raise StartError(f"{file}: {file_errors.of_certificates(data) or 'contains a damaged certificate'}") from error
 
 
-def _load_revoked(file: str) -> frozenset[int]:
-    if not file:
-        return frozenset()
-    data = _read(file)
-    from dualmode.edge.tls import certificates
+def _load_revoked(file: str) -> RevocationList:
+    from dualmode.edge.tls.revocation import RevocationList
 
     try:
-        return certificates.revoked_numbers(data)
+        return RevocationList(read_file(file))
     except ValueError as error:
-        raise StartError(f"{file}: not a certificate revocation list") from error
+        raise StartError(f"{file}: not a certificate revocation list, or a damaged one") from error
 
 
 def _refuse_common_name(file: str) -> None:
     """Raise StartError if the certificate has a common name, as etcd's gRPC proxy does."""
     from dualmode.edge.tls import certificates
 
-    name = certificates.common_name(_read(file))
+    try:
+        name = certificates.common_name(read_file(file))
+    except certificates.PARSE_ERRORS as error:
+        raise StartError(f"{file}: cannot read the certificate's common name; reissue it: {error}") from error
     if name:
         raise StartError(
             f"{file}: has the CN {name!r}, so members would treat every client without a token as that "
             "user; use a certificate without a CN (such as proxy.pem from `dualmode certs create`)"
         )
-
-
-def _read(file: str) -> bytes:
-    try:
-        return Path(file).read_bytes()
-    except OSError as error:
-        raise StartError(f"{file or 'certificate file'}: {error.strerror}") from error

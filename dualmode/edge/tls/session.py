@@ -8,15 +8,18 @@ complete.
 from __future__ import annotations
 
 import contextlib
-import math
 import ssl
 from dataclasses import dataclass
 from typing import Any, Final
 
 from dualmode.edge.tls.errors import as_peer_error
+from dualmode.errors import PeerError
 
 #: The maximum plaintext in one TLS record (RFC 8446 section 5.1), which is all that one read can return.
 _RECORD_BYTES: Final = 16 * 1024
+
+#: A certificate's issuer, in a normalized form, and its serial number.
+CertificateId = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +27,7 @@ class PeerChain:
     """The properties of a peer's certificate chain that can make it invalid after the handshake."""
 
     #: The peer's own certificate comes first.
-    serial_numbers: tuple[int, ...]
+    certificates: tuple[CertificateId, ...]
     #: The earliest expiry time in the chain, in Unix seconds.
     expires_at: float
 
@@ -119,8 +122,14 @@ class TlsSession:
 
     @property
     def certificate(self) -> dict[str, Any]:
-        """The peer's verified certificate in the form of `getpeercert()`. It is empty if none was verified."""
-        return dict(self._tls.getpeercert() or {})
+        """The peer's verified certificate in the form of `getpeercert()`. It is empty if none was verified.
+
+        Raises PeerError if it cannot be decoded.
+        """
+        try:
+            return dict(self._tls.getpeercert() or {})
+        except (ssl.SSLError, UnicodeError) as error:
+            raise _unreadable(error) from None
 
     def peer_certificate(self) -> bytes | None:
         """Return the peer's certificate in DER form, or None if it sent none."""
@@ -132,18 +141,14 @@ class TlsSession:
         return bool(self._tls.session_reused)
 
     def peer_chain(self) -> PeerChain:
-        """Return the serial numbers and the expiry time of the peer's chain, which is empty if the peer sent none."""
+        """Return the peer's chain, which is empty if the peer sent none. Raises PeerError if it cannot be read."""
         if self._peer_chain is None:
-            # The public methods exist only since Python 3.13, and return DER that would have to be parsed again.
-            connection = self._records
-            sent = [one.get_info() for one in connection.get_unverified_chain() or ()]
-            verified = [one.get_info() for one in connection.get_verified_chain() or ()]
-            if not verified and self.certificate:  # a resumed session
-                verified = [self.certificate, *sent]
-            self._peer_chain = PeerChain(
-                tuple(dict.fromkeys(int(one["serialNumber"], 16) for one in verified + sent)),
-                min((float(ssl.cert_time_to_seconds(one["notAfter"])) for one in verified), default=math.inf),
-            )
+            from dualmode.edge.tls.revocation import read_chain
+
+            # The public methods exist only since Python 3.13.
+            sent = self._records.get_unverified_chain() or []
+            # A resumed session has no verified chain, so all that the peer once sent must still be valid.
+            self._peer_chain = read_chain(self._records.get_verified_chain() or sent, sent)
         return self._peer_chain
 
     def _handshake(self) -> bool:
@@ -153,6 +158,8 @@ class TlsSession:
             return False
         except ssl.SSLError as error:
             raise as_peer_error("TLS handshake", error) from error
+        except UnicodeError as error:  # from a client's check of the host name
+            raise _unreadable(error) from None
         self.is_established = True
         pending, self._pending = self._pending, []
         for plaintext in pending:
@@ -177,3 +184,7 @@ class TlsSession:
             raise as_peer_error("TLS", error) from error
         self.is_closed_by_peer = not data
         return data
+
+
+def _unreadable(error: Exception) -> PeerError:
+    return PeerError(f"TLS: the peer's certificate has a name that cannot be decoded; reissue it: {error}")

@@ -54,7 +54,12 @@ class Issued:
 
 
 def issue(
-    name: str, issuer: Issued | None, *extensions: x509.ExtensionType, key: Any = None, valid: timedelta = timedelta(1)
+    name: str,
+    issuer: Issued | None,
+    *extensions: x509.ExtensionType,
+    key: Any = None,
+    valid: timedelta = timedelta(1),
+    serial_number: int = 0,
 ) -> Issued:
     """Issue a certificate that expires after `valid`. Without an issuer it is self-signed."""
     key = key or ec.generate_private_key(ec.SECP256R1())
@@ -63,7 +68,7 @@ def issue(
         issuer_name=issuer.certificate.subject if issuer else subject,
         subject_name=subject,
         public_key=key.public_key(),
-        serial_number=x509.random_serial_number(),
+        serial_number=serial_number or x509.random_serial_number(),
         not_valid_before=now - timedelta(days=2),
         not_valid_after=now + valid,
     ).add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)

@@ -13,8 +13,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
-from dualmode.edge.tls.certificates import is_for_any, revoked_numbers
+from dualmode.edge.tls.certificates import is_for_any
 from dualmode.edge.tls.ciphers import OPENSSL_NAMES, openssl_ciphers, tls_version
+from dualmode.edge.tls.revocation import RevocationList
 from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError, StartError
 from tests.edge import certificates
@@ -214,7 +215,7 @@ def test_a_file_may_contain_the_crls_of_several_cas(certs: Certificates, tmp_pat
         certificates.revocation_list(certs, file).public_bytes(serialization.Encoding.PEM)
         for file in (certs.cert, certs.client_cert)
     ]
-    assert len(revoked_numbers(b"first\n" + b"second\n".join(lists))) == 2
+    assert len(RevocationList(b"first\n" + b"second\n".join(lists))) == 2
 
 
 def test_a_crl_alone_does_not_require_a_client_certificate(certs: Certificates, tmp_path: Path) -> None:

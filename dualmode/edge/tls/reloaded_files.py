@@ -1,0 +1,81 @@
+"""Values that are built from TLS files, and rebuilt when those change.
+
+Certificates, CA bundles and revocation lists are replaced while the server runs. At most once per TLS_RELOAD_SECONDS, a
+use of the value compares the files with those that it was built from. It compares contents rather than times, so it
+notices a symlink that is switched to a file of the same age and size. If the new files cannot be loaded, for example
+because they are half written, the old value stays in use and the error is reported once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final, Generic, TypeVar
+
+from dualmode.errors import StartError
+from dualmode.runtime import reloading
+
+#: The minimum time between checks of the files. There is no check while the value is unused.
+TLS_RELOAD_SECONDS: Final = 1.0
+
+Value = TypeVar("Value")
+
+
+class ReloadedFiles(Generic[Value]):
+    """The result of `load`, which is called again when the contents of `files` change."""
+
+    def __init__(
+        self, files: Sequence[str], load: Callable[[], Value], report: Callable[[str], None], can_fail: bool = True
+    ) -> None:
+        """Load the value now if that can fail, and otherwise on first use. Raises StartError.
+
+        Loading the system's CAs takes a tenth of a member's start-up time, and a member without TLS never needs them.
+        """
+        self._files = [file for file in files if file]
+        self._load = load
+        self._report = report
+        self._contents = self._read()
+        self._value: Value | None = load() if can_fail else None
+        self._checked_at = float("-inf")
+        self._error = ""
+        reloading.register(self)
+
+    def current(self, now: float) -> Value:
+        """Return the value to use at `now`, in monotonic seconds, reloading it if necessary."""
+        if now - self._checked_at >= TLS_RELOAD_SECONDS:
+            self._checked_at = now
+            self._check()
+        if self._value is None:
+            self._value = self._load()
+        return self._value
+
+    def reload(self) -> None:
+        """Check the files immediately, and report an error even if it was reported before."""
+        self._error = ""
+        self._check()
+
+    def _check(self) -> None:
+        try:
+            contents = self._read()
+            if contents == self._contents:
+                self._error = ""
+                return
+            self._value = self._load()
+        except (StartError, OSError) as error:  # OpenSSL opens the files again, and one may be gone by then.
+            if str(error) != self._error:
+                self._error = str(error)
+                self._report(f"TLS files changed but cannot be loaded; still using the previous ones: {error}")
+            return
+        self._contents, self._error = contents, ""
+        self._report(f"TLS files changed and were loaded: {', '.join(self._files)}")
+
+    def _read(self) -> list[bytes]:
+        return [read_file(file) for file in self._files]
+
+
+def read_file(file: str) -> bytes:
+    """Return the contents of a TLS file. Raises StartError."""
+    try:
+        return Path(file).read_bytes()
+    except OSError as error:
+        raise StartError(f"{file or 'certificate file'}: {error.strerror}") from error

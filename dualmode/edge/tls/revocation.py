@@ -1,0 +1,103 @@
+"""Revocation lists, and the parts of a client's certificates that they refer to.
+
+A serial number is unique only for one issuer (RFC 5280 section 4.1.2.2), so both identify a certificate. Import this
+module only when it is needed, because `cryptography` is slow to import.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import ssl
+import warnings
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from cryptography import x509
+
+from dualmode.edge.tls.certificates import PARSE_ERRORS
+from dualmode.edge.tls.session import CertificateId, PeerChain
+from dualmode.errors import PeerError
+
+_PEM_LIST: Final = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----", re.DOTALL)
+_PEM_LIST_BOUNDARY: Final = re.compile(rb"(?:BEGIN|END) X509 CRL|-----(?:BEGIN|END)[ A-Z0-9]*\s*\Z")
+#: The stand-in for an issuer name that cannot be read. It matches every issuer, so that no revocation is missed.
+_ANY_ISSUER: Final = ""
+
+# `cryptography` warns of unusual names and serial numbers, and clients must not be able to write to the log.
+warnings.filterwarnings("ignore", module=re.escape(__name__))
+
+
+class RevocationList:
+    """The certificates that a file revokes. As in etcd, the dates and signatures of its lists are ignored."""
+
+    def __init__(self, data: bytes) -> None:
+        """Parse one DER list or any number of PEM lists. Raises ValueError unless all of them are intact."""
+        blocks = _PEM_LIST.findall(data)
+        if blocks and len(_PEM_LIST_BOUNDARY.findall(data)) != 2 * len(blocks):
+            raise ValueError("one of the lists is incomplete")
+        #: The issuers that have revoked each serial number.
+        self._issuers: dict[int, tuple[str, ...]] = {}
+        try:
+            for one in [x509.load_pem_x509_crl(block) for block in blocks] or [x509.load_der_x509_crl(data)]:
+                for issuer, number in _entries(one):
+                    self._issuers[number] = (*self._issuers.get(number, ()), issuer)
+        except PARSE_ERRORS as error:
+            raise ValueError(str(error)) from error
+
+    def __len__(self) -> int:
+        return len(self._issuers)
+
+    def __contains__(self, certificate: CertificateId) -> bool:
+        issuer, number = certificate
+        issuers = self._issuers.get(number)
+        return issuers is not None and (issuer in issuers or _ANY_ISSUER in (issuer, *issuers))
+
+
+def _entries(revoked: x509.CertificateRevocationList) -> Iterator[CertificateId]:
+    issuer = _issuer_of(revoked)
+    with suppress(x509.ExtensionNotFound, *PARSE_ERRORS):
+        if revoked.extensions.get_extension_for_class(x509.IssuingDistributionPoint).value.indirect_crl:
+            issuer = _ANY_ISSUER  # The list covers the certificates of other CAs.
+    return ((issuer, entry.serial_number) for entry in revoked)
+
+
+def _issuer_of(signed: x509.Certificate | x509.CertificateRevocationList) -> str:
+    """Return the issuer's name without the differences in case, spacing and encoding that RFC 5280 ignores."""
+    try:
+        parts = [f"{part.oid.dotted_string}={' '.join(str(part.value).split())}" for part in signed.issuer]
+    except PARSE_ERRORS:
+        return _ANY_ISSUER
+    return ",".join(sorted(part.casefold() for part in parts))
+
+
+def read_chain(verified: Sequence[Any], sent: Sequence[Any]) -> PeerChain:
+    """Describe a client's chain, given the `_ssl.Certificate` objects that were verified and all that it sent.
+
+    Raises PeerError if a verified certificate cannot be read. The others prove nothing, so unreadable ones are skipped.
+    """
+    try:
+        chain = dict(map(_read, verified))
+    except (ssl.SSLError, *PARSE_ERRORS) as error:
+        raise PeerError(f"TLS: a certificate in the client's chain cannot be read: {error}") from None
+    expires_at = min(chain.values(), default=math.inf)
+    for certificate in sent:
+        if certificate not in verified:
+            with suppress(ssl.SSLError, *PARSE_ERRORS):
+                chain.setdefault(*_read(certificate))
+    return PeerChain(tuple(chain), expires_at)
+
+
+def _read(certificate: Any) -> tuple[CertificateId, float]:
+    """Return a certificate's identity and its expiry time in Unix seconds.
+
+    Each parser refuses some certificates that OpenSSL verifies: `cryptography` those that are not strict DER, and `ssl`
+    those with alternative names that are not UTF-8.
+    """
+    try:
+        parsed = x509.load_pem_x509_certificate(certificate.public_bytes().encode())
+        return (_issuer_of(parsed), parsed.serial_number), parsed.not_valid_after_utc.timestamp()
+    except PARSE_ERRORS:
+        fields = certificate.get_info()
+        return (_ANY_ISSUER, int(fields["serialNumber"], 16)), float(ssl.cert_time_to_seconds(fields["notAfter"]))

@@ -1,0 +1,187 @@
+"""Revocation lists, unusual certificates, and reloading damaged files."""
+
+from __future__ import annotations
+
+import re
+import ssl
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.x509.oid import ExtensionOID
+
+from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
+from dualmode.edge.tls.session import TlsSession
+from dualmode.errors import PeerError
+from dualmode.runtime import reloading
+from tests.edge.tls.shapes import IS_CA, Issued, issue
+
+#: An alternative name that `ssl` cannot decode: an e-mail address in Latin-1.
+LATIN_1 = x509.UnrecognizedExtension(ExtensionOID.SUBJECT_ALTERNATIVE_NAME, b"\x30\x07\x81\x05j\xfc@a.")
+#: One that `cryptography` cannot decode: an EDI party name.
+EDI_PARTY = x509.UnrecognizedExtension(ExtensionOID.SUBJECT_ALTERNATIVE_NAME, b"\x30\x07\xa5\x05\xa1\x03\x0c\x01a")
+ROOT = issue("root", None, IS_CA)
+ISSUING = issue("issuing ca", ROOT, IS_CA, serial_number=1000)
+ALICE, BOB = issue("alice", ISSUING, serial_number=1000), issue("bob", ISSUING, serial_number=1001)
+
+
+def crl(ca: Issued, *numbers: int, is_indirect: bool = False) -> bytes:
+    now = datetime.now(UTC)
+    entries = [x509.RevokedCertificateBuilder(number, now).build() for number in numbers]
+    builder = x509.CertificateRevocationListBuilder(ca.certificate.subject, now, now, [], entries)
+    if is_indirect:
+        builder = builder.add_extension(
+            x509.IssuingDistributionPoint(None, None, False, False, None, True, False), True
+        )
+    return builder.sign(ca.key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+
+
+class Site:
+    """A server's TLS files, and clients that connect to it in memory."""
+
+    def __init__(self, directory: Path, revoked: bytes, *trusted: Issued, **options: Any) -> None:
+        self.directory = directory
+        server = issue("server", ISSUING)
+        self.reports: list[str] = []
+        files = {
+            "cert_file": server.pem + ISSUING.pem,
+            "key_file": server.key_pem,
+            "trusted_ca_file": b"".join(ca.pem for ca in (ROOT, ISSUING, *trusted)),
+            "crl_file": revoked,
+        }
+        paths = {name: self.write(name, data) for name, data in files.items()}
+        self.tls = ServerTls(TlsOptions(**paths, **options), self.reports.append)
+
+    def write(self, name: str, data: bytes) -> str:
+        (self.directory / name).write_bytes(data)
+        return str(self.directory / name)
+
+    def refusal(self, *chain: Issued, now: float = 0.0) -> str:
+        """Connect with a certificate chain, and return why the server refuses it, or "" if it does not."""
+        file = self.write("client", chain[0].key_pem + b"".join(one.pem for one in chain))
+        client = ClientTls(ClientTlsOptions(cert_file=file, insecure_skip_verify=True)).session(now, "server")
+        server = self.tls.session(now)
+        try:
+            shake_hands(client, server)
+            self.tls.check_client(server, now)
+            self.tls.check_validity(server.peer_chain(), now)
+            assert server.common_name
+        except PeerError as error:
+            return str(error)
+        return ""
+
+
+def shake_hands(client: TlsSession, server: TlsSession) -> None:
+    client.start()
+    for _ in range(3):
+        for sender, receiver in ((client, server), (server, client)):
+            if data := sender.take_output():
+                receiver.receive(data)
+
+
+@pytest.mark.parametrize(
+    ("revoked", "alice", "bob"),
+    [
+        (crl(ISSUING, 1000), "client's certificate is revoked", "^$"),
+        (crl(ROOT, 1001), "^$", "^$"),
+        (crl(ROOT, 1000), "CA certificate", "CA certificate"),
+        (crl(ROOT, 7) + crl(ISSUING, 1001), "^$", "client's certificate is revoked"),
+        (crl(issue("Issuing  CA", None), 1001), "^$", "client's certificate is revoked"),
+        (crl(ROOT, 1001, is_indirect=True), "^$", "client's certificate is revoked"),
+    ],
+    ids=["leaf", "other issuer", "intermediate", "two lists", "other spelling", "indirect"],
+)
+def test_a_list_applies_to_the_certificates_of_its_issuer(tmp_path: Path, revoked: bytes, alice: str, bob: str) -> None:
+    site = Site(tmp_path, revoked)
+    assert re.search(alice, site.refusal(ALICE, ISSUING))
+    assert re.search(bob, site.refusal(BOB))
+
+
+@pytest.mark.parametrize("name", [LATIN_1, EDI_PARTY], ids=["Latin-1", "EDI party"])
+def test_unusual_ca_certificates_do_not_affect_the_checks(tmp_path: Path, name: x509.ExtensionType) -> None:
+    unusual = issue("old", None, IS_CA, name)
+    site = Site(tmp_path, crl(ISSUING, 1000) + crl(unusual, 5), unusual)
+    assert site.refusal(BOB, unusual) == ""
+    assert "revoked" in site.refusal(ALICE, unusual)
+    assert site.refusal(issue("carol", unusual, serial_number=4)) == ""
+    assert "revoked" in site.refusal(issue("dave", unusual, serial_number=5))
+
+
+def test_a_client_certificate_that_cannot_be_decoded_is_refused(tmp_path: Path) -> None:
+    assert "cannot be decoded" in Site(tmp_path, crl(ROOT)).refusal(issue("carol", ISSUING, LATIN_1))
+    site = Site(tmp_path, crl(ROOT), allowed_hostnames=("a",))
+    for name in (LATIN_1, EDI_PARTY):
+        assert "none of the allowed hostnames" in site.refusal(issue("carol", ISSUING, name))
+
+
+def test_a_sent_certificate_that_no_parser_reads_is_ignored(tmp_path: Path) -> None:
+    der = issue("old", None, LATIN_1).certificate.public_bytes(serialization.Encoding.DER)
+    version_9 = ssl.DER_cert_to_PEM_cert(der.replace(b"\xa0\x03\x02\x01\x02", b"\xa0\x03\x02\x01\x08", 1))
+    unreadable: Any = SimpleNamespace(pem=version_9.encode())
+    site = Site(tmp_path, crl(ISSUING, 1000))
+    assert site.refusal(BOB, unreadable) == ""
+    assert "revoked" in site.refusal(ALICE, unreadable)
+
+
+def test_a_resumed_session_still_has_its_certificate(tmp_path: Path) -> None:
+    site = Site(tmp_path, crl(ISSUING))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    context.load_cert_chain(site.write("client", BOB.key_pem + BOB.pem))
+    client, first = TlsSession(context, server_side=False), site.tls.session(0.0)
+    shake_hands(client, first)
+    again, resumed = TlsSession(context, server_side=False), site.tls.session(0.0)
+    again._tls.session = client._tls.session
+    shake_hands(again, resumed)
+    assert resumed.is_resumed
+    assert resumed.peer_chain().certificates[0] == first.peer_chain().certificates[0]
+    assert resumed.peer_chain().expires_at == BOB.certificate.not_valid_after_utc.timestamp()
+
+
+def with_version_9(pem: bytes) -> bytes:
+    der = x509.load_pem_x509_crl(pem).public_bytes(serialization.Encoding.DER)
+    return der.replace(b"\x02\x01\x01", b"\x02\x01\x09", 1)
+
+
+DAMAGE: dict[str, Callable[[bytes], bytes]] = {
+    "empty": lambda data: b"",
+    "last block cut short": lambda data: data[:-100],
+    "last block garbled": lambda data: data[:-200] + b"!" + data[-150:],
+}
+
+
+@pytest.mark.parametrize("file", ["cert_file", "key_file", "trusted_ca_file", "crl_file"])
+@pytest.mark.parametrize("damage", DAMAGE)
+def test_a_damaged_file_leaves_the_previous_one_in_use(tmp_path: Path, file: str, damage: str) -> None:
+    site = Site(tmp_path, crl(ROOT, 7) + crl(ISSUING, 1000))
+    site.write(file, DAMAGE[damage]((tmp_path / file).read_bytes()))
+    assert (site.refusal(BOB, now=1.0), "revoked" in site.refusal(ALICE, now=2.0)) == ("", True)
+    (report,) = site.reports
+    assert "still using the previous ones" in report
+
+
+def test_a_list_of_an_unknown_version_leaves_the_previous_one_in_use(tmp_path: Path) -> None:
+    site = Site(tmp_path, crl(ISSUING, 1000))
+    site.write("crl_file", with_version_9(crl(ISSUING)))
+    assert "revoked" in site.refusal(ALICE, now=1.0)
+
+
+def test_a_damaged_certificate_does_not_hold_up_a_revocation(tmp_path: Path) -> None:
+    site = Site(tmp_path, crl(ISSUING))
+    site.write("cert_file", b"")
+    site.write("crl_file", crl(ISSUING, 1000))
+    assert "revoked" in site.refusal(ALICE, now=1.0)
+
+
+def test_reloading_does_not_wait_for_the_next_check(tmp_path: Path) -> None:
+    site = Site(tmp_path, crl(ISSUING))
+    assert site.refusal(ALICE) == ""
+    site.write("crl_file", crl(ISSUING, 1000))
+    reloading.reload_all()
+    assert "revoked" in site.refusal(ALICE)
