@@ -1,7 +1,8 @@
 """The guard that observes each request and its response, and writes the audit record.
 
 It works on the bytes that pass between a connection and a route, so it covers calls that a proxy forwards without
-decoding, and calls that other guards refuse. It changes nothing that passes.
+decoding, and calls that other guards refuse. It changes nothing that passes, but it delays the refusal of a request
+until the body has arrived, because the record must name what was refused.
 """
 
 from __future__ import annotations
@@ -16,9 +17,9 @@ from dualmode import limits
 from dualmode.api.methods import METHODS, ROWS
 from dualmode.edge.mux import is_grpc
 from dualmode.errors import Code, RpcError
-from dualmode.http.interface import Fields, Pairs, RequestHead
+from dualmode.http.interface import BODY_START_BYTES, STREAMED, WHOLE_OR_STREAMED, Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
-from dualmode.rpc.audit import records
+from dualmode.rpc.audit import bodies, records
 from dualmode.rpc.audit.records import Record
 from dualmode.rpc.calls import ClientCall
 from dualmode.rpc.gateway import json_decode
@@ -26,7 +27,7 @@ from dualmode.rpc.gateway.json_paths import with_aliases
 from dualmode.rpc.gateway.json_split import JsonSplitter
 from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.gateway.websocket_handshake import as_post, wants_websocket
-from dualmode.rpc.grpc.framing import Unframer
+from dualmode.rpc.grpc.framing import PREFIX_BYTES, Unframer
 from dualmode.rpc.metadata import metadata_of
 from dualmode.rpc.resolved_paths import resolved
 
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
 _WATCH: Final = "etcdserverpb.Watch/Watch"
 _TXN: Final = "etcdserverpb.KV/Txn"
+_LEASE_GRANT: Final = "etcdserverpb.Lease/LeaseGrant"
 _JSON_METHODS: Final = {
     alias.encode(): row.name for row in ROWS for path in row.json_paths for alias in with_aliases(path)
 }
@@ -44,6 +46,8 @@ _MONITORING_PREFIXES: Final = (b"/livez", b"/readyz", b"/grpc.health.v1.health/"
 #: How much of a response is kept. Its header, or the code of a JSON error, is within this.
 _RESPONSE_START_BYTES: Final = 1024
 _PATH_BYTES: Final = 256
+#: How much of a streamed body a refusal waits for.
+_REFUSED_BODY_BYTES: Final = 32 * 1024
 #: Watch creations of one stream that may await their responses. Beyond this, the oldest is recorded without a result.
 _PENDING_WATCHES: Final = 4096
 
@@ -54,7 +58,7 @@ class AuditGuard:
     def __init__(
         self, write: Callable[[Record], None], user_of: Callable[[ClientCall], str], message_limit_bytes: int
     ) -> None:
-        """`user_of` returns the verified user of a call, or "". Larger messages are recorded as unreadable."""
+        """`user_of` returns the verified user of a call, or "". Only the start of a larger message is read."""
         self.write = write
         self.user_of = user_of
         self.message_limit_bytes = message_limit_bytes
@@ -72,7 +76,6 @@ class _AuditedRoute:
     def __init__(self, guard: AuditGuard, route: Route, head: RequestHead, path: bytes) -> None:
         self.guard = guard
         self.guarded_route = route
-        self.body_limit = route.body_limit
         self.is_grpc = is_grpc(head)
         self.transport = "grpc" if self.is_grpc else "websocket" if wants_websocket(head) else "http"
         target = head.path.partition(b"?")[0][:_PATH_BYTES].decode("latin-1")
@@ -82,22 +85,36 @@ class _AuditedRoute:
             self.method = _JSON_METHODS.get(path) or f"{head.method[:_PATH_BYTES].decode('latin-1')} {target}"
         #: None for a request that is not a known API call.
         self.rpc = records.describe_method(self.method) if self.method in METHODS else None
+        self.takes_one_request = self.rpc is not None and not self.rpc.takes_stream
+        self.limit_bytes = guard.message_limit_bytes * (1 if self.is_grpc else limits.JSON_SIZE_FACTOR)
+        #: Whether the body is read only for the record, because the route refuses the call without looking at it.
+        self._adds_body = route.body_limit == 0 and self.takes_one_request and self.transport != "websocket"
+        self.body_limit = self.limit_bytes if self._adds_body else route.body_limit
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         call = (_AuditedWatch if self.method == _WATCH else _AuditedCall)(self, link, stream_id, head)
         if body:
             call.read_body(body)
+            if self._adds_body:
+                self.guarded_route.refuse_body(call, stream_id, head, body[:BODY_START_BYTES])
+                return None
+        is_streamed = self.body_limit == STREAMED or (self.body_limit == WHOLE_OR_STREAMED and not body)
+        call.holds_response = is_streamed and self.takes_one_request and self.transport != "websocket"
         try:
             sink = self.guarded_route.serve(call, stream_id, head, body)
         except Exception:
             call.finish(Code.INTERNAL.name)
             raise
+        call.holds_response = False
         if sink is not None:
             call.sink = sink
         return None if call.sink is None and call.is_over else call
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        self.guarded_route.refuse_body(_AuditedCall(self, link, stream_id, head), stream_id, head, start)
+        call = _AuditedCall(self, link, stream_id, head)
+        if self.takes_one_request:
+            call.read_body(start)
+        self.guarded_route.refuse_body(call, stream_id, head, start)
 
 
 class _AuditedCall(LinkAround):
@@ -123,7 +140,11 @@ class _AuditedCall(LinkAround):
         self._is_recorded = False
         self._wants_requests = route.rpc is not None
         self._splitter: Unframer | JsonSplitter | None = None
-        self._json_body = bytearray()
+        #: The start of the body of a call that takes one request, or None if none has arrived.
+        self._body: bytearray | None = None
+        #: Whether a response is premature now, and the one that waits for the body.
+        self.holds_response = False
+        self._held: tuple[Fields, bytes, Fields | None] | None = None
         self._request: Record = {}
         self._http_status = self._grpc_status = self._response_start = b""
 
@@ -134,10 +155,10 @@ class _AuditedCall(LinkAround):
         route = self._route
         if not self._wants_requests or route.rpc is None:
             return
-        limit_bytes = route.guard.message_limit_bytes * (1 if route.is_grpc else limits.JSON_SIZE_FACTOR)
-        if not route.is_grpc and not route.rpc.takes_stream:
-            # The gateway decodes such a body as a whole, and accepts encodings that the splitter does not.
-            self._json_body += data[: limit_bytes - len(self._json_body)]
+        limit_bytes = route.limit_bytes
+        if route.takes_one_request:  # It is decoded with the result, which determines how much of it is recorded.
+            self._body = self._body or bytearray()
+            self._body += data[: limit_bytes + PREFIX_BYTES - len(self._body)]
             return
         if self._splitter is None:
             self._splitter = (
@@ -205,27 +226,42 @@ class _AuditedCall(LinkAround):
         if self._is_recorded:
             return
         self._is_recorded = True
-        if self._json_body:
-            self._decode(bytes(self._json_body))
-            self._json_body.clear()
-            self._wants_requests = False
         route = self._route
         outcome: Record = {"result": result}
+        branch: bool | None = None
         if route.rpc is not None and route.rpc.has_header:
             read = records.read_grpc_header if route.is_grpc else records.read_json_header
             revision, has_succeeded = read(self._response_start)
             if revision:
                 outcome["revision"] = revision
                 if route.method == _TXN:
-                    outcome["succeeded"] = has_succeeded
+                    outcome["succeeded"] = branch = has_succeeded
+        if self._body is not None:
+            self._request = self._describe_body(bytes(self._body), bodies.Outcome(records.is_refusal(result), branch))
+            self._body = None
+        if route.takes_one_request:
+            self._wants_requests = False
+        if route.method == _LEASE_GRANT and result == Code.OK.name:
+            self._request |= records.granted_lease(self._response_start, route.is_grpc)
         self._write(self._request, outcome)
+
+    def _describe_body(self, body: bytes, outcome: bodies.Outcome) -> Record:
+        route = self._route
+        assert route.rpc is not None
+        if route.is_grpc:
+            return bodies.describe_grpc_body(
+                route.rpc.request, body, self.metadata.encoding, route.limit_bytes, outcome
+            )
+        return bodies.describe_json_body(route.rpc.request, body, outcome)
 
     def _write(self, request: Record, outcome: Record) -> None:
         route, peer = self._route, self.peer
         # A follower may have learned of a new token only while it served the call.
-        record: Record = {"user": self._user or route.guard.user_of(self), "address": peer.address}
+        record: Record = {}
+        records.add_text(record, "user", self._user or route.guard.user_of(self))
+        record["address"] = peer.address
         if peer.common_name:
-            record["certificate"] = peer.common_name
+            records.add_text(record, "certificate", peer.common_name)
         route.guard.write({**record, "transport": route.transport, "method": route.method, **request, **outcome})
 
     # --- Link ----------------------------------------------------------------------------------------------------
@@ -234,8 +270,15 @@ class _AuditedCall(LinkAround):
         self._read_fields(head)
         self._read_fields(trailers)
         self._response_start = body[:_RESPONSE_START_BYTES]
-        self.finish()
-        self._link.respond(stream_id, head, body, trailers)
+        self._held = head, body, trailers
+        if not self.holds_response:
+            self._release_response()
+
+    def _release_response(self) -> None:
+        if self._held is not None:
+            response, self._held = self._held, None
+            self.finish()
+            self._link.respond(self._stream_id, *response)
 
     def start_response(self, stream_id: int, head: Fields) -> None:
         self._read_fields(head)
@@ -267,13 +310,17 @@ class _AuditedCall(LinkAround):
     def on_data(self, data: bytes, flow_bytes: int) -> None:
         if self._wants_requests:
             self.read_body(data if self._tap is None else self._tap.from_client(data))
-        if self.sink is None:
+        if self.sink is None or self._held is not None:
             self._link.acknowledge(self._stream_id, flow_bytes)
+            if self._body is not None and len(self._body) >= _REFUSED_BODY_BYTES:
+                self._release_response()
         else:
             self.sink.on_data(data, flow_bytes)
 
     def on_end(self, trailers: Pairs) -> None:
-        if self.sink is not None:
+        if self._held is not None:
+            self._release_response()
+        elif self.sink is not None:
             self.sink.on_end(trailers)
 
     def on_drained(self) -> None:
@@ -281,7 +328,7 @@ class _AuditedCall(LinkAround):
             self.sink.on_drained()
 
     def on_reset(self, error_code: int) -> None:
-        self.finish(Code.CANCELLED.name)
+        self.finish("" if self._held is not None else Code.CANCELLED.name)
         if self.sink is not None:
             self.sink.on_reset(error_code)
 

@@ -36,6 +36,8 @@ _SUBJECT_FIELDS: Final = {
     "role": "role",
     "ID": "id",
     "targetID": "id",
+    "memberID": "id",
+    "peerURLs": "peer_urls",
     "lease": "lease",
     "revision": "at_revision",
     "start_revision": "at_revision",
@@ -48,6 +50,9 @@ _SUCCEEDED_FIELD: Final = b"\x10\x01"
 _JSON_ERROR: Final = re.compile(rb'\s*\{\s*"(?:error|code)"')
 _JSON_CODE: Final = re.compile(rb'"(?:grpc_)?code":\s*(\d{1,2})\b')
 _JSON_HEADER: Final = re.compile(rb'"header":\s*\{[^}]*"revision":\s*"(\d+)"[^}]*\}(,\s*"succeeded":\s*true)?')
+_JSON_LEASE: Final = re.compile(rb'"ID":\s*"(-?\d+)"')
+#: The results after which a write may have been applied.
+_NOT_REFUSALS: Final = re.compile(r"OK|CANCELLED|DEADLINE_EXCEEDED|UNAVAILABLE|UNKNOWN|HTTP (?!4\d\d|501).*")
 _CODES: Final = {b"%d" % code: code.name for code in Code}
 _CANCEL_REASON_CODES: Final = {f"rpc error: code = {name} ": Code(code).name for code, name in CODE_NAMES.items()}
 
@@ -73,9 +78,7 @@ def describe_method(method: str) -> MethodShape:
 
 
 def describe_request(request: Any) -> Record:
-    """Return the keys, names and IDs that a request message refers to."""
-    if isinstance(request, pb.TxnRequest):
-        return {"operations": list(_operations(request, ""))}
+    """Return the keys, names and IDs that a request message refers to. See also `transactions`."""
     record: Record = {}
     for field, name in _subject_fields(request.DESCRIPTOR):
         value = getattr(request, field)
@@ -86,7 +89,10 @@ def describe_request(request: Any) -> Record:
         elif isinstance(value, int):
             record[name] = value if name == "at_revision" else f"{value:x}"  # etcdctl prints IDs in hexadecimal
         else:
-            _add_text(record, name, value)
+            add_text(record, name, value if isinstance(value, str | bytes) else ",".join(value[:MAX_KEY_BYTES]))
+    if isinstance(request, pb.AlarmRequest | pb.DowngradeRequest):
+        actions = request.DESCRIPTOR.fields_by_name["action"].enum_type.values_by_number
+        record["action"] = actions[request.action].name if request.action in actions else str(request.action)
     return record
 
 
@@ -97,21 +103,8 @@ def _subject_fields(descriptor: Any) -> list[tuple[str, str]]:
     return [(name, _SUBJECT_FIELDS.get(name, "")) for name in (*_SUBJECT_FIELDS, *_NESTED_FIELDS) if name in fields]
 
 
-def _operations(txn: pb.TxnRequest, path: str) -> Iterator[Record]:
-    """Yield the comparisons and the operations of both branches. `path` locates a nested transaction."""
-    for compare in txn.compare:
-        yield {"op": f"{path}compare", **describe_request(compare)}
-    for branch, operations in (("success", txn.success), ("failure", txn.failure)):
-        for operation in operations:
-            kind = operation.WhichOneof("request")
-            if kind == "request_txn":
-                yield from _operations(operation.request_txn, f"{path}{branch}.")
-            elif kind is not None:
-                name = f"{path}{branch}.{kind.removeprefix('request_')}"
-                yield {"op": name, **describe_request(getattr(operation, kind))}
-
-
-def _add_text(record: Record, name: str, value: bytes | str) -> None:
+def add_text(record: Record, name: str, value: bytes | str) -> None:
+    """Add a field that a client chose, truncated to MAX_KEY_BYTES, and in base64 if it is not text."""
     if len(value) > MAX_KEY_BYTES:
         value, record["truncated"] = value[:MAX_KEY_BYTES], True
     if isinstance(value, str):
@@ -140,6 +133,22 @@ def json_result(http_status: bytes, start: bytes) -> str:
 def http_result(http_status: bytes) -> str:
     """Return the result of a request that has no gRPC code."""
     return f"HTTP {http_status.decode('latin-1')}"
+
+
+def is_refusal(result: str) -> bool:
+    """Return whether a result shows that the request had no effect."""
+    return _NOT_REFUSALS.fullmatch(result) is None
+
+
+def granted_lease(start: bytes, is_grpc: bool) -> Record:
+    """Return the lease ID, which the member may have chosen, from the start of a LeaseGrant response body."""
+    if not is_grpc:
+        found = _JSON_LEASE.search(start)
+        return {} if found is None else {"id": f"{int(found[1]):x}"}
+    try:
+        return describe_request(pb.LeaseGrantResponse.FromString(start[PREFIX_BYTES:]))
+    except DecodeError:
+        return {}
 
 
 def read_grpc_header(start: bytes) -> tuple[int, bool]:

@@ -30,6 +30,8 @@ def test_no_method_reveals_a_value_or_password(method: str) -> None:
     [
         (pb.PutRequest(key=b"k", value=b"v", lease=255), {"key": "k", "lease": "ff"}),
         (pb.CompactionRequest(revision=7), {"at_revision": 7}),
+        (pb.MemberAddRequest(peerURLs=["http://a:1", "http://b:1"]), {"peer_urls": "http://a:1,http://b:1"}),
+        (pb.AlarmRequest(action="DEACTIVATE", memberID=171), {"id": "ab", "action": "DEACTIVATE"}),
         (pb.MemberRemoveRequest(ID=171), {"id": "ab"}),
         (pb.AuthUserGrantRoleRequest(user="u", role="r"), {"name": "u", "role": "r"}),
         (

@@ -1,0 +1,116 @@
+"""The fields of an audit record for the body of a call that takes one request, even if it cannot be decoded in full.
+
+Such a request may still be applied: a proxy forwards bodies of any size, and members accept some encodings that the
+protobuf library refuses.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import RpcError
+from dualmode.rpc.audit.records import Record, describe_request
+from dualmode.rpc.audit.transactions import describe_txn
+from dualmode.rpc.gateway import json_decode
+from dualmode.rpc.grpc.framing import PREFIX_BYTES, only_message
+from dualmode.runtime.varints import read_varint, varint
+
+#: The limits on the fields, and on the levels of nested messages, that are read from a malformed message.
+_SALVAGED_FIELDS: Final = 4096
+_SALVAGED_LEVELS: Final = 4
+#: A refused JSON request with more commas and objects than this is not decoded, which would stall other clients.
+_REFUSED_JSON_ELEMENTS: Final = 2048
+#: Matches a key, or else the start of a value that is not a string, within which no key may be taken.
+_JSON_KEY: Final = re.compile(rb'"key"\s*:\s*"((?:[\w+/-]{4}){0,342}+(?:[\w+/=-]{2,4})?)|"value"\s*:\s*[\[{]')
+
+_VARINT: Final = 0
+_WITH_LENGTH: Final = 2
+_FIXED_BYTES: Final = {1: 8, 5: 4}
+
+
+class Outcome(NamedTuple):
+    """What is known about the effect of a request."""
+
+    is_refused: bool
+    #: For a transaction, whether its comparisons held. None if that is unknown.
+    has_succeeded: bool | None = None
+
+
+def describe_grpc_body(
+    message_class: Any, body: bytes, encoding: bytes | None, limit_bytes: int, outcome: Outcome
+) -> Record:
+    """Describe the request in a gRPC body, which may be incomplete."""
+    try:
+        return _describe(message_class.FromString(only_message(body, encoding, limit_bytes)), outcome)
+    except RpcError as error:
+        error.forget_raising()
+        data = body[PREFIX_BYTES:] if body[:1] == b"\0" else b""
+    except DecodeError:
+        data = only_message(body, encoding, limit_bytes)
+    request = message_class()
+    _salvage(request, data, iter(range(_SALVAGED_FIELDS)), _SALVAGED_LEVELS)
+    return {**_describe(request, outcome), "unreadable": True}
+
+
+def describe_json_body(message_class: Any, body: bytes, outcome: Outcome) -> Record:
+    """Describe the request in a JSON body, which may be incomplete."""
+    if outcome.is_refused and body.count(b",") + body.count(b"{") > _REFUSED_JSON_ELEMENTS:
+        return {**_first_key(body), "truncated": True}
+    try:
+        return _describe(json_decode.decode(message_class, body), outcome)
+    except RpcError:
+        return {**_first_key(body), "unreadable": True}
+
+
+def _describe(request: Any, outcome: Outcome) -> Record:
+    return describe_txn(request, *outcome) if isinstance(request, pb.TxnRequest) else describe_request(request)
+
+
+def _first_key(body: bytes) -> Record:
+    found = _JSON_KEY.search(body)
+    if found is not None and found[1]:
+        with suppress(RpcError):
+            return describe_request(json_decode.decode(pb.RangeRequest, b'{"key":"%b"}' % found[1]))
+    return {}
+
+
+def _salvage(message: Any, data: bytes, steps: Iterator[int], levels: int) -> None:
+    """Merge the readable fields of a malformed or incomplete encoding into `message`, taking one step for each."""
+    position = 0
+    with suppress(IndexError, KeyError):
+        for _ in steps:
+            tag, start = read_varint(data, position)
+            if tag & 7 == _WITH_LENGTH:
+                size, start = read_varint(data, start)
+                position = start + size
+                _salvage_field(message, tag, data[start:position], steps, levels)
+            elif tag & 7 == _VARINT:
+                number, position = read_varint(data, start)
+                with suppress(DecodeError):
+                    message.MergeFromString(varint(tag) + varint(number))
+            else:
+                position = start + _FIXED_BYTES[tag & 7]
+
+
+def _salvage_field(message: Any, tag: int, content: bytes, steps: Iterator[int], levels: int) -> None:
+    field = message.DESCRIPTOR.fields_by_number.get(tag >> 3)
+    if field is None:
+        return
+    if field.message_type is None:
+        with suppress(DecodeError):
+            message.MergeFromString(varint(tag) + varint(len(content)) + content)
+        return
+    value = getattr(message, field.name)
+    part = value.add() if hasattr(value, "add") else value
+    try:
+        part.MergeFromString(content)
+    except DecodeError:
+        part.Clear()
+        if levels:
+            _salvage(part, content, steps, levels - 1)

@@ -1,0 +1,180 @@
+"""Audit records are bounded, and name what each applied or refused request concerned."""
+
+from __future__ import annotations
+
+import base64
+import json
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+from dualmode import errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import RpcError
+from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, ErrorCode, Fields, RequestHead
+from dualmode.http.routing import Link, PeerIdentity
+from dualmode.rpc.audit.guard import AuditGuard
+from dualmode.rpc.audit.transactions import APPLIED, REFUSED
+from dualmode.rpc.gateway import json_encode
+from dualmode.rpc.gateway.responses import OK_HEAD, refuse
+from dualmode.rpc.grpc.framing import frame
+from dualmode.rpc.grpc.status import error_only
+from tests.rpc.fake_link import FakeLink, grpc_head, present
+
+LIMIT_BYTES = 2 * 1024 * 1024
+JSON_PATHS = {"KV/Txn": b"/v3/kv/txn", "KV/Put": b"/v3/kv/put", "Lease/LeaseGrant": b"/v3/lease/grant"}
+APPLIED_TXN = pb.TxnResponse(header={"revision": 7}, succeeded=True)
+
+
+@dataclass
+class Responding:
+    """A route that responds immediately with a message or an error."""
+
+    response: Any
+    is_grpc: bool
+    body_limit: int
+
+    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+        if isinstance(self.response, RpcError) and self.is_grpc:
+            link.respond(stream_id, error_only(self.response), b"")
+        elif isinstance(self.response, RpcError):
+            refuse(link, stream_id, self.response)
+        elif self.is_grpc:
+            link.respond(stream_id, OK_HEAD, frame(self.response.SerializeToString()), Fields((b"grpc-status", b"0")))
+        else:
+            link.respond(stream_id, OK_HEAD, json_encode.encode(self.response).encode())
+
+    refuse_body = serve
+
+
+class Call:
+    """One audited call."""
+
+    def __init__(
+        self, transport: str, method: str, response: Any, body_limit: int = LIMIT_BYTES, name: str = ""
+    ) -> None:
+        self.is_grpc = transport == "grpc"
+        self.records: list[Any] = []
+        self.link = FakeLink(peer=PeerIdentity("192.0.2.1:1", True, name))
+        json_head = RequestHead(b"POST", b"http", b"localhost", JSON_PATHS[method], ())
+        self.head = grpc_head(f"/etcdserverpb.{method}".encode()) if self.is_grpc else json_head
+        guard = AuditGuard(self.records.append, lambda call: name, LIMIT_BYTES)
+        self.route = guard(self.head, self.link.peer, Responding(response, self.is_grpc, body_limit))
+
+    def body(self, request: Any) -> bytes:
+        return frame(request.SerializeToString()) if self.is_grpc else json_encode.encode(request).encode()
+
+    def send(self, request: Any) -> Any:
+        """Send a whole request, given as a message or as a body, and return its only record."""
+        self.route.serve(self.link, 1, self.head, request if isinstance(request, bytes) else self.body(request))
+        assert self.link.answer().is_ended
+        (record,) = self.records
+        return record
+
+
+@pytest.fixture(params=["grpc", "json"])
+def transport(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+def put(key: bytes) -> pb.RequestOp:
+    return pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"secret"))
+
+
+def nested(*operations: pb.RequestOp, **fields: Any) -> pb.RequestOp:
+    return pb.RequestOp(request_txn=pb.TxnRequest(success=operations, **fields))
+
+
+def test_a_full_ordinary_transaction_is_listed_completely(transport: str) -> None:
+    keys = [b"/registry/pods/%0200d" % number for number in range(128)]
+    puts = list(map(put, keys))
+    txn = pb.TxnRequest(compare=[{"key": key} for key in keys], success=puts, failure=puts)
+    record = Call(transport, "KV/Txn", APPLIED_TXN).send(txn)
+    assert [one["key"].encode() for one in record["operations"]] == keys * 3
+    assert "truncated" not in record
+
+
+@pytest.mark.parametrize("key", [b"", b"\0" * 2000], ids=["empty keys", "long keys"])
+def test_a_refused_transaction_has_a_small_record_with_its_first_key(transport: str, key: bytes) -> None:
+    txn = pb.TxnRequest(compare=[{"key": b"first"}] + [{"key": key}] * (100 if key else 5000))
+    record = Call(transport, "KV/Txn", errors.USER_EMPTY).send(txn)
+    assert len(json.dumps(record)) < REFUSED.size_bytes + 1024
+    assert (record.get("operations", [record])[0]["key"], record["truncated"]) == ("first", True)
+
+
+@pytest.mark.parametrize(
+    ("padding", "response"),
+    [
+        ({"compare": [{"key": b"a"}] * 1100}, APPLIED_TXN),
+        ({"compare": [{"key": b"a"}] * 1100}, errors.TIMEOUT),
+        ({"failure": [put(b"decoy")] * 1100}, APPLIED_TXN),
+    ],
+    ids=["comparisons", "unknown outcome", "other branch"],
+)
+def test_padding_does_not_hide_a_write(transport: str, padding: dict[str, Any], response: Any) -> None:
+    record = Call(transport, "KV/Txn", response).send(pb.TxnRequest(success=[nested(put(b"hidden"))], **padding))
+    assert record["operations"] == [{"op": "success.success.put", "key": "hidden"}]
+    assert record["truncated"]
+
+
+@pytest.mark.parametrize(("end", "covered_to"), [(b"", "z\0"), (b"zz", "zz"), (b"\0", "\0")])
+def test_writes_beyond_the_budget_are_covered_by_a_range(transport: str, end: bytes, covered_to: str) -> None:
+    writes = [put(b"k%04d" % number) for number in range(APPLIED.operations + 9)]
+    writes.append(pb.RequestOp(request_delete_range={"key": b"z", "range_end": end}))
+    record = Call(transport, "KV/Txn", APPLIED_TXN).send(pb.TxnRequest(success=writes))
+    assert len(record["operations"]) == APPLIED.operations
+    assert record["other_writes"] == {"count": 10, "key": f"k{APPLIED.operations}", "range_end": covered_to}
+
+
+def test_long_keys_and_names_cannot_enlarge_a_record(transport: str) -> None:
+    txn = pb.TxnRequest(success=[put(b"\1" * 2000)] * 100)
+    record = Call(transport, "KV/Txn", APPLIED_TXN, name="n" * 100_000).send(txn)
+    assert len(json.dumps(record)) < APPLIED.size_bytes + 32 * 1024
+    assert len(record["operations"]) + record["other_writes"]["count"] == 100
+
+
+def test_a_write_that_only_the_fast_path_parses_is_named() -> None:
+    """Members accept a length that is padded to six bytes, as etcd does, but the protobuf library does not."""
+    padded = b"\x12\x11\x12\x0f\x0a\x86\x80\x80\x80\x80\x00hidden\x12\x00"
+    body = frame(padded + pb.TxnRequest(success=[put(b"second")]).SerializeToString())
+    record = Call("grpc", "KV/Txn", APPLIED_TXN).send(body)
+    assert [one["key"] for one in record["operations"]] == ["hidden", "second"]
+    assert record["unreadable"]
+
+
+def test_a_forwarded_write_beyond_the_size_limit_is_named(transport: str) -> None:
+    call = Call(transport, "KV/Put", pb.PutResponse(), WHOLE_OR_STREAMED)
+    record = call.send(pb.PutRequest(key=b"large", value=bytes(call.route.limit_bytes)))
+    assert (record["key"], record["unreadable"], record["result"]) == ("large", True, "OK")
+
+
+def test_no_key_is_taken_from_a_malformed_value() -> None:
+    body = b'{"value": {"key": "%b"}}' % base64.b64encode(b"secret")
+    assert "key" not in Call("json", "KV/Put", errors.EMPTY_KEY).send(body)
+
+
+def test_a_route_that_ignores_the_body_is_recorded_with_the_key(transport: str) -> None:
+    call = Call(transport, "KV/Put", errors.PERMISSION_DENIED, body_limit=0)
+    assert call.route.body_limit >= LIMIT_BYTES
+    assert call.send(pb.PutRequest(key=b"k"))["key"] == "k"
+
+
+@pytest.mark.parametrize("ending", ["end", "reset", "more"])
+@pytest.mark.parametrize("body_limit", [STREAMED, WHOLE_OR_STREAMED])
+def test_a_refusal_before_the_body_is_recorded_with_the_key(transport: str, body_limit: int, ending: str) -> None:
+    call = Call(transport, "KV/Put", errors.PERMISSION_DENIED, body_limit)
+    sink = present(call.route.serve(call.link, 1, call.head, b""))
+    body = call.body(pb.PutRequest(key=b"k", value=bytes(100_000 if ending == "more" else 1)))[:50_000]
+    sink.on_data(body, len(body))
+    if ending == "end":
+        sink.on_end(())
+    elif ending == "reset":
+        sink.on_reset(ErrorCode.CANCEL)
+    assert [(record["key"], record["result"]) for record in call.records] == [("k", "PERMISSION_DENIED")]
+    assert (call.link.answer().is_ended, call.link.acknowledged_bytes) == (ending != "reset", len(body))
+
+
+def test_a_lease_is_recorded_with_the_id_that_the_member_chose(transport: str) -> None:
+    call = Call(transport, "Lease/LeaseGrant", pb.LeaseGrantResponse(header={"revision": 1}, ID=171, TTL=5))
+    assert call.send(pb.LeaseGrantRequest(TTL=5))["id"] == "ab"
