@@ -8,6 +8,8 @@ first stops the rest:
                        supervisors report as a failure.
     A second signal    An immediate exit, for a shutdown that hangs. etcd ignores it.
     An error           One log line and exit code 1. Errors that follow from the first are not reported.
+
+SIGHUP stops nothing. It reopens the log files and reloads the TLS files, also during a shutdown.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ import trio
 
 from dualmode.errors import DualmodeError
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
-from dualmode.runtime import log
+from dualmode.runtime import log, reloading
 from dualmode.runtime.name_lookups import SharedLookups
 
 EXIT_ORDERLY: Final = 0
@@ -82,10 +84,13 @@ class _Run:
         """Run the mode until it stops or a signal cancels it."""
         trio.socket.set_custom_hostname_resolver(SharedLookups())
         try:
-            with trio.open_signal_receiver(*_SIGNALS) as signals:
+            with trio.open_signal_receiver(*_SIGNALS) as signals, trio.open_signal_receiver(signal.SIGHUP) as hangups:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._await_signal, signals, nursery.cancel_scope)
-                    await self._start(ready=lambda: self._notify("READY=1"))
+                    serving = trio.CancelScope()
+                    nursery.start_soon(self._await_signal, signals, serving)
+                    nursery.start_soon(_reload_on, hangups)
+                    with serving:
+                        await self._start(ready=lambda: self._notify("READY=1"))
                     nursery.cancel_scope.cancel()
         finally:
             self._notify("STOPPING=1")
@@ -106,6 +111,12 @@ class _Run:
         self._notified.add(state)
         if error := notify_systemd(self._notify_socket, state):
             _log.warning("failed to notify systemd", state=state, error=error)
+
+
+async def _reload_on(hangups: AsyncIterator[int]) -> None:
+    async for _ in hangups:
+        reloading.reload_all()
+        _log.info("received signal; reopened the logs and checked the TLS files", signal="SIGHUP")
 
 
 def notify_systemd(address: str, state: str) -> str:

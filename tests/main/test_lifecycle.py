@@ -16,6 +16,8 @@ import trio
 
 from dualmode import lifecycle
 from dualmode.errors import StartError, StorageError
+from dualmode.runtime import reloading
+from tests.edge.peers import until
 
 Ready = Callable[[], None]
 
@@ -217,3 +219,31 @@ def test_first_error() -> None:
     inner = ValueError("a")
     assert lifecycle.first_error(inner) is inner
     assert lifecycle.first_error(ExceptionGroup("g", [ExceptionGroup("h", [inner, TypeError()])])) is inner
+
+
+def test_sighup_reloads_and_stops_nothing_even_during_a_shutdown() -> None:
+    class Files:
+        reloads = 0
+
+        def reload(self) -> None:
+            self.reloads += 1
+
+    async def hang_up() -> None:
+        before = files.reloads
+        os.kill(os.getpid(), signal.SIGHUP)
+        with trio.fail_after(20, shield=True):
+            await until(lambda: files.reloads > before)
+
+    async def start(ready: Ready) -> None:
+        await hang_up()
+        await trio.lowlevel.checkpoint()
+        os.kill(os.getpid(), signal.SIGTERM)
+        try:
+            await trio.sleep_forever()
+        finally:
+            await hang_up()
+
+    files = Files()
+    reloading.register(files)
+    code, lines = _run(start)
+    assert (code, [line["signal"] for line in lines if "signal" in line]) == (0, ["SIGHUP", "SIGTERM", "SIGHUP"])

@@ -22,14 +22,14 @@ from dualmode.edge.address import listen_sockets
 from dualmode.edge.listener import bind_all
 from dualmode.proxy.workers.shared_metrics import SharedMetrics
 from dualmode.proxy.workers.worker import Worker
-from dualmode.runtime import log
+from dualmode.runtime import log, reloading
 from dualmode.runtime.backoff import Backoff
 
 _FIRST_RESTART_DELAY_SECONDS: Final = 0.1
 _LONGEST_RESTART_DELAY_SECONDS: Final = 10.0
 #: A worker that ran for this long is not crash-looping, so its restart delay is reset.
 _STABLE_SECONDS: Final = 30.0
-_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 _log = log.get("proxy")
 
@@ -50,6 +50,8 @@ class _Child:
     channel: socket.socket
     started_at: float
     is_ready: bool = False
+    #: Whether SIGHUP arrived while it was starting, when it may still have ignored the signal.
+    has_missed_hangup: bool = False
 
 
 class Supervisor:
@@ -103,6 +105,9 @@ class Supervisor:
 
     def _handle_signal(self) -> None:
         name = signal.Signals(self._signals.recv(1)[0]).name
+        if name == "SIGHUP":
+            self._reload()
+            return
         if not self._is_stopping:
             _log.info("received signal; shutting down", signal=name)
             self._stop()
@@ -111,6 +116,15 @@ class Supervisor:
         self._exit_code = 1
         for child in self._children.values():
             os.kill(child.pid, signal.SIGKILL)
+
+    def _reload(self) -> None:
+        """Reopen this process's logs, which later workers inherit, and pass SIGHUP on to the running ones."""
+        reloading.reload_all()
+        for child in self._children.values():
+            if child.is_ready:
+                os.kill(child.pid, signal.SIGHUP)
+            else:
+                child.has_missed_hangup = True
 
     def _stop(self) -> None:
         self._is_stopping = True
@@ -146,7 +160,7 @@ class Supervisor:
         try:
             signal.set_wakeup_fd(-1)
             for number in _SIGNALS:
-                signal.signal(number, signal.SIG_DFL)
+                signal.signal(number, signal.SIG_IGN if number == signal.SIGHUP else signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
             self._selector.close()
             for inherited in (
@@ -167,6 +181,8 @@ class Supervisor:
             self._reap(index)
             return
         child.is_ready = True
+        if child.has_missed_hangup:
+            os.kill(child.pid, signal.SIGHUP)
         _log.info("worker is ready", worker=index, pid=child.pid)
         if self._has_been_ready or self._is_stopping:
             return

@@ -16,7 +16,7 @@ from typing import Final
 import trio
 
 from dualmode.errors import StartError
-from dualmode.runtime import log
+from dualmode.runtime import log, reloading
 
 #: Records that would make the backlog larger than this are dropped.
 BACKLOG_BYTES: Final = 16 * 1024 * 1024
@@ -55,6 +55,7 @@ class AuditLog:
         # Changed by the thread.
         self._finished_bytes = self._failed = self._reported = 0
         self._is_failing = self._is_mid_line = False
+        reloading.register(self)
 
     @property
     def dropped(self) -> int:
@@ -71,6 +72,10 @@ class AuditLog:
             self._lines.append(line)
         if not self._has_lines.is_set():
             self._has_lines.set()
+
+    def reload(self) -> None:
+        """Let the thread switch to a new file if the old one was rotated, without waiting for the next record."""
+        self._has_lines.set()
 
     async def run(self) -> None:
         """Write records until cancelled, then wait a short time for the backlog to be written."""

@@ -1,0 +1,83 @@
+"""SIGHUP and the log of each kind of server process."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import warnings
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.x509.oid import NameOID
+
+from tests.edge.tls.shapes import Issued, issue
+from tests.interop.clusters.cluster import eventually
+from tests.interop.grpc_client import Client
+from tests.interop.processes import free_port
+from tests.interop.servers import Server, start_dualmode, start_proxy
+
+pytestmark = pytest.mark.interop
+
+
+def with_three_letter_country() -> bytes:
+    """Return a key and a certificate such as cfssl issues, about which `cryptography` warns."""
+    key, now = issue("key", None).key, datetime.now(UTC)
+    with warnings.catch_warnings(action="ignore"):
+        name = x509.Name([x509.NameAttribute(NameOID.COUNTRY_NAME, "USA", _validate=False)])
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now, now + timedelta(days=365))
+    pair = Issued(builder.sign(key, hashes.SHA256()), key)
+    return pair.key_pem + pair.pem
+
+
+@pytest.fixture(scope="module")
+def upstream(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+    with start_dualmode(tmp_path_factory.mktemp("upstream")) as member:
+        yield member
+
+
+def messages(log: Path) -> list[str]:
+    """Return the messages of the complete lines of a log, all of which must be JSON."""
+    return [json.loads(line)["msg"] for line in log.read_text().split("\n")[:-1]] if log.exists() else []
+
+
+@pytest.mark.parametrize("kind", ["member", "proxy", "workers", "tcp", "tcp workers"])
+def test_sighup_reopens_the_logs_and_reloads_certificates(tmp_path: Path, upstream: Server, kind: str) -> None:
+    log, audit, pair = tmp_path / "server.json", tmp_path / "audit", tmp_path / "pair.pem"
+    pair.write_bytes(with_three_letter_country())
+    processes, is_tcp = 2 if "workers" in kind else 1, "tcp" in kind
+    flags = (f"--log-outputs={log},stderr", *(["--workers=2"] if processes > 1 else []))
+    if is_tcp:
+        flags += ("--mode=tcp",)
+    else:
+        flags += (f"--audit-log={audit}", f"--listen-metrics-urls=https://127.0.0.1:{free_port()}")
+        flags += (f"--cert-file={pair}", f"--key-file={pair}")
+
+    def logged(text: str, count: int) -> None:
+        eventually(lambda: sum(text in message for message in messages(log)) >= count, f"{count} lines with {text!r}")
+
+    server = (
+        start_dualmode(tmp_path, flags=flags) if kind == "member" else start_proxy(tmp_path, upstream.url, flags=flags)
+    )
+    with server:
+        logged("worker is ready", processes if processes > 1 else 0)
+        if not is_tcp:
+            logged("length must be", processes)
+            audit.rename(tmp_path / "audit.1")
+            other = issue("other", None)
+            pair.write_bytes(other.key_pem + other.pem)
+        log.rename(tmp_path / "server.json.1")
+        os.kill(server.process.pid, signal.SIGHUP)
+        logged("reopened the logs", processes)
+        if not is_tcp:
+            logged("TLS files changed and were loaded", processes)
+            eventually(audit.exists, "a new audit log")
+        with Client(server.target) as client:
+            client.Put(key=b"sighup")
+        assert server.stop() == 0
+    assert "received signal; shutting down" in messages(log)
+    assert "received signal; shutting down" in messages(server.process.log_path)
