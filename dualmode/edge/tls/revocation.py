@@ -73,8 +73,9 @@ def _issuer_of(signed: x509.Certificate | x509.CertificateRevocationList) -> str
 
 
 def read_chain(verified: Sequence[Any], sent: Sequence[Any]) -> PeerChain:
-    """Describe a client's chain, given the `_ssl.Certificate` objects that were verified and all that it sent.
+    """Describe a client's chain, given the certificates that were verified and all that it sent.
 
+    Each is an `_ssl.Certificate`, or the DER bytes that `ssl`'s public methods return.
     Raises PeerError if a verified certificate cannot be read. The others prove nothing, so unreadable ones are skipped.
     """
     try:
@@ -96,8 +97,13 @@ def _read(certificate: Any) -> tuple[CertificateId, float]:
     those with alternative names that are not UTF-8.
     """
     try:
-        parsed = x509.load_pem_x509_certificate(certificate.public_bytes().encode())
+        if isinstance(certificate, bytes):
+            parsed = x509.load_der_x509_certificate(certificate)
+        else:
+            parsed = x509.load_pem_x509_certificate(certificate.public_bytes().encode())
         return (_issuer_of(parsed), parsed.serial_number), parsed.not_valid_after_utc.timestamp()
     except PARSE_ERRORS:
+        if isinstance(certificate, bytes):
+            raise
         fields = certificate.get_info()
         return (_ANY_ISSUER, int(fields["serialNumber"], 16)), float(ssl.cert_time_to_seconds(fields["notAfter"]))

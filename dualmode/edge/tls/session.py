@@ -50,8 +50,9 @@ class TlsSession:
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side, server_hostname)
-        #: The C object behind `_tls`, whose `read` and `write` the standard library only wraps.
-        self._records: Any = getattr(self._tls, "_sslobj")  # noqa: B009
+        #: The C object behind `_tls`, whose `read` and `write` the standard library only wraps. It is private,
+        #: so `_tls` itself, which has the same methods since Python 3.13, stands in if it is missing.
+        self._records: Any = getattr(self._tls, "_sslobj", self._tls)
         self._pending: list[bytes] = []
         self._peer_chain: PeerChain | None = None
         self.is_established = False
@@ -145,7 +146,6 @@ class TlsSession:
         if self._peer_chain is None:
             from dualmode.edge.tls.revocation import read_chain
 
-            # The public methods exist only since Python 3.13.
             sent = self._records.get_unverified_chain() or []
             # A resumed session has no verified chain, so all that the peer once sent must still be valid.
             self._peer_chain = read_chain(self._records.get_verified_chain() or sent, sent)

@@ -487,3 +487,32 @@ def test_the_ca_can_be_rotated_too(tmp_path: Path) -> None:
     client.start()
     exchange(client, server)
     assert server.common_name == "bob"
+
+
+class PublicSslObject:
+    """An `ssl.SSLObject` with only the public methods of Python 3.13."""
+
+    def __init__(self, real: ssl.SSLObject) -> None:
+        self._real = real
+
+    def __getattr__(self, name: str) -> object:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        if name.endswith("verified_chain") and not hasattr(self._real, name):
+            chain = getattr(self._real._sslobj, name)()
+            return lambda: [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in chain]
+        return getattr(self._real, name)
+
+
+def test_a_session_works_without_the_internals_of_ssl(certs: Certificates, monkeypatch: pytest.MonkeyPatch) -> None:
+    def converse() -> object:
+        client, server = ends(certs)
+        client.start()
+        client.send(b"request")
+        server.send(b"response")
+        assert exchange(client, server) == (b"response", b"request")
+        return client.peer_chain()
+
+    with_internals, wrap_bio = converse(), ssl.SSLContext.wrap_bio
+    monkeypatch.setattr(ssl.SSLContext, "wrap_bio", lambda *arguments: PublicSslObject(wrap_bio(*arguments)))
+    assert converse() == with_internals
