@@ -5,9 +5,12 @@ A user with a hundred connections, or a hundred requests on one, gets no more tu
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from collections import OrderedDict
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
+
+import trio
 
 Waiting = TypeVar("Waiting")
 
@@ -21,35 +24,56 @@ class Party:
 
 
 class FairQueue(Generic[Waiting]):
-    """Waiting items, in fair order."""
+    """Distinct, hashable items that wait in fair order."""
 
     def __init__(self) -> None:
-        #: At both levels, the next to be served comes first.
-        self._users: OrderedDict[str, OrderedDict[str, deque[Waiting]]] = OrderedDict()
+        #: At all levels, the next to be served comes first.
+        self._users: OrderedDict[str, OrderedDict[Party, OrderedDict[Waiting, None]]] = OrderedDict()
+
+    def __bool__(self) -> bool:
+        return bool(self._users)
 
     def add(self, party: Party, waiting: Waiting) -> None:
         """Add an item after the earlier ones from the same connection."""
-        self._users.setdefault(party.user, OrderedDict()).setdefault(party.connection, deque()).append(waiting)
+        self._users.setdefault(party.user, OrderedDict()).setdefault(party, OrderedDict())[waiting] = None
 
     def take(self) -> Waiting | None:
         """Remove and return the next item, or None if the queue is empty."""
         if not self._users:
             return None
-        user, connections = self._users.popitem(last=False)
-        connection, line = connections.popitem(last=False)
-        waiting = line.popleft()
-        if line:
-            connections[connection] = line
-        if connections:
-            self._users[user] = connections
+        return self.take_from(next(iter(next(iter(self._users.values())))))
+
+    def next_party(self, is_eligible: Callable[[Party], bool]) -> Party | None:
+        """Return the first eligible party in the order of service, or None."""
+        return next((party for parties in self._users.values() for party in parties if is_eligible(party)), None)
+
+    def take_from(self, party: Party) -> Waiting:
+        """Remove and return the oldest item of a party that has one, and move the party to the back."""
+        parties = self._users[party.user]
+        self._users.move_to_end(party.user)
+        parties.move_to_end(party)
+        waiting = next(iter(parties[party]))
+        self.remove(party, waiting)
         return waiting
 
     def remove(self, party: Party, waiting: Waiting) -> None:
         """Remove an item, which must be in the queue."""
-        connections = self._users[party.user]
-        line = connections[party.connection]
-        line.remove(waiting)
+        parties = self._users[party.user]
+        line = parties[party]
+        del line[waiting]
         if not line:
-            del connections[party.connection]
-        if not connections:
+            del parties[party]
+        if not parties:
             del self._users[party.user]
+
+
+async def wait_in(queue: FairQueue[trio.lowlevel.Task], party: Party) -> None:
+    """Add the current task to `queue`, and wait until it has been taken and rescheduled."""
+    task = trio.lowlevel.current_task()
+    queue.add(party, task)
+
+    def give_up(_: Any) -> trio.lowlevel.Abort:
+        queue.remove(party, task)
+        return trio.lowlevel.Abort.SUCCEEDED
+
+    await trio.lowlevel.wait_task_rescheduled(give_up)

@@ -6,13 +6,14 @@ request waits for at most one step. `FairQueue` decides the order.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
-from typing import Any, Final
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+from typing import Final
 
 import trio
 
-from dualmode.rpc.fair_queue import FairQueue, Party
+from dualmode.rpc.fair_queue import FairQueue, Party, wait_in
+from dualmode.rpc.places import Places
 
 #: The number of large responses built concurrently. Each holds a view of the store and up to about 8 MiB.
 MAX_CONCURRENT_LARGE_RESPONSES: Final = 16
@@ -35,13 +36,12 @@ class StepScheduler:
         self._waiting: FairQueue[trio.lowlevel.Task] = FairQueue()
         #: Whether a step is scheduled for this iteration or the next.
         self._is_taken = False
-        self._free_places = places
-        self._waiting_for_place: FairQueue[trio.lowlevel.Task] = FairQueue()
+        self._places = Places(places)
 
     async def step(self, party: Party) -> None:
         """Wait until the caller may do one step of work, which lasts until its next await."""
         if self._is_taken:
-            await _wait_in(self._waiting, party)
+            await wait_in(self._waiting, party)
         else:
             self._is_taken = True
             try:
@@ -56,37 +56,11 @@ class StepScheduler:
 
     def _pass_on(self) -> None:
         """Schedule the next waiting task for the next iteration."""
-        self._is_taken = _wake(self._waiting)
+        task = self._waiting.take()
+        self._is_taken = task is not None
+        if task is not None:
+            trio.lowlevel.reschedule(task)
 
-    @asynccontextmanager
-    async def place(self, party: Party) -> AsyncIterator[None]:
-        """Hold one of the limited slots for the duration of a job."""
-        if self._free_places:
-            self._free_places -= 1
-        else:
-            await _wait_in(self._waiting_for_place, party)
-        try:
-            yield
-        finally:
-            if not _wake(self._waiting_for_place):  # a woken task inherits the slot
-                self._free_places += 1
-
-
-def _wake(queue: FairQueue[trio.lowlevel.Task]) -> bool:
-    """Wake the next task in `queue`, and return whether there was one."""
-    task = queue.take()
-    if task is None:
-        return False
-    trio.lowlevel.reschedule(task)
-    return True
-
-
-async def _wait_in(queue: FairQueue[trio.lowlevel.Task], party: Party) -> None:
-    task = trio.lowlevel.current_task()
-    queue.add(party, task)
-
-    def give_up(_: Any) -> trio.lowlevel.Abort:
-        queue.remove(party, task)
-        return trio.lowlevel.Abort.SUCCEEDED
-
-    await trio.lowlevel.wait_task_rescheduled(give_up)
+    def place(self, party: Party) -> AbstractAsyncContextManager[None]:
+        """Hold one of the limited places for the duration of a job."""
+        return self._places.hold(party)

@@ -99,6 +99,6 @@ async def test_concurrency_is_limited_to_the_number_of_places() -> None:
             nursery.start_soon(do, 3)
             await trio.testing.wait_all_tasks_blocked()
             nursery.cancel_scope.cancel()
-        async with work.place(Party("", "")), work.place(Party("", "")):
+        async with work.place(Party("a", "")), work.place(Party("b", "")):
             pass
     assert most == 2
