@@ -16,6 +16,9 @@ MAX_REQUEST_BYTES: Final = 1536 * KIB
 GRPC_OVERHEAD_BYTES: Final = 512 * KIB
 #: The default of `--max-txn-ops`, as in etcd. It limits the time that applying one transaction takes.
 MAX_TXN_OPERATIONS: Final = 128
+#: A transaction's comparisons and operations at all levels may total this many times `--max-txn-ops`. etcd's rule for
+#: nesting alone admits hundreds of thousands.
+NESTED_TXN_FACTOR: Final = 64
 #: How much larger a request may be as JSON than as protobuf. Base64 adds a third; names and quotes add the rest.
 JSON_SIZE_FACTOR: Final = 2
 #: A stream's `send` waits while more than this is unsent.

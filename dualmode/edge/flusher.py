@@ -59,6 +59,8 @@ class Flusher:
         self._after_round: Callable[[], None] | None = None
         #: Counts the reads from a different client connection than the read before. Constant while one client is alone.
         self.client_switches = 0
+        #: The number of rounds of socket reads so far.
+        self.rounds = 0
 
     def mark(self, connection: Flushable) -> None:
         """Schedule `connection` to be flushed."""
@@ -95,6 +97,7 @@ class Flusher:
     def begin_round(self) -> None:
         """Start a round of socket reads. The caller must not await before `end_round`."""
         self._is_in_round = True
+        self.rounds += 1
 
     def call_after_round(self, callback: Callable[[], None]) -> bool:
         """Have `callback` called once at the end of the current round; return False if no round is in progress.

@@ -60,7 +60,8 @@ class Link(Protocol):
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None: ...
 
-    def unsent_bytes(self, stream_id: int) -> int: ...
+    def unsent_bytes(self, stream_id: int) -> int:
+        """Return the bytes that the client has yet to read on a stream, or for stream 0 those of complete responses."""
 
     def attach(self, stream_id: int, sink: Sink) -> None:
         """Make `sink` the receiver of a stream's events, for a response that starts after `Route.serve` has returned.

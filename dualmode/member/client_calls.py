@@ -9,6 +9,10 @@ from dualmode.member.replica.replica import Replica
 from dualmode.rpc.calls import Kind, Metadata, Method
 
 _UNARY: Final = Kind.UNARY
+#: Clients choose this label, so further or longer values are all counted as OTHER_VERSION.
+MOST_VERSIONS: Final = 32
+VERSION_CHARACTERS: Final = 32
+OTHER_VERSION: Final = "other"
 #: The methods that a learner serves. The Range handler also requires the request to be serializable.
 FOR_LEARNERS: Final = frozenset(
     {
@@ -44,6 +48,9 @@ class ClientCalls:
             raise errors.NOT_SUPPORTED_FOR_LEARNER
         counts = self._unary if method.kind is _UNARY else self._streams
         version = metadata.client_api_version
-        counts[version] = counts.get(version, 0) + 1
+        count = counts.get(version, 0)
+        if not count and (len(counts) >= MOST_VERSIONS or len(version) > VERSION_CHARACTERS):
+            version, count = OTHER_VERSION, counts.get(OTHER_VERSION, 0)
+        counts[version] = count + 1
         if metadata.has_leader and not self._replica.has_leader:
             raise errors.NO_LEADER

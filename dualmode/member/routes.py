@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
+from functools import partial
 from typing import Any
 
 from dualmode import limits
@@ -11,6 +12,7 @@ from dualmode.config.settings import MemberSettings
 from dualmode.edge.mux import NOT_FOUND, Guard, MuxBuilder
 from dualmode.http.routing import Mux
 from dualmode.member.auth.limit_keys import LimitKeys
+from dualmode.member.auth.method_rules import check_identity
 from dualmode.member.client_calls import ClientCalls
 from dualmode.member.maintenance.facts import MemberFacts
 from dualmode.member.metric_bindings import bindings, features, peer_bindings, time_effects
@@ -45,7 +47,12 @@ class MemberRoutes:
         """`of_listeners` holds the listeners' own metrics."""
         serving = settings.serving
         calls = ClientCalls(member.replica)
-        shared = Shared(calls.before, serving.max_request_bytes + limits.GRPC_OVERHEAD_BYTES)
+        shared = Shared(
+            calls.before,
+            serving.max_request_bytes + limits.GRPC_OVERHEAD_BYTES,
+            check_identity=partial(check_identity, member.access, lambda: member.replica.store.applied_index),
+            total_operations=member.kv.total_operations,
+        )
         self.deadlines = shared.deadlines
         health = self.health = HealthService()
         if settings.stop_serving_on_defragmentation:

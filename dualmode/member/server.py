@@ -352,6 +352,7 @@ class MemberServer:
             propose_prechecked=self.prechecks.propose,
             scheduler=self.step_scheduler,
             range_limit=self.range_limit,
+            flusher=self.flusher,
         )
         self.range_stream = RangeStream(replica, self.kv.large_responses)
         passwords = Passwords(settings.auth.bcrypt_cost, VerifiedPasswords(secrets.token_bytes(32)))

@@ -68,6 +68,10 @@ class UnaryCall(Reply, Protocol):
     @property
     def peer(self) -> PeerIdentity: ...
 
+    @property
+    def unread_bytes(self) -> int:
+        """The bytes of earlier responses that the client's connection has not consumed."""
+
     def on_disconnect(self, callback: Callable[[], None]) -> None:
         """Set the function to call if the client leaves before the response.
 
@@ -78,7 +82,6 @@ class UnaryCall(Reply, Protocol):
         """Run a task for a handler that has to wait.
 
         The task is cancelled when the deadline passes or the client leaves, and its exception becomes the call's error.
-        If it is spawned after the handler has returned, it is not cancelled when the client leaves.
         """
 
     async def reply_long(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 import structlog
 
 from dualmode.errors import Code, DualmodeError, RpcError
+from dualmode.http.interface import ErrorCode
+from dualmode.http.routing import Link
 
 _log: Final = structlog.get_logger("rpc")
 
@@ -23,6 +26,16 @@ def status_of(exception: BaseException, method: str) -> RpcError:
     if isinstance(exception, DualmodeError):
         return RpcError(Code.UNKNOWN, str(exception))
     return RpcError(Code.INTERNAL, "internal error")
+
+
+def abandon(link: Link, stream_id: int) -> None:
+    """Log the exception that is being handled, and reset the stream whose output raised it. Never raises.
+
+    Responses are sent from the apply path and other shared work, which one client's call must not stop.
+    """
+    _log.exception("a response failed; this is a bug in dualmode, please report it", peer=link.peer.address)
+    with suppress(Exception):  # A connection that is broken as a whole is aborted at its next write or tick.
+        link.reset_stream(stream_id, ErrorCode.INTERNAL_ERROR)
 
 
 def status_of_group(group: BaseExceptionGroup[BaseException], method: str) -> RpcError:

@@ -10,12 +10,19 @@ from typing import Final, Protocol
 
 import trio
 
-from dualmode.errors import RpcError
+from dualmode.errors import Code, RpcError
 from dualmode.http.routing import Link
+from dualmode.rpc.connection_budget import ConnectionBudget
 from dualmode.runtime.waking import Signal
 
 #: The number of messages that a handler may receive before it yields to the event loop.
 MESSAGES_PER_TURN: Final = 32
+#: A handler yields before each message of at least this size.
+LARGE_MESSAGE_BYTES: Final = 4 * 1024
+#: The limit per connection on large, partly received stream messages, which flow control does not cover.
+PARTIAL_MESSAGES_BYTES: Final = 64 * 1024 * 1024
+
+_TOO_MANY_PARTIAL: Final = RpcError(Code.RESOURCE_EXHAUSTED, "grpc: too many unfinished messages on this connection")
 
 
 class Splitter(Protocol):
@@ -46,6 +53,8 @@ class Inbox:
         "_held_bytes",
         "_left",
         "_link",
+        "_partial",
+        "_partial_bytes",
         "_splitter",
         "_stream_id",
         "_taken",
@@ -53,8 +62,10 @@ class Inbox:
         "failure",
     )
 
-    def __init__(self, link: Link, stream_id: int, splitter: Splitter) -> None:
+    def __init__(self, link: Link, stream_id: int, splitter: Splitter, partial: ConnectionBudget) -> None:
         self._link = link
+        self._partial = partial
+        self._partial_bytes = 0
         self._stream_id = stream_id
         self._splitter = splitter
         self._has_ended = False
@@ -100,6 +111,7 @@ class Inbox:
     def fail(self, error: RpcError) -> None:
         """Make `receive` raise `error`."""
         self.failure = error
+        self._hold_partial(0)
         self._wake()
 
     def _wake(self) -> None:
@@ -112,7 +124,7 @@ class Inbox:
                 raise self.failure
             message = self._left.pop(0) if self._left else self._take()
             if message is not None:
-                await self._let_others_run()
+                await self._let_others_run(len(message))
                 return message
             if self._has_ended:
                 self._splitter.check_end()
@@ -122,6 +134,7 @@ class Inbox:
     def _take(self) -> bytes | None:
         try:
             message = self._splitter.take()
+            self._hold_partial(self._splitter.buffered_bytes if message is None else 0)
         except RpcError as error:
             self.failure = error
             raise
@@ -131,8 +144,17 @@ class Inbox:
             self._held_bytes = still_held
         return message
 
-    async def _let_others_run(self) -> None:
+    def _hold_partial(self, size_bytes: int) -> None:
+        """Charge the connection for an unfinished message instead of the previous one. Raises `RpcError`."""
+        if size_bytes < LARGE_MESSAGE_BYTES:
+            size_bytes = 0
+        if size_bytes != self._partial_bytes:
+            if not self._partial.try_change(self._link.peer, size_bytes - self._partial_bytes):
+                raise _TOO_MANY_PARTIAL
+            self._partial_bytes = size_bytes
+
+    async def _let_others_run(self, size_bytes: int) -> None:
         """Yield periodically, so that a client that sends many messages ahead cannot monopolize the event loop."""
         self._taken += 1
-        if self._taken % MESSAGES_PER_TURN == 0:
+        if self._taken % MESSAGES_PER_TURN == 0 or size_bytes >= LARGE_MESSAGE_BYTES:
             await trio.lowlevel.checkpoint()

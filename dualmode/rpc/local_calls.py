@@ -61,6 +61,10 @@ class LocalCall(AwaitableReply):
         self.metadata: Metadata = metadata or CallMetadata(())
         self.peer = peer
 
+    @property
+    def unread_bytes(self) -> int:
+        return 0
+
     def on_disconnect(self, callback: Callable[[], None]) -> None:
         """Do nothing: a local caller does not report that it has stopped waiting."""
 

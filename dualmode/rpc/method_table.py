@@ -10,8 +10,10 @@ from dualmode import limits
 from dualmode.api.methods import METHODS
 from dualmode.errors import Code, RpcError
 from dualmode.rpc.calls import Method
+from dualmode.rpc.connection_budget import ConnectionBudget
 from dualmode.rpc.counters import MethodCounters
-from dualmode.rpc.interceptors import BeforeCall, allow
+from dualmode.rpc.inbox import PARTIAL_MESSAGES_BYTES
+from dualmode.rpc.interceptors import BeforeCall, CheckIdentity, allow, allow_anyone
 from dualmode.rpc.timeouts import Deadlines
 
 #: The default limit for a request message. As in etcd, it is `--max-request-bytes` plus 512 KiB.
@@ -27,6 +29,10 @@ class Shared:
     receive_limit_bytes: int = RECEIVED_BYTES
     #: Its `tick` must be passed to the server's `on_tick`.
     deadlines: Deadlines = field(default_factory=Deadlines)
+    check_identity: CheckIdentity = allow_anyone
+    #: The limit on a transaction's comparisons and operations at all levels together.
+    total_operations: int = limits.MAX_TXN_OPERATIONS * limits.NESTED_TXN_FACTOR
+    partial_messages: ConnectionBudget = field(default_factory=lambda: ConnectionBudget(PARTIAL_MESSAGES_BYTES))
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from dualmode.http.interface import Pairs
 from dualmode.http.routing import Link, PeerIdentity
 from dualmode.rpc.calls import StreamHandler
 from dualmode.rpc.grpc.framing import unframed
+from dualmode.rpc.handler_errors import abandon
 from dualmode.rpc.inbox import Inbox, Splitter
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.rpc.method_table import Entry
@@ -47,7 +48,7 @@ class StreamBase:
         self.link: Connection | Link = link
         self.stream_id = stream_id
         self.metadata = metadata
-        self.inbox = Inbox(link, stream_id, splitter)
+        self.inbox = Inbox(link, stream_id, splitter, entry.shared.partial_messages)
         self.is_open = True
         self._scope = scope_for(metadata.timeout_seconds)
         self._drained = Signal()
@@ -98,7 +99,15 @@ class StreamBase:
         if not self.is_open:
             return
         self._close(Code.OK if error is None else error.code)
-        self._send_end(error)
+        try:
+            self._send_end(error)
+        except Exception:
+            abandon(self.link, self.stream_id)
+
+    def _abandon(self) -> None:
+        """End the stream after an exception in its output, so that its client cannot miss a message unnoticed."""
+        abandon(self.link, self.stream_id)
+        self.disconnect()
 
     def _close(self, code: Code) -> None:
         self.is_open = False
@@ -129,7 +138,10 @@ class StreamBase:
     def send_now(self, message: bytes) -> None:
         if self.is_open:
             self.entry.counters.sent_one(len(message))
-            self._send_message(message)
+            try:
+                self._send_message(message)
+            except Exception:
+                self._abandon()
 
     def send_frames(self, data: bytes, count: int) -> None:
         for message in unframed(data):
@@ -174,9 +186,9 @@ class StreamBase:
         if not self.is_open:
             return
         self._close(Code.CANCELLED)
+        self._scope.cancel()
         for callback in self._disconnect_callbacks:
             callback()
-        self._scope.cancel()
 
 
 class StreamSink:

@@ -12,7 +12,7 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import Link, PeerIdentity
 from dualmode.rpc.calls import Turn
-from dualmode.rpc.handler_errors import status_of
+from dualmode.rpc.handler_errors import abandon, status_of
 from dualmode.rpc.large_response import LargeResponse, LongBody, in_chunks
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.rpc.method_table import Entry
@@ -33,6 +33,7 @@ class UnaryBase:
 
     __slots__ = (
         "_has_deadline",
+        "_has_no_sink",
         "_on_disconnect",
         "deadline_seconds",
         "entry",
@@ -55,6 +56,7 @@ class UnaryBase:
         self.is_over = False
         self._on_disconnect: Callable[[], None] | None = None
         self._has_deadline = False
+        self._has_no_sink = False
 
     @property
     def peer(self) -> PeerIdentity:
@@ -65,6 +67,10 @@ class UnaryBase:
         """Whether the client is still waiting. A call without a Sink is not notified, so this asks the connection."""
         return not self.is_over and self.link.is_awaited(self.stream_id)
 
+    @property
+    def unread_bytes(self) -> int:
+        return self.link.unsent_bytes(0)
+
     def reply(self, message: bytes) -> None:
         raise NotImplementedError
 
@@ -73,7 +79,10 @@ class UnaryBase:
         if not self.is_over:
             self.end()
             self.entry.counters.ended(error.code)
-            self._send_error(error)
+            try:
+                self._send_error(error)
+            except Exception:
+                abandon(self.link, self.stream_id)
 
     def _send_error(self, error: RpcError) -> None:
         raise NotImplementedError
@@ -101,7 +110,8 @@ class UnaryBase:
         if self.metadata.timeout_seconds is not None:
             self._has_deadline = True
             self.entry.shared.deadlines.park(self, self.metadata.timeout_seconds)
-        return self if self._on_disconnect is not None else None
+        self._has_no_sink = self._on_disconnect is None
+        return None if self._has_no_sink else self
 
     def on_disconnect(self, callback: Callable[[], None]) -> None:
         self._on_disconnect = callback
@@ -109,6 +119,9 @@ class UnaryBase:
     def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
         scope = scope_for(self.metadata.timeout_seconds)
         self.on_disconnect(scope.cancel)
+        if self._has_no_sink:  # The handler has returned, and the task must not outlive its client.
+            self._has_no_sink = False
+            self.link.attach(self.stream_id, self)
         method = self.entry.method
 
         async def run() -> None:

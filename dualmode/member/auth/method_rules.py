@@ -29,6 +29,18 @@ def caller_of(method: Method) -> Caller:
     return Caller.ROOT if row is None else row.caller
 
 
+def _is_login_pending(call: ClientCall, access: Access, applied_index: Callable[[], int]) -> bool:
+    token = call.metadata.token
+    index = None if token is None else login_index(token)
+    return index is not None and index > applied_index() and access.is_on and not access.name_of(call)
+
+
+def check_identity(access: Access, applied_index: Callable[[], int], call: ClientCall, method: Method) -> None:
+    """Raise `RpcError` if the method needs a user and the call has none, unless its login is not applied here yet."""
+    if access.is_on and caller_of(method) is not Caller.ANYONE and not _is_login_pending(call, access, applied_index):
+        access.named_caller_of(call)
+
+
 def after_pending_login(
     method: Method, access: Access, applied_index: Callable[[], int], pending: PendingRequests
 ) -> Method:
@@ -38,20 +50,14 @@ def after_pending_login(
     """
     handler: Any = method.handler
 
-    def is_pending(call: ClientCall) -> bool:
-        token = call.metadata.token
-        index = None if token is None else login_index(token)
-        return index is not None and index > applied_index() and access.is_on and not access.name_of(call)
-
     def unary(call: UnaryCall, message: bytes) -> None:
-        if not is_pending(call):
+        if not _is_login_pending(call, access, applied_index):
             handler(call, message)
             return
-        call.on_disconnect(lambda: None)  # A task that the handler spawns later must still end when the client leaves.
         pending.when_readable(lambda: handler(call, message) if call.is_awaited else None, call)
 
     async def stream(server_stream: ServerStream) -> None:
-        if is_pending(server_stream):
+        if _is_login_pending(server_stream, access, applied_index):
             with trio.move_on_after(_LOGIN_WAIT_SECONDS), suppress(RpcError):
                 await pending.wait_until_readable()
         await handler(server_stream)

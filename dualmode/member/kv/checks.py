@@ -5,7 +5,7 @@ Each `check_*` function raises the error that etcd returns for an invalid reques
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from bisect import bisect_left
 from typing import Final
 
 from dualmode import errors
@@ -117,12 +117,12 @@ def _written_by(branch: list[Operation]) -> tuple[set[bytes], Intervals]:
             _refuse_overlap(else_puts, puts, deletes)
             puts |= then_puts | else_puts
             deletes += then_deletes + else_deletes
-    for operation in branch:
-        if operation.kind == PUT:
-            key = operation.request.key
-            _refuse_overlap((key,), puts, deletes)
-            puts.add(key)
-    return puts, deletes
+    keys: list[bytes] = [operation.request.key for operation in branch if operation.kind == PUT]
+    own_puts = set(keys)
+    if len(own_puts) < len(keys):
+        raise errors.DUPLICATE_KEY
+    _refuse_overlap(own_puts, puts, deletes)
+    return puts | own_puts, deletes
 
 
 def _literal_interval(request: etcdserverpb.DeleteRangeRequest) -> tuple[bytes, bytes]:
@@ -130,10 +130,15 @@ def _literal_interval(request: etcdserverpb.DeleteRangeRequest) -> tuple[bytes, 
     return request.key, request.range_end or request.key + b"\0"
 
 
-def _refuse_overlap(keys: Iterable[bytes], puts: set[bytes], deletes: Intervals) -> None:
-    for key in keys:
-        if key in puts or any(low <= key < high for low, high in deletes):
-            raise errors.DUPLICATE_KEY
+def _refuse_overlap(keys: set[bytes], puts: set[bytes], deletes: Intervals) -> None:
+    if not keys.isdisjoint(puts):
+        raise errors.DUPLICATE_KEY
+    if keys and deletes:
+        ordered = sorted(keys)
+        for low, high in deletes:
+            position = bisect_left(ordered, low)
+            if position < len(ordered) and ordered[position] < high:
+                raise errors.DUPLICATE_KEY
 
 
 def is_read_only(transaction: Transaction) -> bool:

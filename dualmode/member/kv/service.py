@@ -1,22 +1,27 @@
 """The `etcdserverpb.KV` service, which validates requests and then reads locally or proposes them to Raft.
 
 Handlers do not await. A response is sent inline, or when the read index or the proposal has been applied. Only large
-reads and counts get a task.
+reads and counts get a task, and a burst of reads waits in `read_queue.py`.
 """
 
 from __future__ import annotations
 
 import time
+from functools import partial
 from typing import Any, Final
 
-from dualmode import errors
+import trio
+
+from dualmode import errors, limits
 from dualmode.api import etcdserverpb
+from dualmode.edge.flusher import Flusher
 from dualmode.member.auth.call_access import Access
 from dualmode.member.kv import checks, unsafe_branches
 from dualmode.member.kv.key_count import KeyCount, finish_count
 from dualmode.member.kv.large_responses import LargeResponses
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.kv.read_caches import ReadCaches
+from dualmode.member.kv.read_queue import NOTABLE_BYTES, ReadQueue
 from dualmode.member.kv.slow_reads import SlowReads
 from dualmode.member.kv.txn_reads import BoundedReads, WriteTxnReply
 from dualmode.member.lease.interface import ProposeFor
@@ -38,6 +43,8 @@ _KEY_TAG: Final = 0x0A
 _ONE_BYTE_LENGTHS: Final = 0x80
 #: How many large values (about 1 MB each at most) a transaction of single-key reads may fetch inline.
 _LARGE_READS: Final = 4
+#: The estimated cost of reading and sending a value, which saves timing single-key reads.
+_SECONDS_PER_BYTE: Final = 2e-9
 
 
 def _range_request(message: bytes) -> etcdserverpb.RangeRequest:
@@ -59,6 +66,7 @@ class KvService:
         propose_prechecked: ProposeFor,
         scheduler: StepScheduler,
         range_limit: RangeLimit,
+        flusher: Flusher,
     ) -> None:
         """`propose_prechecked` is used for requests that etcd members of this cluster might apply differently."""
         self._replica = replica
@@ -74,11 +82,14 @@ class KvService:
         self.key_count = KeyCount(replica.store, self.counts)
         self._store.on_change = self._caches.on_change
         self._scheduler = scheduler
+        self._queue = ReadQueue(flusher, scheduler, access.party_of)
         self.large_responses = LargeResponses(
             replica.store, self.counts, replica.applier.headers.field, access, scheduler, range_limit
         )
         self._slow_reads = SlowReads(slow_read_seconds, replica.counters)
         self._max_txn_operations = max_txn_operations
+        #: The limit on a transaction's comparisons and operations at all levels together.
+        self.total_operations = max(max_txn_operations, limits.MAX_TXN_OPERATIONS) * limits.NESTED_TXN_FACTOR
         self._wait_for_compaction = wait_for_compaction
         #: The number of Range requests, for the metrics.
         self.ranges = 0
@@ -97,8 +108,10 @@ class KvService:
         ]
 
     async def run(self) -> None:
-        """Close unused pinned views until cancelled, and then close all of them."""
-        await self._caches.views.run()
+        """Serve queued reads and close unused pinned views until cancelled, and then close all of them."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._queue.run)
+            nursery.start_soon(self._caches.views.run)
 
     def range(self, call: UnaryCall, message: bytes) -> None:
         """Read a key or a range. The read is linearizable unless the request asks for a serializable one."""
@@ -121,12 +134,19 @@ class KvService:
             self._replica.pending.when_readable(lambda: self._send_range(call, request), call)
 
     def _send_get(self, call: UnaryCall, key: bytes) -> None:
+        if self._queue.is_active and self._queue.defers(call, partial(self._send_get, call, key)):
+            return
         if self._accounts.is_enabled:
             self._access.check_read(call, key, b"")
         store = self._store
-        call.reply(ranges.one_key(store.get(key), self._headers.field(store.revision)))
+        response = ranges.one_key(store.get(key), self._headers.field(store.revision))
+        call.reply(response)
+        if len(response) >= NOTABLE_BYTES:
+            self._queue.charge(call, len(response) * _SECONDS_PER_BYTE, len(response))
 
     def _send_range(self, call: UnaryCall, request: etcdserverpb.RangeRequest) -> None:
+        if self._queue.is_active and self._queue.defers(call, partial(self._send_range, call, request)):
+            return
         try:
             pending = self._try_range(call, request)
         except ReadTooLargeError:
@@ -141,12 +161,15 @@ class KvService:
             self._access.check_read(call, request.key, request.range_end)
         store, began = self._store, time.perf_counter()
         cache = self._caches.keys if request.keys_only else self._caches.records
+        response = b""
         try:
             response = ranges.execute(store, request, self._headers.field(store.revision), self.counts, cache)
+            self._slow_reads.after_range(began, request, response)
+            call.reply(response)
         except CountIncompleteError as long:
             return long
-        self._slow_reads.after_range(began, request, response)
-        call.reply(response)
+        finally:  # An attempt that turns out too large has taken time too.
+            self._queue.charge(call, time.perf_counter() - began, len(response))
         return None
 
     async def _count_first(
@@ -191,7 +214,7 @@ class KvService:
             checks.check_txn(simple)
             self._propose_txn(message, simple, call)
             return
-        request = decode(etcdserverpb.TxnRequest, message)
+        request = decode(etcdserverpb.TxnRequest, message, self.total_operations)
         transaction = parse_transaction(request, self._max_txn_operations)
         checks.check_txn(transaction)
         if unsafe_branches.is_unsafe(transaction.success) or unsafe_branches.is_unsafe(transaction.failure):
@@ -223,18 +246,23 @@ class KvService:
             self._replica.pending.propose(kind, message, request, reply, caller)
 
     def _send_txn(self, call: UnaryCall, message: bytes, transaction: Transaction) -> None:
-        if self._accounts.is_enabled:
-            self._access.check_txn(call, transaction)
-        began = time.perf_counter()
+        if self._queue.is_active and self._queue.defers(call, partial(self._send_txn, call, message, transaction)):
+            return
+        began, response = time.perf_counter(), b""
         try:
+            if self._accounts.is_enabled:
+                self._access.check_txn(call, transaction)
             response = self._replica.applier.read_only_txn(transaction, BoundedReads(self._store, self._range_limit))
+            self._slow_reads.after_txn(began, message, response)
+            call.reply(response)
         except ReadTooLargeError:
             call.spawn(self.large_responses.txn, call, transaction)
-            return
-        self._slow_reads.after_txn(began, message, response)
-        call.reply(response)
+        finally:
+            self._queue.charge(call, time.perf_counter() - began, len(response))
 
     def _send_gets(self, call: UnaryCall, message: bytes, keys: list[bytes]) -> None:
+        if self._queue.is_active and self._queue.defers(call, partial(self._send_gets, call, message, keys)):
+            return
         if self._accounts.is_enabled or self._range_limit.is_on:
             self._send_txn(call, message, parse_transaction(decode(etcdserverpb.TxnRequest, message)))
             return
@@ -248,6 +276,7 @@ class KvService:
         self._replica.applier.counts.add(Operations(ranges=len(keys)))
         self._slow_reads.after_txn(began, message, response)
         call.reply(response)
+        self._queue.charge(call, time.perf_counter() - began, len(response))
 
     def compact(self, call: UnaryCall, message: bytes) -> None:
         """Propose a compaction, and respond when it is scheduled or, with `physical`, when this member has finished it.

@@ -15,8 +15,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from dualmode.errors import RpcError
 from dualmode.rpc.calls import Reply
+from dualmode.rpc.handler_errors import status_of
 
 #: The time after which a read index is requested again, as in etcd.
 READ_INDEX_RETRY_SECONDS: Final = 0.5
@@ -34,11 +34,11 @@ class Read:
         self.deadline = deadline
 
     def serve(self) -> None:
-        """Perform the read, passing any `RpcError` to its reply."""
+        """Perform the read, passing any exception to its reply. The store reports its fatal errors itself."""
         try:
             self.respond()
-        except RpcError as error:
-            self.reply.fail(error)
+        except Exception as error:
+            self.reply.fail(status_of(error, "a read"))
 
 
 class LinearizableReads:

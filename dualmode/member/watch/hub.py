@@ -172,7 +172,7 @@ class WatchHub:
         if self.user_of is not None and not stream.user:
             stream.user = self.user_of(stream.call)  # now, while its token is known to be valid
         wants = encoding.WITH_PREVIOUS if request.prev_kv else 0
-        for event_filter in request.filters:
+        for event_filter in set(request.filters):
             wants |= _FILTERS.get(event_filter, 0)
         watch_id = request.watch_id or stream.free_watch_id()
         start_revision = request.start_revision or self.revision + 1

@@ -11,7 +11,7 @@ from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.replica.leader_streams import LeaderStreams
 from dualmode.member.watch.hub import WatchHub
-from dualmode.member.watch.watcher import WatchStream
+from dualmode.member.watch.watcher import WATCH_SLICE_WATCHERS, WatchStream
 from dualmode.rpc.calls import Kind, Method, ServerStream, Turn
 from dualmode.rpc.decode import decode
 from dualmode.runtime.waking import Signal, WakeUp
@@ -83,7 +83,8 @@ class WatchService:
         try:
             with self._leader_streams.holding(stream):
                 while (message := await stream.receive()) is not None:
-                    self._handle(watch_stream, message)
+                    if self._handle(watch_stream, message) > WATCH_SLICE_WATCHERS:
+                        await self._turn()
                     # Stop reading from a client that does not read its responses.
                     while stream.is_open and watch_stream.is_stalled:
                         await changed.wait()
@@ -92,7 +93,8 @@ class WatchService:
         finally:
             self.hub.close_stream(watch_stream)
 
-    def _handle(self, watch_stream: WatchStream, message: bytes) -> None:
+    def _handle(self, watch_stream: WatchStream, message: bytes) -> int:
+        """Handle a request, and return the number of watchers that it had to visit."""
         request = decode(etcdserverpb.WatchRequest, message)
         kind = request.WhichOneof("request_union")
         if kind == "create_request":
@@ -101,6 +103,8 @@ class WatchService:
             self.hub.cancel(watch_stream, request.cancel_request.watch_id)
         elif kind == "progress_request":
             self.hub.request_progress(watch_stream)
+            return len(watch_stream.watchers)
+        return 1
 
     def _create(self, watch_stream: WatchStream, request: etcdserverpb.WatchCreateRequest) -> None:
         try:

@@ -9,11 +9,18 @@ from contextlib import suppress
 from json import JSONDecodeError, JSONDecoder, detect_encoding
 from typing import Any, Final, NoReturn
 
-from dualmode.errors import Code, RpcError
+from dualmode.errors import TOO_MANY_OPERATIONS, Code, RpcError
 from dualmode.rpc.gateway.json_fields import JsonField, Shape, by_json_name
 
 #: The maximum nesting depth, including the outermost message. It equals the limit of protobuf's binary parser.
 MESSAGE_DEPTH: Final = 101
+
+#: What each permitted operation adds to the objects and arrays, and to the commas, that a request may have.
+_OBJECTS_PER_OPERATION: Final = 3
+_COMMAS_PER_OPERATION: Final = 8
+#: Any request may have this many of each, however low the operation limit is.
+_FEW_VALUES: Final = 1024
+TOO_MANY_VALUES: Final = RpcError(Code.INVALID_ARGUMENT, "json: the request has too many values")
 
 #: A number with more digits than this does not fit in 64 bits.
 _BEYOND_DIGITS: Final = 20
@@ -83,6 +90,18 @@ class JsonError(ValueError):
     def within(self, step: str) -> JsonError:
         """Return the same error with `step` prepended to its path."""
         return JsonError(self.text, f"{step}.{self.path}" if self.path else step)
+
+
+def check_value_count(message_class: Any, text: bytes, total_operations: int) -> None:
+    """Raise `RpcError` if JSON has more values than a transaction of `total_operations` needs.
+
+    Parsing costs microseconds per value. Counting punctuation, which base64 does not contain, is far cheaper.
+    """
+    if len(text) > _FEW_VALUES and (
+        text.count(b"{") + text.count(b"[") > _FEW_VALUES + _OBJECTS_PER_OPERATION * total_operations
+        or text.count(b",") > _FEW_VALUES + _COMMAS_PER_OPERATION * total_operations
+    ):
+        raise TOO_MANY_OPERATIONS if message_class.DESCRIPTOR.name == "TxnRequest" else TOO_MANY_VALUES
 
 
 def decode(message_class: Any, text: bytes) -> Any:
@@ -190,7 +209,7 @@ def _bool(_: JsonField, value: Any, __: int) -> bool:
 def _integer(field: JsonField, value: Any, _: int) -> int:
     """Decode an integer from a number or a string. Forms such as 1.0 and 1e3 are accepted."""
     number = value
-    if isinstance(value, str):
+    if isinstance(value, str) and not value.lstrip(_SPACE).startswith(("[", "{")):
         try:
             number = _JSON.decode(value)
         except ValueError:

@@ -9,13 +9,17 @@ import re
 from typing import Final
 
 from dualmode.errors import Code, RpcError
+from dualmode.rpc.gateway.json_decode import TOO_MANY_VALUES
 from dualmode.rpc.grpc.framing import too_large
 
 _SPACE: Final = b" \t\r\n"
 #: A byte order mark counts as white space.
-_SPACES: Final = re.compile(rb"(?:[ \t\r\n]|\xef\xbb\xbf)*")
+_SPACES: Final = re.compile(rb"(?:[ \t\r\n]+|\xef\xbb\xbf)*")
 _OUTSIDE: Final = re.compile(rb'["{}\[\]]')
 _INSIDE: Final = re.compile(rb'["\\]')
+
+#: The quotes, brackets and escapes that one object may have. A key of 2 MiB with escaped line breaks needs a third.
+MOST_SIGNS: Final = 128 * 1024
 
 _UNEXPECTED_END: Final = RpcError(Code.INVALID_ARGUMENT, "unexpected EOF")
 _NO_OBJECT: Final = RpcError(Code.INVALID_ARGUMENT, "json: an object is expected")
@@ -24,7 +28,7 @@ _NO_OBJECT: Final = RpcError(Code.INVALID_ARGUMENT, "json: an object is expected
 class JsonSplitter:
     """An `rpc.inbox.Splitter` for JSON objects. It scans each byte once, however the body is chunked."""
 
-    __slots__ = ("_buffer", "_depth", "_is_in_string", "_limit_bytes", "_position")
+    __slots__ = ("_buffer", "_depth", "_is_in_string", "_limit_bytes", "_position", "_signs")
 
     def __init__(self, limit_bytes: int) -> None:
         self._buffer = bytearray()
@@ -35,6 +39,7 @@ class JsonSplitter:
         #: How far the object at the start of the buffer has been scanned.
         self._position = 0
         self._depth = 0
+        self._signs = 0
         self._is_in_string = False
 
     def feed(self, data: bytes) -> None:
@@ -79,6 +84,9 @@ class JsonSplitter:
             if match is None:
                 self._position = max(self._position, len(buffer))  # an escape may have skipped past the end
                 return 0
+            self._signs += 1
+            if self._signs > MOST_SIGNS:
+                raise TOO_MANY_VALUES
             sign = buffer[match.start()]
             self._position = match.end()
             if sign == ord('"'):

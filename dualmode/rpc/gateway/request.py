@@ -6,9 +6,10 @@ from typing import Any, cast
 
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import RequestHead
-from dualmode.rpc.gateway.json_decode import decode
+from dualmode.rpc.gateway.json_decode import check_value_count, decode
 from dualmode.rpc.grpc.framing import too_large
 from dualmode.rpc.metadata import CallMetadata
+from dualmode.rpc.method_table import Shared
 
 _METADATA_PREFIX = b"grpc-metadata-"
 _TIMEOUT = b"grpc-timeout"
@@ -38,9 +39,10 @@ def _is_endless(name: bytes, value: bytes) -> bool:
     return name == _TIMEOUT and len(value) != 1 and not value[:-1].strip(b"0")
 
 
-def serialised(message_class: Any, text: bytes, limit_bytes: int) -> bytes:
-    """Convert JSON to a serialized request. Raises `RpcError` if it is invalid or exceeds gRPC's size limit."""
+def serialised(message_class: Any, text: bytes, shared: Shared) -> bytes:
+    """Convert JSON to a serialized request. Raises `RpcError` if it is invalid or exceeds the limits in `shared`."""
+    check_value_count(message_class, text, shared.total_operations)
     message = cast(bytes, decode(message_class, text).SerializeToString())
-    if len(message) > limit_bytes:
-        raise too_large(len(message), limit_bytes)
+    if len(message) > shared.receive_limit_bytes:
+        raise too_large(len(message), shared.receive_limit_bytes)
     return message

@@ -23,23 +23,23 @@ from dualmode.rpc.gateway.responses import (
     stream_refusal_line,
 )
 from dualmode.rpc.metadata import CallMetadata
-from dualmode.rpc.method_table import Entry
+from dualmode.rpc.method_table import Entry, Shared
 from dualmode.rpc.stream import StreamBase
 
 
 class _MessageSplitter(JsonSplitter):
     """A splitter that converts the JSON objects of a body to serialized messages."""
 
-    __slots__ = ("_message_class", "_message_limit_bytes")
+    __slots__ = ("_message_class", "_shared")
 
-    def __init__(self, message_class: Any, message_limit_bytes: int) -> None:
-        super().__init__(message_limit_bytes * limits.JSON_SIZE_FACTOR)
+    def __init__(self, message_class: Any, shared: Shared) -> None:
+        super().__init__(shared.receive_limit_bytes * limits.JSON_SIZE_FACTOR)
         self._message_class = message_class
-        self._message_limit_bytes = message_limit_bytes
+        self._shared = shared
 
     def take(self) -> bytes | None:
         text = super().take()
-        return None if text is None else serialised(self._message_class, text, self._message_limit_bytes)
+        return None if text is None else serialised(self._message_class, text, self._shared)
 
 
 class JsonStream(StreamBase):
@@ -48,7 +48,7 @@ class JsonStream(StreamBase):
     __slots__ = ("_has_started",)
 
     def __init__(self, entry: Entry, link: Link, stream_id: int, metadata: CallMetadata) -> None:
-        splitter = _MessageSplitter(entry.method.request, entry.shared.receive_limit_bytes)
+        splitter = _MessageSplitter(entry.method.request, entry.shared)
         super().__init__(entry, link, stream_id, metadata, splitter)
         self._has_started = False
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from time import perf_counter
-from typing import cast
+from typing import Final, cast
 
 from dualmode import limits
 from dualmode.errors import RpcError
@@ -13,11 +13,14 @@ from dualmode.rpc.calls import UnaryHandler
 from dualmode.rpc.gateway.json_chunks import JsonChunks
 from dualmode.rpc.gateway.request import json_metadata, serialised
 from dualmode.rpc.gateway.responses import METHOD_NOT_ALLOWED, OK_HEAD, as_json, refusal_of_size, refuse
-from dualmode.rpc.handler_errors import status_of
+from dualmode.rpc.handler_errors import abandon, status_of
 from dualmode.rpc.large_response import LONG_MESSAGE_BYTES, LongBody
 from dualmode.rpc.loop_monitor import LARGE_REQUEST_BYTES, LOOP_MONITOR
 from dualmode.rpc.method_table import Entry
 from dualmode.rpc.unary import UnaryBase
+
+#: A smaller body is converted before its caller is identified, so that its errors come in etcd's order.
+_UNIDENTIFIED_BYTES: Final = 4 * 1024
 
 
 class JsonCall(UnaryBase):
@@ -33,13 +36,16 @@ class JsonCall(UnaryBase):
             return
         try:
             text = as_json(self.entry.method.response, message)
-        except RpcError as error:
-            self.fail(error)
+        except Exception as error:
+            self.fail(status_of(error, self.entry.method.path.decode()))
             return
         self.end()
         self.entry.counters.ok += 1
         self.entry.counters.sent_bytes += len(message)
-        self.link.respond(self.stream_id, OK_HEAD, text.encode())
+        try:
+            self.link.respond(self.stream_id, OK_HEAD, text.encode())
+        except Exception:
+            abandon(self.link, self.stream_id)
 
     def _long_body(self, size_bytes: int) -> LongBody:
         return _LongBody(self.link, self.stream_id, JsonChunks(self.entry.method.response.DESCRIPTOR, size_bytes))
@@ -92,8 +98,10 @@ class JsonUnaryRoute:
         try:
             if metadata.refusal is not None:
                 raise metadata.refusal
+            if len(body) >= _UNIDENTIFIED_BYTES:
+                entry.shared.check_identity(call, entry.method)
             began = perf_counter()
-            message = serialised(entry.method.request, body, entry.shared.receive_limit_bytes)
+            message = serialised(entry.method.request, body, entry.shared)
             entry.counters.received_bytes += len(message)
             entry.shared.before_call(metadata, entry.method)
             self._handler(call, message)

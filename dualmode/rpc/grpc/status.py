@@ -12,6 +12,9 @@ from dualmode.rpc.retry_hints import grpc_hints
 
 #: The number of error messages with cached header blocks. etcd has about sixty; others include client input.
 CACHED_STATUSES: Final = 256
+#: A longer error message is truncated. It may quote client input, and an oversized header block would make a proxy or
+#: a client close its connection.
+STATUS_CHARACTERS: Final = 4096
 
 CONTENT_TYPE: Final = (b"content-type", b"application/grpc")
 
@@ -52,9 +55,13 @@ def _error_trailers(code: Code, message: str) -> Fields:
     return Fields(*_pairs(code, message))
 
 
+def _shortened(message: str) -> str:
+    return message if len(message) <= STATUS_CHARACTERS else message[:STATUS_CHARACTERS] + "..."
+
+
 def error_only(error: RpcError, http_status: int = 200) -> Fields:
     """Return the trailers-only response for an error."""
-    fields, hints = _error_only(error.code, error.message, http_status), grpc_hints(error)
+    fields, hints = _error_only(error.code, _shortened(error.message), http_status), grpc_hints(error)
     return fields.plus(*hints) if hints else fields
 
 
@@ -62,5 +69,5 @@ def error_trailers(error: RpcError | None) -> Fields:
     """Return the trailers that follow a call's messages. None means OK."""
     if error is None:
         return OK_TRAILERS
-    fields, hints = _error_trailers(error.code, error.message), grpc_hints(error)
+    fields, hints = _error_trailers(error.code, _shortened(error.message)), grpc_hints(error)
     return fields.plus(*hints) if hints else fields

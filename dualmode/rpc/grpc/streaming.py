@@ -34,11 +34,14 @@ class GrpcStream(StreamBase):
         """Queue `count` framed messages unchanged."""
         if not self.is_open:
             return
-        if not self._has_started:
-            self._has_started = True
-            self.link.start_response(self.stream_id, HEAD)
         self.entry.counters.sent_many(count, len(data) - framing.PREFIX_BYTES * count)
-        self.link.send_data(self.stream_id, data)
+        try:
+            if not self._has_started:
+                self._has_started = True
+                self.link.start_response(self.stream_id, HEAD)
+            self.link.send_data(self.stream_id, data)
+        except Exception:
+            self._abandon()
 
     def _send_end(self, error: RpcError | None) -> None:
         if self._has_started:

@@ -16,7 +16,7 @@ from dualmode.http.routing import Link, Sink
 from dualmode.rpc.calls import UnaryHandler
 from dualmode.rpc.grpc import framing
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only, error_trailers
-from dualmode.rpc.handler_errors import status_of
+from dualmode.rpc.handler_errors import abandon, status_of
 from dualmode.rpc.large_response import LONG_MESSAGE_BYTES, LongBody
 from dualmode.rpc.loop_monitor import LARGE_REQUEST_BYTES, LOOP_MONITOR
 from dualmode.rpc.metadata import metadata_of
@@ -45,7 +45,10 @@ class GrpcCall(UnaryBase):
         counters = entry.counters
         counters.ok += 1
         counters.sent_bytes += len(message)
-        self.link.respond(self.stream_id, HEAD, framing.frame(message), OK_TRAILERS)
+        try:
+            self.link.respond(self.stream_id, HEAD, framing.frame(message), OK_TRAILERS)
+        except Exception:
+            abandon(self.link, self.stream_id)
 
     def _long_body(self, size_bytes: int) -> LongBody:
         return _LongBody(self.link, self.stream_id, size_bytes)
@@ -99,12 +102,14 @@ class GrpcUnaryRoute:
             if metadata.encoding is None and int.from_bytes(body[:5], "big") == len(body) - 5:
                 message = body[5:]
             else:
+                entry.shared.check_identity(call, entry.method)
                 message = framing.only_message(body, metadata.encoding, entry.shared.receive_limit_bytes)
             counters.received_bytes += len(message)
             entry.shared.before_call(metadata, entry.method)
             if len(body) < LARGE_REQUEST_BYTES:
                 self._handler(call, message)
             else:
+                entry.shared.check_identity(call, entry.method)
                 began = perf_counter()
                 self._handler(call, message)
                 LOOP_MONITOR.note_request(began, entry.method.name, len(body), link.peer.address)

@@ -73,6 +73,8 @@ async def test_a_linearizable_read_waits_even_if_its_records_are_cached(
 
 
 class _Call:
+    unread_bytes = 0
+
     def __init__(self, got: list[bytes]) -> None:
         self.reply = got.append
 

@@ -1,0 +1,127 @@
+"""A member's shared work survives one client's failures, bursts and stalls."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from dualmode import errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import Code, RpcError
+from dualmode.http.routing import PeerIdentity
+from dualmode.member.client_calls import MOST_VERSIONS, OTHER_VERSION, ClientCalls
+from dualmode.member.kv.read_queue import UNREAD_BYTES
+from dualmode.member.replica.reads import Read
+from dualmode.member.server import MemberServer
+from dualmode.member.state import requests
+from dualmode.rpc.local_calls import AwaitableReply, LocalCall
+from dualmode.rpc.metadata import CallMetadata
+from tests.member.conftest import StartMember, ask, read_round
+from tests.rpc.calling import call_unary
+
+GET = pb.RangeRequest(key=b"a").SerializeToString()
+READS = {
+    "get": ("range", GET),
+    "range": ("range", pb.RangeRequest(key=b"a", range_end=b"b").SerializeToString()),
+    "gets": ("txn", pb.TxnRequest(success=[{"request_range": {"key": b"a"}}]).SerializeToString()),
+    "txn": ("txn", pb.TxnRequest(success=[{"request_range": {"key": b"a", "limit": 1}}]).SerializeToString()),
+}
+
+
+class Call(LocalCall):
+    """A call from `host` that appends its host to `served` when it succeeds."""
+
+    unread_bytes = 0
+
+    def __init__(self, host: str, served: list[str]) -> None:
+        super().__init__(peer=PeerIdentity(f"{host}:1", is_tls=False))
+        self._host, self._served = host, served
+
+    def reply(self, message: bytes) -> None:
+        self._served.append(self._host)
+        super().reply(b"")
+
+
+class SlowCall(Call):
+    def reply(self, message: bytes) -> None:
+        time.sleep(0.001)
+        super().reply(message)
+
+
+async def put(member: MemberServer) -> None:
+    await ask(member, requests.PUT, pb.PutRequest(key=b"a", value=bytes(500_000)))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("method", "message"), READS.values(), ids=READS)
+async def test_a_burst_of_reads_is_queued_and_another_client_overtakes_it(
+    tmp_path: Path, start_member: StartMember, method: str, message: bytes
+) -> None:
+    async with start_member(tmp_path) as member:
+        await put(member)
+        served: list[str] = []
+        calls = [*(SlowCall("greedy", served) for _ in range(100)), Call("modest", served)]
+        with read_round(member):
+            for call in calls:
+                getattr(member.kv, method)(call, message)
+        assert len(served) <= 11
+        with trio.fail_after(20):
+            for call in calls:
+                await call.result()
+        assert served.index("modest") <= 12
+
+
+@pytest.mark.slow
+async def test_reads_wait_while_their_connection_is_not_reading(tmp_path: Path, start_member: StartMember) -> None:
+    async with start_member(tmp_path) as member:
+        await put(member)
+        served: list[str] = []
+        calls = [Call("stalled", served) for _ in range(4)]
+        with read_round(member):
+            for call in calls:
+                call.unread_bytes = UNREAD_BYTES + 1
+                member.kv.range(call, GET)
+        with trio.fail_after(20):
+            await call_unary(member.kv.range, GET)
+            await trio.testing.wait_all_tasks_blocked()
+            assert len(served) == 1
+            calls[1].is_awaited = False
+            for call in calls:
+                call.unread_bytes = 0
+            await calls[2].result()
+            await calls[3].result()
+        assert len(served) == 3
+
+
+async def test_an_exception_in_a_waiting_read_fails_only_that_read() -> None:
+    reply = AwaitableReply()
+    Read(lambda: {}["key"], reply, 0.0).serve()
+    with pytest.raises(RpcError) as caught:
+        await reply.result()
+    assert caught.value.code is Code.INTERNAL
+
+
+@pytest.mark.slow
+async def test_nesting_cannot_multiply_operations_without_limit(tmp_path: Path, start_member: StartMember) -> None:
+    request = pb.TxnRequest()
+    for _ in range(13):
+        request = pb.TxnRequest(success=[{"request_txn": request}], failure=[{"request_txn": request}])
+    async with start_member(tmp_path) as member:
+        with pytest.raises(RpcError) as caught:
+            await call_unary(member.kv.txn, request.SerializeToString())
+        assert caught.value == errors.TOO_MANY_OPERATIONS
+
+
+@pytest.mark.slow
+async def test_client_api_versions_are_limited(tmp_path: Path, start_member: StartMember) -> None:
+    async with start_member(tmp_path) as member:
+        calls = ClientCalls(member.replica)
+        for version in (b"3" * 100, b"3.5", *(b"%d" % number for number in range(100)), b"3.5"):
+            calls.before(CallMetadata(((b"client-api-version", version),)), member.kv.methods()[0])
+    counts = calls.counts()
+    assert (len(counts), sum(counts.values())) == (MOST_VERSIONS, 103)
+    assert (counts["unary", "3.5"], counts["unary", OTHER_VERSION]) == (2, 71)
