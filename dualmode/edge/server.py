@@ -73,6 +73,8 @@ class Server:
         self.polling = polling or Polling(self.flusher)
         #: The open connections, each with the host that `Admission` counts it under.
         self.connections: dict[Connection, str | None] = {}
+        #: The tick of each round at which a connection is checked. It is fixed, so that no check is ever skipped.
+        self._turns: dict[Connection, int] = {}
         self.handshakes = WorkQueue()
         #: The connections whose input took too long to handle in one iteration.
         self.backlog = WorkQueue()
@@ -139,6 +141,7 @@ class Server:
     def forget(self, connection: Connection) -> None:
         """Remove a connection that has closed."""
         self.options.admission.leave(self.connections.pop(connection))
+        del self._turns[connection]
         self._one_less.set()
 
     # --- Accepting -------------------------------------------------------------------------------------------
@@ -221,6 +224,7 @@ class Server:
             sock.close()
             return
         self.connections[connection] = host
+        self._turns[connection] = self.accepted % TICKS_PER_ROUND
         self.options.admission.enter(host)
         connection.begin()
 
@@ -265,8 +269,8 @@ class Server:
                         call(now)
                     except Exception:
                         _log.exception("a timer failed; this is a bug in dualmode, please report it")
-                for place, connection in enumerate(list(self.connections)):
-                    if connection.is_urgent or place % TICKS_PER_ROUND == turn:
+                for connection, its_turn in list(self._turns.items()):
+                    if its_turn == turn or connection.is_urgent:
                         connection.tick(now)
 
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import h2.events
 import pytest
+import trio
 
 from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
-from dualmode.edge.server import Server
-from tests.edge.peers import H2Peer, dial, read_all, serving
+from dualmode.edge.server import TICKS_PER_ROUND, Server
+from tests.edge.peers import H2Peer, dial, read_all, serving, until
 from tests.edge.toy import Streamed, echo
 
 MUX = MuxBuilder().path(b"/echo", Streamed(echo)).build()
@@ -65,3 +66,23 @@ async def test_a_call_in_transit_is_served_after_the_first_goaway_of_a_quiet_con
         await peer.request(b"/")  # The acknowledgement of SETTINGS has now arrived.
         tick_after(server, 111)
         assert (await peer.request(b"/"))[0] == 404
+
+
+async def test_one_round_of_ticks_reaches_every_connection_while_they_close() -> None:
+    """Revocation is checked at the same ticks as the age, and has a promised deadline."""
+    open_at_tick: list[int] = []
+
+    def count_open(now: float) -> None:
+        if now > trio.current_time():
+            open_at_tick.append(sum(not connection.is_ending for connection in server.connections))
+
+    options = ServerOptions(max_age_seconds=1000, max_age_grace_seconds=1, tick_seconds=0.01, on_tick=(count_open,))
+    async with serving(MUX, options=options) as (server, address):
+        peers = [H2Peer(await dial(address)) for _ in range(32)]
+        for peer in peers:
+            await peer.request(b"/")
+            await has_goaway(peer, peer.open(b"/echo", end=False))
+        tick_after(server, 1100)
+        server.now = lambda: trio.current_time() + 1200
+        await until(lambda: len(open_at_tick) > TICKS_PER_ROUND)
+        assert (open_at_tick[0], open_at_tick[TICKS_PER_ROUND]) == (32, 0)
