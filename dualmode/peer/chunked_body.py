@@ -54,11 +54,11 @@ class ChunkedBody:
                     break
                 position += 2
                 self._is_in_chunk = False
-            head = _HEAD.match(data, position)
+            head = _HEAD.match(data, position, position + PEER_CHUNK_HEAD_BYTES)
             if head is None:
                 if position < len(data):
                     rest = data[position:]
-                    self._wait_for(rest, b"\n" not in rest and len(rest) <= PEER_CHUNK_HEAD_BYTES)
+                    self._wait_for(rest, b"\n" not in rest and len(rest) < PEER_CHUNK_HEAD_BYTES)
                 break
             position = head.end()
             self._remaining_bytes = int(head[1], 16)
