@@ -109,10 +109,15 @@ class Bucket:
 
             self._store.put(marker, b"")
             self._store.put(name, parts(), chunk_size=part_bytes, max_concurrency=_CONCURRENT_PARTS)
+        with suppress(LocationError):
+            objects = self._objects()
+            if objects.get(name) == size_bytes:
+                # An interrupted attempt at the same name may have declared another size.
+                for found in filter(None, map(_MARKER.fullmatch, objects)):
+                    if found[2] == name:
+                        self.delete(found[0])
         if self.sizes().get(name) != size_bytes:
             raise LocationError(f"cannot {operation}: the server accepted it but does not list it; check the server")
-        with suppress(LocationError):
-            self.delete(marker)
 
     def delete(self, name: str) -> None:
         with self._translated(f"delete {self.address_of(name)}"):

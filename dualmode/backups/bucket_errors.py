@@ -30,6 +30,7 @@ _EXPLANATIONS: Final = (
     ),
     ("RequestTimeTooSkewed", "this machine's clock differs from the server's; correct it"),
     ("403 Forbidden", "permission denied; allow {credentials} to list, read, write and delete objects there"),
+    ("NoSuchUpload", "the server discarded the upload, possibly in a restart; take the backup again"),
     ("404 Not Found", "it does not exist; `dualmode backup list` shows the backups"),
     (
         "redirect without LOCATION|PermanentRedirect|AuthorizationHeaderMalformed",

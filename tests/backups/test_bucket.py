@@ -131,3 +131,12 @@ def test_an_interrupted_upload_is_hidden_and_removed_a_day_later(s3, tmp_path):
     assert (s3.files / partial).exists()
     location.remove_abandoned(now + 25 * 3600)
     assert [path.name for path in s3.files.iterdir()] == [complete]
+
+
+def test_an_interrupted_upload_does_not_hide_a_later_one_with_the_same_name(s3, tmp_path):
+    location, name = open_location(s3.url), backup_name(0, 1, False)
+    (s3.files / f"uploading-99-bytes-{name}").touch()
+    (tmp_path / "source").write_bytes(b"0123456789")
+    location.store(tmp_path / "source", name, no_progress)
+    location.remove_abandoned(time.time())
+    assert newest_backup(location).size_bytes == 10
