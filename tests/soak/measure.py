@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
@@ -66,11 +66,11 @@ def resident_bytes() -> int:
     return int(line.split()[1]) * 1024
 
 
-def growth(values: Sequence[float]) -> float:
-    """Return the relative growth of the median from the first to the last third of `values`, after the warm-up."""
+def growth(values: Sequence[float], level: Callable[[Sequence[float]], float] = median) -> float:
+    """Return the relative growth of `level` from the first to the last third of `values`, after the warm-up."""
     settled = values[int(len(values) * WARM_UP_SHARE) :]
     third = max(1, len(settled) // 3)
-    first, last = median(settled[:third]), median(settled[-third:])
+    first, last = level(settled[:third]), level(settled[-third:])
     return last / first - 1
 
 

@@ -39,7 +39,7 @@ MEMBER_FLAGS: Final = (
     *("--auto-compaction-retention=2m", "--snapshot-count=2000", "--bcrypt-cost=4"),
     *("--heartbeat-interval=200", "--election-timeout=2000"),
 )
-#: The permitted growth of the median from the second quarter of the run to the last.
+#: The permitted growth of the usual peak from the second quarter of the run to the last.
 ALLOWED_GROWTH: Final = {"resident_mib": 0.05, "descriptors": 0.2}
 SAMPLES: Final = 120
 #: The part of the run in which a member is frozen. It is long enough for the member to need a snapshot.
@@ -83,8 +83,13 @@ def grown(usage: Mapping[str, Sequence[Usage]]) -> list[str]:
         f"{name}: {measure} grew by {share:.1%}"
         for name, samples in usage.items()
         for measure, allowed in ALLOWED_GROWTH.items()
-        if (share := growth([getattr(sample, measure) for sample in samples])) > allowed
+        if (share := growth([getattr(sample, measure) for sample in samples], _usual_peak)) > allowed
     ]
+
+
+def _usual_peak(values: Sequence[float]) -> float:
+    """Return the 90th percentile. A member's memory drops by a sixth every few minutes, so its median is unsteady."""
+    return sorted(values)[len(values) * 9 // 10]
 
 
 def run(directory: Path, seconds: float, show: Callable[[str], None], *, fills_caches: bool = True) -> Result:
