@@ -143,6 +143,21 @@ class LongUnaryCall(UnaryCall):
         super().__init__(connection)
         self._least_bytes = least_bytes
         self._lent: list[bytearray] = []
+        #: While true, the server gets no credit for a response beyond `least_bytes`. `resume` clears it.
+        self.pauses_if_long = False
+        self._withheld_bytes = 0
+
+    async def until_paused(self) -> bool:
+        """Wait until the call has paused (return True) or ended (return False)."""
+        while not self.is_ended and not self._withheld_bytes:
+            await self._changed.wait()
+        return not self.is_ended
+
+    def resume(self) -> None:
+        """Let the server send the rest of the response."""
+        self.pauses_if_long = False
+        self.connection.acknowledge(self.stream_id, self._withheld_bytes)
+        self._withheld_bytes = 0
 
     async def long_result(self) -> bytes | bytearray:
         """Wait for the response and return it, as `result` does."""
@@ -157,6 +172,13 @@ class LongUnaryCall(UnaryCall):
             return super()._unframe(b"")
         self._lent.append(long)
         return []
+
+    def _take(self, messages: list[bytes], flow_bytes: int) -> None:
+        if self.pauses_if_long and self._unframer.buffered_bytes >= self._least_bytes:
+            self._withheld_bytes += flow_bytes
+            self._changed.set()
+        else:
+            super()._take(messages, flow_bytes)
 
 
 class ClientStream(_Call):

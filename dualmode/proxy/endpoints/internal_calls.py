@@ -45,23 +45,28 @@ class EndpointCalls:
         return head.plus(*((name.encode(), value.encode()) for name, value in metadata))
 
 
-async def ready_connection(upstreams: Upstreams, path: bytes = b"") -> UpstreamConnection:
+async def ready_connection(upstreams: Upstreams, path: bytes = b"", client: object = None) -> UpstreamConnection:
     """Wait for a connection that can open a stream, selected by the policy if `path` is given.
 
-    Raises CallError (UNAVAILABLE) if no endpoint is reachable.
+    If `client` is given, connections that other clients have reserved are avoided. Raises CallError (UNAVAILABLE) if no
+    endpoint is reachable.
     """
     while True:
         connection = upstreams.for_call(path) if path else upstreams.ready
         if connection is None:
             await _found(upstreams)
-        elif connection.can_open_stream:
+            continue
+        if connection.can_open_stream and (client is None or connection.reserved_for is None):
             return connection
-        elif (other := upstreams.with_capacity(connection)) is not None:
-            return other
+        if client is None:
+            other = upstreams.with_capacity(connection)
         else:
-            capacity = trio.Event()
-            upstreams.when_capacity(connection, capacity.set)
-            await capacity.wait()
+            other = upstreams.for_client(connection, client, is_unfinished=False)
+        if other is not None:
+            return other
+        capacity = trio.Event()
+        upstreams.when_capacity(connection, capacity.set)
+        await capacity.wait()
 
 
 async def _found(upstreams: Upstreams) -> None:

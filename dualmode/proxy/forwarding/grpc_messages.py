@@ -18,6 +18,7 @@ from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.endpoints.probing import request_head
 from dualmode.proxy.forwarding import headers
+from dualmode.proxy.forwarding.large_response_turns import Turn
 from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
 from dualmode.proxy.limits import CACHED_HEADS
 from dualmode.proxy.observability.observed_calls import note_endpoint
@@ -50,22 +51,31 @@ class MessageForward:
         self.upstreams = upstreams
         self._on_endpoint = on_endpoint
 
-    async def unary(self, path: bytes, metadata: Metadata, message: bytes) -> bytes | bytearray:
-        """Forward a unary call and return the response. Raises `RpcError`. Cancelling it cancels the upstream call."""
+    async def unary(
+        self, path: bytes, metadata: Metadata, message: bytes, turn: Turn | None = None
+    ) -> bytes | bytearray:
+        """Forward a unary call and return the response. Raises `RpcError`. Cancelling it cancels the upstream call.
+
+        A large response is received only after `turn` has been taken.
+        """
         attempts = 0
         while True:
-            connection = await ready_connection(self.upstreams, path)
+            connection = await ready_connection(self.upstreams, path, None if turn is None else turn.client)
             attempts += 1
             self.upstreams.count(attempts)
             self._on_endpoint(connection.target)
             call = LongUnaryCall(connection, LONG_MESSAGE_BYTES)
             call.start(self._head(connection, path, metadata), message)
             try:
+                if turn is not None:
+                    await _pause_if_large(call, turn)
                 return await call.long_result()
             except CallError as error:
                 if call.http_status != 0:
                     raise client_error(error) from None
                 self._on_endpoint(None)
+                if turn is not None:
+                    turn.release()  # the next member may first serve the calls that wait for it
                 reads, may_have_left = call_reads(path), error.may_have_left
                 if not may_send_again(reads=reads, attempts=attempts, may_have_left=may_have_left):
                     raise RpcError(error.code, f"the endpoint was lost: {error.message}") from None
@@ -81,6 +91,22 @@ class MessageForward:
 
     def _head(self, connection: UpstreamConnection, path: bytes, metadata: Metadata) -> Fields:
         return _head_of(connection.target, path, metadata.pairs, metadata.is_gateway)
+
+
+async def _pause_if_large(call: LongUnaryCall, turn: Turn) -> None:
+    """Wait for a call's response to end or to become large, and in that case leave it at the member until `turn`."""
+    call.pauses_if_long, is_reserved = True, False
+    try:
+        if await call.until_paused():
+            is_reserved = call.connection.reserve(turn.client)
+            await turn.take()
+            call.resume()
+    except BaseException:
+        call.cancel()
+        raise
+    finally:
+        if is_reserved:
+            call.connection.release()
 
 
 @lru_cache(maxsize=CACHED_HEADS)

@@ -19,6 +19,7 @@ from dualmode.client.status import CallError
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.forwarding.departed_clients import DepartedClients, waits_for_lock
 from dualmode.proxy.forwarding.grpc_messages import MessageForward
+from dualmode.proxy.forwarding.large_response_turns import LargeResponseTurns
 from dualmode.proxy.forwarding.operation_limit import check_operations
 from dualmode.proxy.namespace import large_responses, rewriting
 from dualmode.proxy.namespace.key_space import KeySpace
@@ -54,6 +55,7 @@ class NamespaceService:
         self._space = space
         self._limit_bytes = limit_bytes
         self._forward = forward
+        self._turns = LargeResponseTurns()
         self._departed_clients = departed_clients
 
     def methods(self) -> Iterator[Method]:
@@ -76,13 +78,13 @@ class NamespaceService:
         path = f"/{full_name}".encode()
         rule = REWRITTEN.get(full_name)
         if rule is None:
-            return _Forwarded(self._forward, path, _unchanged, _unchanged)
+            return _Forwarded(self._forward, self._turns, path, _unchanged, _unchanged)
         inward = _rewriter(self._space, rule.request, partial(self._decode_request, request))
         outward = _rewriter(self._space, rule.response, lambda data: _decode_response(response, data))
         shape = _LONG.get(full_name)
         long = None if shape is None else partial(LargeResponse, self._space, shape)
         departed_clients = self._departed_clients if waits_for_lock(path) else None
-        return _Forwarded(self._forward, path, inward, outward, long, departed_clients)
+        return _Forwarded(self._forward, self._turns, path, inward, outward, long, departed_clients)
 
     def _decode_request(self, message_class: Any, data: bytes) -> Any:
         if message_class is etcdserverpb.TxnRequest:
@@ -96,6 +98,7 @@ class _Forwarded:
     """The handler of one forwarded method. `inward` rewrites requests and `outward` rewrites responses."""
 
     forward: MessageForward
+    turns: LargeResponseTurns
     path: bytes
     inward: Pass
     outward: Pass
@@ -113,14 +116,16 @@ class _Forwarded:
             call.spawn(self.departed_clients.while_awaited, lambda: call.is_awaited, self._respond, call, request)
 
     async def _respond(self, call: UnaryCall, message: bytes) -> None:
-        response = await self.forward.unary(self.path, call.metadata, message)
-        if self.long is None or len(response) < LONG_MESSAGE_BYTES:
-            call.reply(self.outward(bytes(response)))
-            return
-        long = self.long(response)
-        for _ in long.measure():
-            await trio.lowlevel.checkpoint()
-        await call.reply_long(long.size_bytes, long.chunks(), trio.lowlevel.checkpoint)
+        with self.turns.for_call(call.peer) as turn:
+            response = await self.forward.unary(self.path, call.metadata, message, turn)
+            if self.long is None or len(response) < LONG_MESSAGE_BYTES:
+                call.reply(self.outward(bytes(response)))
+                return
+            await turn.take()  # a response that fits into the flow-control window arrives without pausing
+            long = self.long(response)
+            for _ in long.measure():
+                await trio.lowlevel.checkpoint()
+            await call.reply_long(long.size_bytes, long.chunks(), trio.lowlevel.checkpoint)
 
     async def stream(self, stream: ServerStream) -> None:
         """Forward a streaming call until the member ends it or the client leaves."""

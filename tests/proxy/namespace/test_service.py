@@ -17,12 +17,14 @@ from dualmode.api import v3lockpb
 from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.http.routing import Mux, PeerIdentity
+from dualmode.proxy.forwarding import large_response_turns
 from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.namespace import service
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.large_responses import STEP_FIELDS
 from dualmode.proxy.namespace.routes import NamespaceRoutes
 from dualmode.rpc.grpc.framing import frame
+from dualmode.rpc.large_response import LONG_MESSAGE_BYTES
 from tests.edge.peers import until
 from tests.proxy.fake_upstreams import FakeUpstreams
 from tests.rpc.fake_link import Answer, FakeLink
@@ -352,3 +354,32 @@ async def test_a_transaction_with_too_many_operations_is_refused_before_it_is_re
         assert (answer.grpc_status, proxy.upstreams.asked) == ((3, errors.TOO_MANY_OPERATIONS.message), [])
         answer = await proxy.json("/v3/kv/txn", {"success": [{"requestRange": {"key": "not base64"}}] * 10_000})
         assert json.loads(answer.body)["message"] == errors.TOO_MANY_OPERATIONS.message
+
+
+async def test_a_client_that_does_not_read_leaves_its_large_responses_at_the_member(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(large_response_turns, "PROXY_WAITING_RESPONSES", 1)
+    response = frame(
+        pb.RangeResponse(kvs=[{"key": b"ns/a", "value": bytes(2 * LONG_MESSAGE_BYTES)}]).SerializeToString()
+    )
+    start, rest = response[: LONG_MESSAGE_BYTES + 100], response[LONG_MESSAGE_BYTES + 100 :]
+    async with case() as proxy:
+        proxy.link.unsent = 1 << 30
+        upstreams, answers, credited = proxy.upstreams, [], []
+        for _ in range(4):
+            answers.append(await proxy.grpc("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"a")))
+            asked, before = upstreams.asked[-1], upstreams.acknowledged_bytes
+            asked.sink.on_head(200, ())
+            asked.sink.on_data(start, len(start))
+            await wait_all_tasks_blocked()
+            credited.append(upstreams.acknowledged_bytes > before)
+        assert credited == [True, True, False, False]
+        assert (answers[3].grpc_status[0], upstreams.asked[3].reset_code is None) == (8, False)
+        upstreams.asked[0].sink.on_data(rest, 0)
+        upstreams.asked[0].end()
+        await wait_all_tasks_blocked()
+        assert upstreams.acknowledged_bytes == 2 * len(start)
+        proxy.link.sinks.get(1, proxy.sinks[0]).on_reset(ErrorCode.CANCEL)
+        await wait_all_tasks_blocked()
+        assert upstreams.acknowledged_bytes == 3 * len(start)
