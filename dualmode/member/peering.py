@@ -147,7 +147,8 @@ class Peering:
     async def hand_over(self) -> None:
         """Before a leader stops, transfer leadership to the voter that has been connected the longest.
 
-        This waits for at most one election timeout.
+        The successor may need this member's vote and its acknowledgement, so this waits until it has committed an
+        entry, for at most one election timeout.
         """
         replica, since = self._replica, self.transport.active_since
         if not replica.is_leader or replica.has_sole_voter:
@@ -160,7 +161,7 @@ class Peering:
         _log.info("handing over the leadership", to=f"{successor:x}")
         replica.transfer_leadership(successor)
         with trio.move_on_after(self._member.settings.election_seconds):
-            while replica.is_leader:  # noqa: ASYNC110 - there is no event
+            while not self._is_succeeded:  # noqa: ASYNC110 - there is no event
                 await trio.sleep(limits.LEADER_RETRY_SECONDS)
 
     async def leave(self) -> None:
