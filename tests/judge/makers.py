@@ -77,7 +77,7 @@ class Makers:
     def settle(self, revision: int, heard_at: float) -> None:
         """Attribute a revision, once every request that may have created it has finished."""
         changes = self._store.changes_at(revision)
-        operation, number = self._answered.pop(revision, None), _number_in(changes)
+        operation, number = self._answered.pop(revision, None), number_in(changes)
         if operation is None and number is None:
             if all(key.startswith(LEASED) for key, _, _ in changes):
                 self._end_lease(revision, changes, heard_at)
@@ -178,7 +178,7 @@ def _deleted_alone(request: Any) -> Intervals:
     return found
 
 
-def _number_in(changes: Changes) -> int | None:
+def number_in(changes: Changes) -> int | None:
     """Return the number of the operation that wrote these values."""
     values = [mvccpb.KeyValue.FromString(kv).value for _, is_delete, kv in changes if not is_delete]
     numbers = {int(value.split(b" ")[0]) for value in values}

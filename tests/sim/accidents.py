@@ -37,6 +37,8 @@ class Accidents:
             "failed sync": self._failed_sync,
             "full disk": self._full_disk,
             "transfer": self._transfer,
+            "stalled links": self._stalled_links,
+            "rolling restart": self._rolling_restart,
         }
 
     async def run(self, seconds: float) -> None:
@@ -107,6 +109,17 @@ class Accidents:
             with trio.CancelScope(shield=True):
                 await node.stop()
 
+    async def _rolling_restart(self) -> None:
+        """Restart all members in turn over slow links, each once the previous one has found the leader."""
+        self._world.network.delay_seconds = self._dice.choice((0.005, 0.02))
+        for node in self._up():
+            with trio.CancelScope(shield=True):
+                await node.stop()
+            with trio.move_on_after(3.0):
+                while node.life is None or not node.life.member.replica.has_leader:  # noqa: ASYNC110 - simulated clock
+                    await trio.sleep(0.05)
+        self.set_weather()
+
     # --- The network --------------------------------------------------------------------------------------------
 
     def _cut_between(self, ones: list[Node], others: list[Node], is_one_way: bool = False) -> None:
@@ -164,6 +177,16 @@ class Accidents:
         if (leader := self._world.leader) is not None:
             self._world.network.process_exited(leader.node.member_id)
             await self._isolate_leader()
+
+    async def _stalled_links(self) -> None:
+        """Isolate the leader without losing messages, so that they arrive after it has been replaced."""
+        if (leader := self._world.leader) is None:
+            return
+        network, leader_id, seconds = self._world.network, leader.node.member_id, self._dice.choice((0.3, 1.5, 2.5))
+        for node in self._world.nodes.values():
+            for link in ((leader_id, node.member_id), (node.member_id, leader_id)):
+                network.stall(*link, seconds + self._dice.uniform(0.0, 0.3))
+        await trio.sleep(seconds)
 
     async def _bad_weather(self) -> None:
         network, dice = self._world.network, self._dice

@@ -3,6 +3,9 @@
 A holder grants a lease, attaches a key, keeps the lease alive for a while, and then abandons or revokes it. Each TTL
 that it receives is guaranteed from the time of the request, measured by the fastest clock in the cluster. The key must
 not disappear before that unless the lease was revoked, and must disappear eventually.
+
+Each promise is also compared with the expiry time on the newest leader, because a later renewal would hide that a
+replaced leader has promised too much. Holders send some requests to such leaders on purpose.
 """
 
 from __future__ import annotations
@@ -18,13 +21,14 @@ from dualmode.errors import RpcError
 from tests.judge.makers import LEASED
 from tests.judge.operations import Ending
 from tests.sim.history import History
-from tests.sim.node import LostError
+from tests.sim.node import Life, LostError
 from tests.sim.streams import ClientStream
 from tests.sim.trace import Violation
 from tests.sim.world import World
 from tests.sim.writers import any_life, ask
 
 _RESPONSE_SECONDS = 2.0
+_ROUNDING_SECONDS = 1e-6
 
 
 @dataclass(slots=True)
@@ -46,6 +50,9 @@ class LeaseHolder:
         self._history = history
         self._dice = world.fork(name)
         self._fastest = 1 + world.plan.clock_drift
+        # A successor covers up to two election timeouts of its predecessor, but measures them with its own clock.
+        drift, election_seconds = world.plan.clock_drift, world.plan.election_ticks / 10
+        self._drift_seconds = 2 * election_seconds * (1 / (1 - drift) - 1 / (1 + drift) ** 2)
         self.held: list[Held] = []
 
     async def run(self) -> None:
@@ -54,6 +61,7 @@ class LeaseHolder:
             lease = await self._grant()
             if lease is not None and await self._hang_key(lease):
                 await self._keep(lease)
+                await self._query(lease)
                 if self._dice.random() < 0.2:
                     await self._revoke(lease)
             await trio.sleep(self._dice.expovariate(1 / 0.2))
@@ -82,15 +90,16 @@ class LeaseHolder:
         return operation.ending is Ending.DONE
 
     async def _keep(self, lease: Held) -> None:
-        give_up_at = trio.current_time() + self._dice.choice((0.0, 1.0, 3.0))
+        give_up_at = trio.current_time() + self._dice.choice((0.0, 1.0, 3.0, 8.0))
         while trio.current_time() < give_up_at and not self._world.is_over.is_set():
             if not await self._keep_at_one(lease, give_up_at):
                 return
             await trio.sleep(0.05)
 
     async def _keep_at_one(self, lease: Held, give_up_at: float) -> bool:
-        """Keep the lease alive through one member until that member is lost. Return False if the lease is gone."""
-        life = await any_life(self._world, self._dice)
+        """Keep the lease alive through one member for a while. Return False if the lease is gone."""
+        life = await self._pick_member()
+        give_up_at = min(give_up_at, trio.current_time() + self._dice.choice((0.1, 0.1, 2.0)))
         answers: list[int] = []
         answered = trio.Event()
 
@@ -115,12 +124,45 @@ class LeaseHolder:
                         raise Violation(f"lease {lease.lease_id:x} is said to be over before {lease.until:.3f}")
                     nursery.cancel_scope.cancel()
                     return False
-                lease.until = max(lease.until, asked_at + answers[-1] / self._fastest)
+                self._note_promise(lease, asked_at, answers[-1])
                 lease.renewals += 1
                 self._world.trace.note("renewed", f"{lease.lease_id:x}")
-                await trio.sleep(self._dice.choice((0.2, 0.6)))
+                await trio.sleep(self._dice.choice((0.1, 0.2, 0.6)))
             nursery.cancel_scope.cancel()
         return True
+
+    async def _pick_member(self) -> Life:
+        """Return a running voter, often one that considers itself the leader."""
+        leaders = [life for life in self._world.lives if life.member.replica.is_leader]
+        if leaders and self._dice.random() < 0.5:
+            return self._dice.choice(leaders)
+        return await any_life(self._world, self._dice)
+
+    async def _query(self, lease: Held) -> None:
+        life = await self._pick_member()
+        asked_at, request = trio.current_time(), pb.LeaseTimeToLiveRequest(ID=lease.lease_id)
+        try:
+            answer = await life.call(life.member.lease.time_to_live, request.SerializeToString())
+        except (LostError, RpcError):
+            return
+        found = pb.LeaseTimeToLiveResponse.FromString(answer)
+        if found.TTL < 0 and trio.current_time() < lease.until:
+            raise Violation(f"lease {lease.lease_id:x} is reported as expired before {lease.until:.3f}")
+        if found.TTL > 0:  # At an etcd leader, a renewal that is still in flight would reset it to the granted TTL.
+            self._note_promise(lease, asked_at, min(found.TTL, found.grantedTTL))
+
+    def _note_promise(self, lease: Held, asked_at: float, ttl_seconds: int) -> None:
+        lease.until = max(lease.until, asked_at + ttl_seconds / self._fastest - self._drift_seconds)
+        leader = self._world.leader
+        if leader is None or leader.member.replica.node.term < max(self._world.ledger.leaders, default=0):
+            return
+        known = leader.member.lessor.get(lease.lease_id)
+        expiry = math.inf if known is None else leader.member.lessor.expiry(known) / leader.node.clock_rate
+        if expiry < lease.until - _ROUNDING_SECONDS:
+            raise Violation(
+                f"lease {lease.lease_id:x} was promised until {lease.until:.3f}, "
+                f"but expires at {expiry:.3f} on {leader.node.name}"
+            )
 
     async def _revoke(self, lease: Held) -> None:
         lease.is_revoked = True

@@ -17,6 +17,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import trio
+
 from dualmode.raft import Message, MessageType
 from tests.sim.node import Life, Observer
 from tests.sim.trace import Trace, Violation
@@ -40,7 +42,9 @@ class Ledger(Observer):
         self._entries: dict[tuple[int, int], tuple[int, bytes, int]] = {}
         self._applied: dict[int, tuple[int, int, bytes]] = {}
         self._revision_after: dict[int, tuple[int, int]] = {}
+        #: The leader of each term, and the time of its first message.
         self.leaders: dict[int, int] = {}
+        self.led_since: dict[int, float] = {}
 
     @property
     def revision(self) -> int:
@@ -53,6 +57,7 @@ class Ledger(Observer):
         """Check a message that a member sends."""
         if message.type in _LEADERS_WORDS:
             leader = self.leaders.setdefault(message.term, message.sender)
+            self.led_since.setdefault(message.term, trio.current_time())
             if leader != message.sender:
                 raise Violation(f"two leaders in term {message.term}: {leader:x} and {message.sender:x}")
 

@@ -23,7 +23,7 @@ class Load:
         plan = world.plan
         self._world = world
         self.history = History(world.trace)
-        world.ledger.on_revision = self.history.judge.hear
+        world.ledger.on_revision = self.history.hear
         self.writers = [Writer(world, self.history, f"writer {number}") for number in range(plan.writers)]
         self.watchers = [WatchClient(world, f"watcher {number}") for number in range(plan.watchers)]
         self.holders = [LeaseHolder(world, self.history, f"holder {number}") for number in range(plan.lease_holders)]

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from dualmode import errors
+from dualmode.api import etcdserverpb as pb
 from dualmode.errors import DualmodeError, PeerError, RpcError
 from dualmode.peer.codec import decode_message, encode_message
 from dualmode.peer.interface import KvHash, PeerIdentity
@@ -39,17 +40,26 @@ class Network:
         self.trace = trace
         self.on_sent = on_sent
         self.lives: dict[int, Life] = {}
+        #: The members that behave as etcd does.
+        self.etcd_ids: set[int] = set()
         self.loss = self.duplication = self.disorder = 0.0
         self.delay_seconds = 0.001
+        #: The share of messages that take 50 times as long.
+        self.long_delays = 0.005
         self._cut: dict[tuple[int, int], None] = {}
         self._healed_at: dict[tuple[int, int], float] = {}
         self._last: dict[tuple[int, int], float] = {}
+        self._stalled_until: dict[tuple[int, int], float] = {}
 
     # --- Link state ---------------------------------------------------------------------------------------------
 
     def cut(self, sender: int, to: int) -> None:
         """Drop all messages from `sender` to `to`."""
         self._cut[sender, to] = None
+
+    def stall(self, sender: int, to: int, seconds: float) -> None:
+        """Delay messages from `sender` to `to` until `seconds` have passed, as TCP does during a short partition."""
+        self._stalled_until[sender, to] = trio.current_time() + seconds
 
     def restore(self, sender: int, to: int) -> None:
         """Repair one direction of a link."""
@@ -98,7 +108,7 @@ class Network:
         """Return a random message delay, which is usually short and occasionally long."""
         dice = self._dice
         seconds = self.delay_seconds * (0.5 + dice.expovariate(1.0))
-        return seconds * 50 if dice.random() < 0.005 else seconds
+        return seconds * 50 if dice.random() < self.long_delays else seconds
 
     # --- Delivery -----------------------------------------------------------------------------------------------
 
@@ -128,7 +138,7 @@ class Network:
         # that would not be a real bug.
         may_double = message.type is not MessageType.PROPOSAL
         for _ in range(2 if may_double and dice.random() < self.duplication else 1):
-            due = trio.current_time() + self.delay()
+            due = max(trio.current_time(), self._stalled_until.get(link, 0.0)) + self.delay()
             if dice.random() >= self.disorder:
                 due = self._last[link] = max(due, self._last.get(link, 0.0))
             self.at(due, lambda: self._deliver(link, body))
@@ -221,7 +231,7 @@ class SimulatedTransport:
 
     def runs_dualmode(self, member_id: int) -> bool:
         """See PeerTransport."""
-        return True
+        return member_id not in self._network.etcd_ids
 
     def send(self, messages: Sequence[Message]) -> None:
         """See PeerTransport."""
@@ -330,6 +340,12 @@ class SimulatedPeerClient:
         """See PeerClient."""
         results: list[int] = await self._ask(url, lambda answers: answers.keep_alive(lease_ids))
         return results
+
+    async def time_to_live(self, url: str, lease_id: int, with_keys: bool) -> pb.LeaseTimeToLiveResponse:
+        """See PeerClient."""
+        told = (errors.LEASE_NOT_FOUND,)
+        answer = await self._ask(url, lambda answers: answers.time_to_live(lease_id, with_keys), told)
+        return pb.LeaseTimeToLiveResponse.FromString(answer)
 
     async def hash_kv(self, url: str, revision: int, cluster_id: int, caller: object, extra_seconds: float) -> KvHash:
         """See PeerClient."""

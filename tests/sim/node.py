@@ -26,6 +26,7 @@ from dualmode.member.state import identity
 from dualmode.peer.interface import PeerIdentity
 from dualmode.rpc.local_calls import LocalCall
 from tests.sim.disk import Disk, SimulatedDiskSync, make_run_blocking
+from tests.sim.etcd_behaviour import behave_as_etcd
 from tests.sim.network import Network, SimulatedPeerClient, SimulatedTransport
 from tests.sim.plan import Plan
 from tests.sim.trace import Trace
@@ -113,6 +114,8 @@ class Life:
             highest_cluster_version=member.settings.highest_cluster_version,
         )
         self._turn_clocks()
+        if node.member_id in node.network.etcd_ids:
+            behave_as_etcd(self)
         self._observe(node.observer)
 
     def _turn_clocks(self) -> None:
@@ -217,6 +220,8 @@ class Life:
             except RpcError as error:
                 refusal = error
             await trio.sleep(network.delay_seconds)
+        if scope.cancelled_caught and self.is_alive:
+            self.node.trace.note("client timeout", self.node.name)
         # A response from a process that has died meanwhile is lost.
         if scope.cancelled_caught or not self.is_alive:
             raise LostError

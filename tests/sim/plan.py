@@ -29,6 +29,8 @@ ACCIDENTS = {
     "transfer": 2,
     "failed sync": 3,
     "full disk": 3,
+    "stalled links": 3,
+    "rolling restart": 1,
 }
 #: The kinds of faults that are disabled because members do not survive them yet.
 FAULTY: tuple[str, ...] = ()
@@ -71,6 +73,8 @@ class Plan:
     pre_vote: bool
     #: The election timeout in ticks of 0.1 s.
     election_ticks: int
+    #: How many of the initial members behave as etcd does.
+    etcd_members: int = 0
 
 
 def make_plan(seed: int) -> Plan:
@@ -95,7 +99,7 @@ def make_plan(seed: int) -> Plan:
         sync_seconds=dice.choice((0.0005, 0.003, 0.02)),
         writers=dice.choice((1, 3, 6)),
         watchers=dice.choice((1, 2, 3)),
-        lease_holders=dice.choice((0, 1, 2)),
+        lease_holders=dice.choice((0, 2, 4)),
         lease_checkpoints=dice.random() < 0.4,
         compacts=dice.random() < 0.5,
         changes_members=members == 1 or dice.random() < 0.5,
@@ -106,4 +110,5 @@ def make_plan(seed: int) -> Plan:
         segments_kept=dice.choice((1, 2, 5)),
         pre_vote=dice.random() < 0.8,
         election_ticks=dice.choice((5, 5, 10)),
+        etcd_members=dice.choice((0, 0, 1, 2)),
     )

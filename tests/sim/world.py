@@ -39,6 +39,7 @@ class World:
         for name in members:
             bootstrap = Bootstrap(name, members, "simulation")
             self.add_node(name, bootstrap, bootstrap_id(name, bootstrap))
+        self.network.etcd_ids = {node.member_id for node in list(self.nodes.values())[: plan.etcd_members]}
 
     def fork(self, name: str) -> random.Random:
         """Return an independent random generator, so that one component's draws do not affect another's."""
