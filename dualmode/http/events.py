@@ -52,8 +52,8 @@ class RequestStarted(_Value):
         self.head = head
 
 
-#: How much of an oversized body is kept: enough for the length prefix of a gRPC message.
-BODY_START_BYTES: Final = 5
+#: How much of an oversized body is kept: the length prefix of a gRPC message, and a key for the audit log.
+BODY_START_BYTES: Final = 2048
 
 
 class BodyTooLarge(_Value):

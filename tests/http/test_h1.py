@@ -277,7 +277,7 @@ def test_a_response_before_the_end_of_the_request_closes_the_connection() -> Non
 
 def test_a_body_over_its_limit() -> None:
     chunked = CHUNKED + b"3\r\nabc\r\n3\r\ndef\r\n0\r\n\r\n"
-    for raw, start in ((POST + GET, b"hello"), (chunked, b"abcde")):
+    for raw, start in ((POST + GET, b"hello"), (chunked, b"abcdef")):
         wire = Wire(body_limit=4)
         wire.feed(raw)
         assert [event.start for event in wire.events if isinstance(event, BodyTooLarge)] == [start]

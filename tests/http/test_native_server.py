@@ -134,7 +134,7 @@ def test_an_oversized_body_is_reported_once_and_the_rest_dropped(pieces: tuple[b
     wire.feed(OPEN, *(data(1, piece) for piece in pieces), data(1, b"x"), data(1, b"y", end=True))
     (told,) = wire.events_of(BodyTooLarge)
     assert len(wire.events) == 1
-    assert told.start == b"12345"
+    assert told.start == b"123456"
     wire.server.respond(1, HEAD, b"", TRAILERS)
     assert wire.server.open_streams == 0
 

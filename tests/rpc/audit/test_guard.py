@@ -12,7 +12,7 @@ import pytest
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
-from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, ErrorCode, Fields, RequestHead
+from dualmode.http.interface import BODY_START_BYTES, STREAMED, WHOLE_OR_STREAMED, ErrorCode, Fields, RequestHead
 from dualmode.http.routing import Link, PeerIdentity
 from dualmode.rpc.audit.guard import AuditGuard
 from dualmode.rpc.audit.transactions import APPLIED, REFUSED
@@ -178,3 +178,10 @@ def test_a_refusal_before_the_body_is_recorded_with_the_key(transport: str, body
 def test_a_lease_is_recorded_with_the_id_that_the_member_chose(transport: str) -> None:
     call = Call(transport, "Lease/LeaseGrant", pb.LeaseGrantResponse(header={"revision": 1}, ID=171, TTL=5))
     assert call.send(pb.LeaseGrantRequest(TTL=5))["id"] == "ab"
+
+
+def test_an_oversized_request_is_recorded_with_its_key(transport: str) -> None:
+    call = Call(transport, "KV/Put", errors.REQUEST_TOO_LARGE)
+    start = call.body(pb.PutRequest(key=b"k" * 1000, value=bytes(100_000)))[:BODY_START_BYTES]
+    call.route.refuse_body(call.link, 1, call.head, start)
+    assert [record["key"] for record in call.records] == ["k" * 1000]
