@@ -2,9 +2,11 @@
 
     python -m tests.client.contention --processes 20 --seconds 600
 
-The three members use mutual TLS and authentication. The processes take turns at the three drivers. Faults kill, freeze
-or partition a process, delete a holder's key, revoke its lease, and kill or isolate a member. A holder keeps attempting
-fenced writes after it has lost its claim. The run fails if:
+The three members use mutual TLS and authentication. The processes take turns at the three drivers. A process has one
+worker with a new object for each acquisition, or two workers that share an object, either directly or through the jobs
+of a thread pool. Faults kill, freeze or partition a process, delete a holder's key, revoke its lease, and kill or
+isolate a member. A holder keeps attempting fenced writes after it has lost its claim, and again once the other worker
+has acquired the shared object. The run fails if:
 
 - a fenced write succeeded although its author was not a holder at that revision;
 - `is_held` was true after the holder's lease had expired, or more than one TTL after its key was deleted;
@@ -139,11 +141,15 @@ class Run:
             what, key, pid, at = line.split()
             yield what, key, int(pid), float(at)
 
+    def overlap_count(self) -> int:
+        """Return how often a former holder attempted a write after the other worker had acquired the same object."""
+        return sum(what == "overlapped" for what, *_ in self.reports())
+
     def holder(self) -> tuple[str, int] | None:
         """Return the key and the number of a process that believes that it holds something."""
         numbers = {process.pid: number for number, process in enumerate(self._processes)}
-        latest = {pid: (what, key) for what, key, pid, _ in self.reports() if pid in numbers}
-        holders = [(key, numbers[pid]) for pid, (what, key) in latest.items() if what == "held"]
+        latest = {key: (what, pid) for what, key, pid, _ in self.reports() if pid in numbers}
+        holders = [(key, numbers[pid]) for key, (what, pid) in latest.items() if what == "held"]
         return random.choice(holders) if holders else None
 
     def inject(self, fault: str, key: str, number: int) -> None:
@@ -201,7 +207,7 @@ def run(processes: int, seconds: float, faults: tuple[str, ...] = FAULTS, allowa
             watcher.start()
         campaign.start(processes)
         injected, deadline = Counter[str](), time.monotonic() + seconds
-        while time.monotonic() < deadline or injected.total() < len(faults):
+        while time.monotonic() < deadline or injected.total() < len(faults) or not campaign.overlap_count():
             assert time.monotonic() < deadline + 300, "no process acquires anything"
             if (holder := campaign.holder()) is not None:
                 fault = faults[injected.total() % len(faults)]
@@ -215,9 +221,11 @@ def run(processes: int, seconds: float, faults: tuple[str, ...] = FAULTS, allowa
         for watcher in watchers:
             watcher.join(120)
         history = campaign.history
+        fields = {"held": "last_held_at", "lost": "lost_at", "released": "released_at"}
         for what, key, pid, at in campaign.reports():
-            name = {"held": "last_held_at", "lost": "lost_at", "released": "released_at"}[what]
-            setattr(history.holds.setdefault(key, Hold(pid)), name, at)
+            if what in fields:
+                setattr(history.holds.setdefault(key, Hold(pid)), fields[what], at)
+        overlap_count = campaign.overlap_count()
     # The earliest sighting of an event is the tightest bound on when it happened.
     history.events = [min(sightings, key=lambda one: one[1]) for sightings in zip(*views.values(), strict=False)]
     violations, counts, longest_seconds = check(history, allowance_seconds)
@@ -229,6 +237,7 @@ def run(processes: int, seconds: float, faults: tuple[str, ...] = FAULTS, allowa
     if not (counts["fenced writes"] and counts["reported losses"]):
         violations.append("the run had no fenced write or no loss to check")
     print(f"faults: {dict(injected)}\nchecked: {dict(counts)}, {len(expected)} events on each of 3 watches")
+    print(f"writes attempted after a successor had acquired the same object: {overlap_count}")
     print(f"longest delay of a loss report: {longest_seconds:.2f} s with a TTL of {TTL_SECONDS} s")
     print("\n".join(violations) or "no violations")
     return not violations
