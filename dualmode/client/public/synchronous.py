@@ -8,11 +8,11 @@ from __future__ import annotations
 import functools
 import inspect
 import os
-from collections.abc import Callable, Coroutine, ItemsView, Iterator, Mapping, ValuesView
+from collections.abc import Callable, Coroutine, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from contextlib import AbstractContextManager
 from os import PathLike
 from types import FunctionType
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast, overload
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
 
 from dualmode.client.core.cluster import CLIENT_CALL_SECONDS
 from dualmode.client.core.link import finish
@@ -160,7 +160,7 @@ class Observer(_Reader[KeyValue]):
     """An iterator of the successive leaders of an election, created by `observe()`. A `with` block closes it."""
 
 
-class Mirror(_Wrapper[AsyncMirror], Mapping[bytes, KeyValue]):
+class Mirror(_Wrapper[AsyncMirror], Mapping[Any, KeyValue]):
     __doc__ = AsyncMirror.__doc__
 
     def __init__(self, inner: AsyncMirror) -> None:
@@ -176,23 +176,14 @@ class Mirror(_Wrapper[AsyncMirror], Mapping[bytes, KeyValue]):
     def __getitem__(self, key: Text) -> KeyValue:
         return self._inner[key]
 
-    def __contains__(self, key: object) -> bool:
-        return key in self._inner
-
-    @overload
-    def get(self, key: Text, /) -> KeyValue | None: ...
-    @overload
-    def get(self, key: Text, /, default: KeyValue | Item) -> KeyValue | Item: ...
-    def get(self, key: Text, default: object = None) -> object:
-        return self._inner.get(key, default)
-
-    get.__doc__ = AsyncMirror.get.__doc__
-
     def __iter__(self) -> Iterator[bytes]:
         return iter(self._inner)
 
     def __len__(self) -> int:
         return len(self._inner)
+
+    def keys(self) -> KeysView[bytes]:
+        return KeysView(self)
 
     def items(self) -> ItemsView[bytes, KeyValue]:
         return self._inner.items()

@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 import os
 import threading
-from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, ValuesView
+from collections.abc import Awaitable, Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from itertools import groupby
 from time import monotonic
-from typing import Final, Self, TypeVar, overload
+from typing import Any, Final, Self
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster, retry_backoff
@@ -21,7 +21,6 @@ from dualmode.client.values import Event, KeyValue, Text, as_bytes, prefix_inter
 from dualmode.errors import Code
 
 OnChange = Callable[[Event], Awaitable[object] | object]
-Default = TypeVar("Default")
 
 #: How long the first use in a forked child waits for the changes since the fork.
 _CATCH_UP_SECONDS: Final = 1.0
@@ -30,7 +29,8 @@ _PAGE_KEYS: Final = 1000
 _TRANSIENT: Final = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED})
 
 
-class AsyncMirror(Mapping[bytes, KeyValue]):
+# The key type is Any because lookups accept str and bytes, while iteration yields bytes.
+class AsyncMirror(Mapping[Any, KeyValue]):
     """A read-only mapping from each key under a prefix to its KeyValue, created by `mirror()`.
 
     Reads are local, accept str or bytes keys, and always see whole revisions. After a compaction or a restore the
@@ -64,17 +64,6 @@ class AsyncMirror(Mapping[bytes, KeyValue]):
         with self._mutex:
             return self._keys[as_bytes(key)]
 
-    def __contains__(self, key: object) -> bool:
-        return super().__contains__(key)  # declared so that type checkers accept str keys
-
-    @overload
-    def get(self, key: Text, /) -> KeyValue | None: ...
-    @overload
-    def get(self, key: Text, /, default: KeyValue | Default) -> KeyValue | Default: ...
-    def get(self, key: Text, default: object = None) -> object:
-        """Return the KeyValue of `key`, or `default` if there is no such key."""
-        return super().get(as_bytes(key), default)
-
     def __iter__(self) -> Iterator[bytes]:
         return iter(self.copy())
 
@@ -82,6 +71,9 @@ class AsyncMirror(Mapping[bytes, KeyValue]):
         self._check()
         with self._mutex:
             return len(self._keys)
+
+    def keys(self) -> KeysView[bytes]:
+        return KeysView(self)
 
     def items(self) -> ItemsView[bytes, KeyValue]:
         return self.copy().items()

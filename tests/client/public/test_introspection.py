@@ -22,7 +22,8 @@ import dualmode
 def look_up(mirror: dualmode.Mirror, other: dualmode.AsyncMirror) -> bool:
     assert_type(mirror.get("a"), dualmode.KeyValue | None)
     assert_type(mirror.get(b"a", 1), dualmode.KeyValue | int)
-    assert_type(other.get("a", default=1), dualmode.KeyValue | int)
+    assert_type(other.get("a", 1), dualmode.KeyValue | int)
+    assert_type([*mirror, *other.keys()], list[bytes])
     return "a" in mirror or "a" in other
 """
 
@@ -44,8 +45,9 @@ def test_a_mocked_method_keeps_its_signature() -> None:
 
 
 @pytest.mark.slow
-def test_mirror_lookups_with_str_keys_pass_strict_type_checking() -> None:
+def test_mirror_lookups_with_str_keys_pass_strict_type_checking(tmp_path: Path) -> None:
     pytest.importorskip("mypy")
-    command = [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", "-c", LOOKUPS]
+    (program := tmp_path / "lookups.py").write_text(LOOKUPS)
+    command = [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", str(program)]
     done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, timeout=600)
     assert done.returncode == 0, done.stdout
