@@ -5,6 +5,9 @@
     <data-dir>/member/store/          RocksDB
     <data-dir>/member/snap/           snapshots being received from the leader
     <data-dir>/member/snap/db/        a directory where etcd expects its database file, so that etcd fails
+    <data-dir>/member.old/            the data that an unattended member last replaced
+    <data-dir>/repairs.json           when it did so because of damage
+    <data-dir>/restoring/             a backup that it is restoring
     <data-dir>/proxy/                 the proxy's persistent state
 
 etcd and dualmode share the WAL format but not the store. Either program could read the other's WAL, create an empty
@@ -29,8 +32,11 @@ from dualmode.runtime.directories import make_private_directory
 
 FORMAT: Final = 1
 MARKER: Final = "dualmode.json"
-#: The two mode directories, the certificates of --auto-tls, and what file systems create.
-_EXPECTED: Final = frozenset({"member", "proxy", "fixtures", "lost+found"})
+OLD_MEMBER: Final = "member.old"
+REPAIRS: Final = "repairs.json"
+RESTORING: Final = "restoring"
+#: The two mode directories, the certificates of --auto-tls, what file systems create, and an unattended member's own.
+_EXPECTED: Final = frozenset({"member", "proxy", "fixtures", "lost+found", OLD_MEMBER, REPAIRS, RESTORING})
 _MARKER_BYTES: Final = 4096
 
 #: Earlier releases delete and recreate `snap` at every start, so it must stay a directory for a rollback to work.

@@ -54,6 +54,14 @@ class OtherHistoryError(DualmodeError):
     """The data directory is an older copy, or belongs to an earlier cluster, so its history is not the cluster's."""
 
 
+class IncompleteLogError(StartError):
+    """A member's write-ahead log ends before its store does."""
+
+
+class DivergedError(StartError):
+    """A starting member's data differs from that of the majority of its peers."""
+
+
 class PeerError(DualmodeError):
     """The other end of a connection violated the protocol, so the connection is closed."""
 

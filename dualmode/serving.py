@@ -98,6 +98,7 @@ class Serving:
         self._peer_listeners: list[Listener] = []
         #: The client listeners, by kind of traffic.
         self._client_listeners: dict[str, list[Listener]] = {}
+        self._servers: list[Server] = []
         self._audit_log = AuditLog(settings.audit_log) if settings.audit_log else None
         try:
             for traffic, client_urls in _by_traffic(settings.client_urls, settings.client_http_urls).items():
@@ -107,18 +108,17 @@ class Serving:
         except BaseException:
             self.abandon()
             raise
-        self._servers: list[Server] = []
         self._readiness = Readiness()
 
     def _bind(self, urls: Sequence[Url]) -> list[Listener]:
         return bind_all(listen_sockets(map(str, urls)), reuse_port=self._settings.reuse_port)
 
     def abandon(self) -> None:
-        """Close the sockets and the audit log of a run that never started serving."""
+        """Close the sockets once no server runs on them, and the audit log if clients were never served."""
         for listeners in (*self._client_listeners.values(), self._metrics_listeners, self._peer_listeners):
             for listener in listeners:
                 listener.close()
-        if self._audit_log is not None:
+        if self._audit_log is not None and not self._servers:
             self._audit_log.abandon()
 
     def audit_guard(self, user_of: Callable[[ClientCall], str]) -> Guard | None:
@@ -187,6 +187,22 @@ class Serving:
         for listener in self._peer_listeners:
             _log.info("serving peer traffic", address=listener.address)
         await server.run(task_status=task_status)
+
+    async def run_interim_peers(self, mux: Mux) -> None:
+        """Serve `mux` to peers until cancelled, and leave the listeners open for `run_peers`."""
+        await self._run_interim(self._peer_listeners, mux, self._peer_options)
+
+    async def run_interim_metrics(self, mux: Mux) -> None:
+        """Serve `mux` on the metrics listeners until cancelled, and leave them open for `run`."""
+        await self._run_interim(self._metrics_listeners, mux, self._options)
+
+    async def _run_interim(self, listeners: Sequence[Listener], mux: Mux, options: ServerOptions) -> None:
+        copies = [Listener(listener.listen_socket, listener.sock.dup()) for listener in listeners]
+        try:
+            await Server(copies, mux, options).run()
+        finally:
+            for copy in copies:
+                copy.close()
 
     async def drain(self) -> None:
         """Fail readiness checks, and keep serving for --drain-delay so that load balancers can react."""

@@ -33,6 +33,8 @@ ELECTION_TIMEOUT_MILLISECONDS: Final = 50_000
 _DURATIONS: Final = (
     "autopilot-promote-after",
     "autopilot-remove-after",
+    "cluster-witness-timeout",
+    "scrub-interval",
     "raft-read-timeout",
     "raft-write-timeout",
     "compaction-sleep-interval",
@@ -193,6 +195,53 @@ def _one_bootstrap(values: Values) -> Errors:
         yield (
             "multiple discovery or bootstrap flags are set. "
             'Choose one of "initial-cluster", "discovery", "discovery-endpoints" or "discovery-srv"'
+        )
+
+
+def _requires(name: str, required: str) -> None:
+    @_register(name, required)
+    def _(values: Values) -> Errors:
+        if values[name] and not values[required]:
+            yield f"--{name} requires --{required}"
+
+
+for _name in ("cluster-size", "cluster-allow-insecure-peers", "cluster-witness-timeout", "restore-from"):
+    _requires(_name, "cluster-hosts")
+_requires("cluster-hosts", "cluster-size")
+_requires("restore-identity", "restore-from")
+
+
+def _replaced_by_cluster_hosts(name: str) -> None:
+    @_register("cluster-hosts", name)
+    def _(values: Values) -> Errors:
+        if values["cluster-hosts"] and values[name] and values[name] != "new":
+            yield f"--cluster-hosts decides how this member finds and joins its cluster: remove --{name}"
+
+
+for _name in (
+    "initial-cluster",
+    "initial-cluster-state",
+    "discovery",
+    "discovery-srv",
+    "discovery-endpoints",
+    "replace-lost-member",
+):
+    _replaced_by_cluster_hosts(_name)
+
+
+@_register("cluster-hosts", "initial-advertise-peer-urls")
+def _cluster_hosts_need_tcp(values: Values) -> Errors:
+    if values["cluster-hosts"] and any(url.is_unix or not url.port for url in values["initial-advertise-peer-urls"]):
+        yield "--cluster-hosts requires a host and a port in each of --initial-advertise-peer-urls"
+
+
+@_register("cluster-hosts", "cluster-allow-insecure-peers", "listen-peer-urls", "peer-trusted-ca-file")
+def _cluster_hosts_need_mutual_tls(values: Values) -> Errors:
+    is_mutual = values["peer-trusted-ca-file"] and all(url.is_tls for url in values["listen-peer-urls"])
+    if values["cluster-hosts"] and not (is_mutual or values["cluster-allow-insecure-peers"]):
+        yield (
+            "--cluster-hosts lets any host that reaches the peer port join the cluster: use https in "
+            "--listen-peer-urls with --peer-trusted-ca-file, or set --cluster-allow-insecure-peers"
         )
 
 

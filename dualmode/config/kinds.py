@@ -9,7 +9,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from dualmode.config.durations import format_duration, parse_duration
-from dualmode.config.urls import parse_initial_cluster, parse_origins, parse_urls
+from dualmode.config.urls import parse_hosts, parse_initial_cluster, parse_origins, parse_urls
 from dualmode.urls import Url, parse_endpoint
 
 _DECIMAL: Final = re.compile(r"[+-]?[0-9]+(\.[0-9]*)?([eE][+-]?[0-9]+)?")
@@ -144,6 +144,9 @@ LIST: Final = Kind("list", "A,B", _parse_list, _join)
 ORIGINS: Final = Kind("list", "URL,URL", parse_origins, _join)
 URLS: Final = Kind("URLs", "URL,URL", parse_urls, _join)
 LISTEN_URLS: Final = Kind("listen URLs", "URL,URL", _parse_listen_urls, _join)
+HOSTS: Final = Kind(
+    "list", "HOST,HOST:PORT", parse_hosts, lambda hosts: _join(host.address.removesuffix(":0") for host in hosts)
+)
 ENDPOINTS: Final = Kind("endpoints", "URL,URL", _parse_endpoints, _join)
 COUNTS_BY_PREFIX: Final = Kind(
     "counts by prefix",

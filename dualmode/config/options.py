@@ -19,6 +19,7 @@ from dualmode.config.kinds import (
     DURATION,
     ENDPOINTS,
     FILE,
+    HOSTS,
     LIST,
     LISTEN_URLS,
     MILLISECONDS,
@@ -231,6 +232,23 @@ GROUPS: Final = (
             Option("replace-lost-member", BOOL, "false",
                    "If this member has lost its data, remove its old identity from the cluster and rejoin as a new "
                    "member, provided that is safe.", since=DUALMODE),
+            Option("cluster-hosts", HOSTS, "",
+                   "Run unattended: form, join, repair and resize the cluster of the members at these hosts. A name "
+                   "may resolve to several members. The scheme and default port are those of this member's peer URL.",
+                   since=DUALMODE),
+            Option("cluster-size", COUNT, "0", "Number of members that the cluster should have. Required with "
+                   "--cluster-hosts.", since=DUALMODE),
+            Option("cluster-allow-insecure-peers", BOOL, "false",
+                   "Allow --cluster-hosts without mutual TLS on the peer port. Any host that reaches the port can then "
+                   "join the cluster and read its data.", since=DUALMODE),
+            Option("cluster-witness-timeout", DURATION, "0",
+                   "With --cluster-hosts, how long a restarted member waits for absent members to confirm that its "
+                   "data is not an older copy. 0 waits indefinitely.", since=DUALMODE),
+            Option("restore-from", TEXT, "",
+                   "With --cluster-hosts, start a cluster whose members are all empty from the newest backup in this "
+                   "directory or at this s3://, gs:// or az:// URL.", since=DUALMODE),
+            Option("restore-identity", FILE, "", "Path to the age identity that decrypts the backups of "
+                   "--restore-from.", since=DUALMODE),
             Option("force-new-cluster", BOOL, "false",
                    "Remove all other members and continue as a single-member cluster, for disaster recovery. Takes "
                    "effect once, even if the flag stays set."),
@@ -556,6 +574,9 @@ GROUPS: Final = (
             Option("corrupt-check-time", DURATION, "12h",
                    "How often the leader compares the data hashes of all members. 0 disables the check.",
                    aliases=("experimental-corrupt-check-time",), etcd_default="0"),
+            Option("scrub-interval", DURATION, "0",
+                   "Read the whole store in the background once in this time, to find damage early. 0 disables the "
+                   "scrub. With --cluster-hosts, the default is 24h.", since=DUALMODE),
             Option("compact-hash-check-enabled", BOOL, "true",
                    "Have the leader compare the members' data hashes after each compaction.", since="3.5",
                    aliases=("experimental-compact-hash-check-enabled",), etcd_default="false"),

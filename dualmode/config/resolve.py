@@ -28,6 +28,7 @@ from dualmode.config.settings import (
     RateSettings,
     ServingSettings,
     TlsSettings,
+    UnattendedSettings,
     UpstreamTls,
 )
 from dualmode.config.values import Values
@@ -35,6 +36,8 @@ from dualmode.urls import Url
 
 #: The costs that bcrypt supports.
 BCRYPT_COSTS: Final = range(4, 32)
+#: The default of `--scrub-interval` with `--cluster-hosts`.
+UNATTENDED_SCRUB_SECONDS: Final = 24 * 3600.0
 #: The member options that `--proxy on` uses to connect to peer URLs.
 PEER_TLS_OF_PROXIES: Final = ("peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-auto-tls")
 
@@ -126,6 +129,7 @@ def _core(values: Values, directory: Path) -> CoreSettings:
         initial_corrupt_check=is_enabled(values, "InitialCorruptCheck", "initial-corrupt-check"),
         corrupt_check_seconds=_seconds(values, "corrupt-check-time"),
         compact_hash_check_seconds=_seconds(values, "compact-hash-check-time") if compares_hashes else 0.0,
+        scrub_seconds=_scrub_seconds(values),
         lease_checkpoint=is_enabled(values, "LeaseCheckpoint", "enable-lease-checkpoint"),
         lease_checkpoint_persist=is_enabled(values, "LeaseCheckpointPersist", "enable-lease-checkpoint-persist"),
         auth=AuthSettings(
@@ -135,6 +139,11 @@ def _core(values: Values, directory: Path) -> CoreSettings:
             trusts_certificates=values["client-cert-auth"],
         ),
     )
+
+
+def _scrub_seconds(values: Values) -> float:
+    is_implied = values["cluster-hosts"] and not values.is_given("scrub-interval")
+    return UNATTENDED_SCRUB_SECONDS if is_implied else _seconds(values, "scrub-interval")
 
 
 def _prefix_limits(keys: Mapping[str, int], size_bytes: Mapping[str, int]) -> tuple[PrefixLimit, ...]:
@@ -319,7 +328,26 @@ def _cluster(values: Values) -> ClusterSettings:
         force_new_cluster=values["force-new-cluster"],
         replace_lost_member=values["replace-lost-member"],
         dials_from_advertised_address=has_gate(values, "SetMemberLocalAddr"),
+        unattended=_unattended(values),
     )
+
+
+def _unattended(values: Values) -> UnattendedSettings | None:
+    hosts = tuple(
+        Url(own.scheme, host.host, host.port or own.port)
+        for host in values["cluster-hosts"]
+        for own in values["initial-advertise-peer-urls"][:1]
+    )
+    identity = values["restore-identity"]
+    settings = UnattendedSettings(
+        hosts=hosts,
+        size=values["cluster-size"],
+        allows_insecure_peers=values["cluster-allow-insecure-peers"],
+        witness_timeout_seconds=_seconds(values, "cluster-witness-timeout") or math.inf,
+        restore_from=values["restore-from"],
+        restore_identity=Path(identity) if identity else None,
+    )
+    return settings if hosts else None
 
 
 def _discovery(values: Values) -> DiscoverySettings:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -127,6 +128,18 @@ class DiscoverySettings:
 
 
 @dataclass(frozen=True, slots=True)
+class UnattendedSettings:
+    """Settings of a member that forms, joins, repairs and resizes its cluster automatically."""
+
+    hosts: tuple[Url, ...]  # where to look for members; a host may resolve to several
+    size: int
+    allows_insecure_peers: bool = False
+    witness_timeout_seconds: float = math.inf
+    restore_from: str = ""  # the location of backups; empty: a new cluster starts empty
+    restore_identity: Path | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterSettings:
     """This member's addresses, its peer TLS settings, and how it creates or joins a cluster."""
 
@@ -142,6 +155,13 @@ class ClusterSettings:
     force_new_cluster: bool
     replace_lost_member: bool
     dials_from_advertised_address: bool = False  # whether to connect to peers from the advertised address
+    unattended: UnattendedSettings | None = None
+
+    @property
+    def trusts_peers(self) -> bool:
+        """Whether a request on the peer port may change the membership: with mutual TLS, or by explicit choice."""
+        is_mutual = bool(self.peer_tls.trusted_ca_file) and all(url.is_tls for url in self.peer_urls)
+        return is_mutual or (self.unattended is not None and self.unattended.allows_insecure_peers)
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,6 +243,7 @@ class CoreSettings:
     initial_corrupt_check: bool = True
     corrupt_check_seconds: float = 0.0  #: 0: never
     compact_hash_check_seconds: float = 0.0  #: 0: never
+    scrub_seconds: float = 0.0  #: 0: never
 
     lease_expiry_interval_seconds: float = limits.LEASE_EXPIRY_INTERVAL_SECONDS
     lease_checkpoint: bool = False

@@ -31,6 +31,26 @@ def parse_initial_cluster(text: str) -> dict[str, tuple[Url, ...]]:
     return {name: tuple(sorted(set(urls), key=str)) for name, urls in members.items()}
 
 
+def parse_hosts(text: str) -> tuple[Url, ...]:
+    """Parse comma-separated hosts with optional ports into URLs without a scheme, whose port is 0 if it was omitted.
+
+    Raises ValueError if an entry is malformed.
+    """
+    return tuple(dict.fromkeys(_host(part.strip()) for part in text.split(",") if part.strip()))
+
+
+def _host(text: str) -> Url:
+    address = f"[{text}]" if text.count(":") > 1 and "[" not in text else text
+    has_port = ":" in address.rpartition("]")[2]
+    try:
+        url = parse_url(f"http://{address}" if has_port else f"http://{address}:0")
+    except ValueError:
+        url = None
+    if url is None or not url.host or "=" in text:
+        raise ValueError(f'invalid host "{text}", expected HOST or HOST:PORT')
+    return url._replace(scheme="")
+
+
 def is_bindable(url: Url) -> bool:
     """Return whether etcd would listen on `url`: a socket path, `localhost` or an IP address.
 

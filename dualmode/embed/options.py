@@ -68,6 +68,12 @@ class MemberOptions(TypedDict, total=False):
     autopilot_promote_after: str | float
     autopilot_remove_after: str | float
     replace_lost_member: bool
+    cluster_hosts: str | Sequence[str]
+    cluster_size: int
+    cluster_allow_insecure_peers: bool
+    cluster_witness_timeout: str | float
+    restore_from: str
+    restore_identity: str | PathLike[str]
     force_new_cluster: bool
     heartbeat_interval: int
     election_timeout: int
@@ -128,6 +134,7 @@ class MemberOptions(TypedDict, total=False):
     feature_gates: str | Sequence[str]
     initial_corrupt_check: bool
     corrupt_check_time: str | float
+    scrub_interval: str | float
     compact_hash_check_enabled: bool
     compact_hash_check_time: str | float
     enable_lease_checkpoint: bool

@@ -53,7 +53,8 @@ class Plan:
         self._choose_urls(PEERS)
         options.setdefault("initial_advertise_peer_urls", options["listen_peer_urls"])
         peer_urls = _texts(options["initial_advertise_peer_urls"])
-        options.setdefault("initial_cluster", ",".join(f"{name}={url}" for url in peer_urls))
+        if not options.get("cluster_hosts"):
+            options.setdefault("initial_cluster", ",".join(f"{name}={url}" for url in peer_urls))
 
     def _choose_urls(self, side: Side) -> None:
         if side.urls in self.options:

@@ -5,6 +5,7 @@ It exists only if there are peer listeners. Tools and single-member tests run wi
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -13,7 +14,7 @@ import trio
 
 from dualmode import limits
 from dualmode.errors import OtherHistoryError, RpcError
-from dualmode.http.routing import Mux
+from dualmode.http.routing import Mux, Route
 from dualmode.member.cluster.autopilot import AUTOPILOT_SECONDS, AutopilotTask
 from dualmode.member.cluster.corruption import CorruptionChecks
 from dualmode.member.cluster.etcd_members import EtcdMembers
@@ -30,6 +31,7 @@ from dualmode.peer.routes import peer_mux
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import Message
 from dualmode.runtime import log
+from dualmode.runtime.backoff import Backoff
 
 #: How long a removed member keeps serving its peers, unless one of them confirms the removal sooner.
 REMOVED_STOP_SECONDS: Final = 1.0
@@ -48,6 +50,8 @@ class Peering:
         #: Set when another member has confirmed that this one was removed.
         self._is_known = trio.Event()
         self._superseded = trio.Event()
+        #: If set, only the Raft messages for which it returns True are received.
+        self.admits: Callable[[Message], bool] | None = None
         self._member = member
         self._remotes = remotes
         self._replica = member.replica
@@ -93,9 +97,9 @@ class Peering:
         if self.etcd_members.compare_compaction_hashes:
             await self._member.maintenance.hasher.keep_compaction_hash(previous, revision)
 
-    def mux(self) -> Mux:
-        """Return the mux of the peer listener."""
-        return peer_mux(self.transport, self._peer_service)
+    def mux(self, more: Mapping[str, Route] | None = None) -> Mux:
+        """Return the mux of the peer listener, with `more` routes by path."""
+        return peer_mux(self.transport, self._peer_service, more)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the transport and the cluster's background tasks until cancelled."""
@@ -136,13 +140,14 @@ class Peering:
     async def become_voter(self) -> None:
         """Wait until this member is a voter, requesting its promotion while it is a learner."""
         replica, own_id = self._replica, self._replica.node.id
+        backoff = Backoff(limits.LEADER_RETRY_SECONDS, AUTOPILOT_SECONDS)
         while own_id not in replica.conf_state.voters:
             if replica.is_learner:
                 try:
                     await self._member.cluster.promote_or_forward(own_id)
                 except RpcError as error:
                     _log.info("this learner has not been promoted yet", reason=error.message)
-            await trio.sleep(AUTOPILOT_SECONDS)
+            await trio.sleep(backoff.next_delay_seconds())
 
     async def hand_over(self) -> None:
         """Before a leader stops, transfer leadership to the voter that has been connected the longest.
@@ -192,7 +197,8 @@ class Peering:
     # --- peer.interface.RaftReceiver -------------------------------------------------------------------------
 
     def receive(self, message: Message) -> None:
-        if not self._replica.applier.membership.is_removed(message.sender):
+        is_admitted = self.admits is None or self.admits(message)
+        if is_admitted and not self._replica.applier.membership.is_removed(message.sender):
             self._replica.peer_messages.receive(message)
 
     def report_unreachable(self, member_id: int) -> None:
@@ -212,9 +218,10 @@ class Peering:
 
     def on_removed(self) -> None:
         self._is_known.set()
-        self._note_removal()
+        self.note_removal()
 
-    def _note_removal(self) -> None:
+    def note_removal(self) -> None:
+        """Stop this member, because it has been removed from the cluster."""
         if not self.removed.is_set():
             # Requests waiting here can no longer complete, so fail them now.
             self._replica.pending.stop()
@@ -248,7 +255,7 @@ class Peering:
     async def _leave_when_removed(self) -> None:
         """Handle the removal in a task, so that the client that requested it gets its response first."""
         await self._member.left.wait()
-        self._note_removal()
+        self.note_removal()
 
     @property
     def _is_succeeded(self) -> bool:

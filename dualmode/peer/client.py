@@ -204,7 +204,7 @@ class PeerClient:
 
     async def state(self, url: str) -> MemberState | None:
         """Return a member's state, or None if it lacks the endpoint, as etcd does."""
-        fields = await self._get_optional(url, STATE_PATH)
+        fields = await self.get_optional(url, STATE_PATH)
         return None if fields is None else _parsed(lambda: MemberState.from_json(fields), url)
 
     async def metrics(self, client_url: str) -> str:
@@ -216,16 +216,25 @@ class PeerClient:
 
     async def watches(self, url: str) -> list[ClientWatches] | None:
         """Return the watches of a member's clients, or None if it lacks the endpoint, as etcd does."""
-        listed = await self._get_optional(url, WATCHES_PATH)
+        listed = await self.get_optional(url, WATCHES_PATH)
         return None if listed is None else _parsed(lambda: [ClientWatches.from_json(one) for one in listed], url)
 
-    async def _get_optional(self, url: str, path: str) -> Any:
-        response = await self._call("GET", url, path)
+    async def get_optional(self, url: str, path: str, server_name: str = "") -> Any:
+        """Return the JSON at `path`, or None if the peer lacks that endpoint.
+
+        The peer's certificate is verified against `server_name`, if given, instead of the host in `url`.
+        """
+        response = await self._call("GET", url, path, server_name=server_name)
         if response.status_code == 404:
             return None
         if response.status_code != 200:
             raise PeerError(f"{response.url}: {_describe(response)}")
         return _json(response)
+
+    async def post_json(self, url: str, path: str, request: Any, extra_seconds: float = 0.0) -> tuple[int, bytes]:
+        """Post `request` as JSON, and return the status and the body of the response."""
+        response = await self._call("POST", url, path, json.dumps(request).encode(), extra_seconds=extra_seconds)
+        return response.status_code, response.content
 
     async def promote(self, url: str, member_id: int, token: str | None = None) -> list[Member]:
         """Ask the leader to promote a learner, on behalf of the user identified by `token`.
@@ -266,16 +275,22 @@ class PeerClient:
         body: bytes = b"",
         headers: dict[str, str] | None = None,
         extra_seconds: float = 0.0,
+        server_name: str = "",
     ) -> _Response:
         timeout_seconds = self._timeout_seconds + extra_seconds
         url = peer_url + path
+        extensions = {"sni_hostname": server_name} if server_name else None
         try:
             async with self._clients.to(peer_url) as http:
                 with trio.fail_after(timeout_seconds):
                     async with (
                         self._call_slots,
                         http.stream(
-                            method, request_url(peer_url, path), content=body or None, headers=headers
+                            method,
+                            request_url(peer_url, path),
+                            content=body or None,
+                            headers=headers,
+                            extensions=extensions,
                         ) as response,
                     ):
                         return await _read(url, response, self._max_response_bytes)

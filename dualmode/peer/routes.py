@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -15,7 +15,7 @@ from dualmode.api import etcdserverpb, leasepb
 from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import PeerError, RpcError, UnknownMessageError
 from dualmode.http.interface import Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, Mux, Sink
+from dualmode.http.routing import Link, Mux, Route, Sink
 from dualmode.peer import renewal_batches
 from dualmode.peer.codec import decode_message
 from dualmode.peer.data_dir_identity import MISMATCH
@@ -43,25 +43,27 @@ from dualmode.raft import MessageType
 PEER_PIPELINE_BYTES: Final = 64 * 1024 * 1024
 
 
-def peer_mux(transport: PeerTransport, service: PeerService) -> Mux:
-    """Return the mux of the peer listener."""
+def peer_mux(transport: PeerTransport, service: PeerService, more: Mapping[str, Route] | None = None) -> Mux:
+    """Return the mux of the peer listener, with `more` routes by path."""
     builder = MuxBuilder()
+    for path, route in (more or {}).items():
+        builder.path(path.encode(), route)
     builder.path(b"/raft", PipelineRoute(transport))
     builder.path(b"/raft/snapshot", SnapshotRoute(transport))
     for kind in (MESSAGE, APPEND):
         builder.prefix(f"/raft/stream/{kind}/".encode(), StreamRoute(transport, kind))
     endpoints = PeerEndpoints(transport, service)
-    builder.path(b"/raft/probing", _Endpoint(endpoints.probing))
-    builder.path(b"/members", _Endpoint(endpoints.members, fields=endpoints.cluster_id_fields))
-    builder.path(b"/version", _Endpoint(endpoints.version))
-    builder.path(b"/downgrade/enabled", _Endpoint(endpoints.downgrade_enabled))
-    builder.path(b"/members/hashkv", _Endpoint(endpoints.hash_kv))
-    builder.prefix(b"/members/promote/", _Endpoint(endpoints.promote, b"POST"))
-    builder.path(b"/leases", _Endpoint(endpoints.keep_alive, b"POST"))
-    builder.path(renewal_batches.PATH, _Endpoint(endpoints.keep_alive_batch, b"POST"))
-    builder.path(b"/leases/internal", _Endpoint(endpoints.time_to_live, b"POST"))
-    builder.path(STATE_PATH.encode(), _Endpoint(endpoints.state))
-    builder.path(WATCHES_PATH.encode(), _Endpoint(endpoints.watches))
+    builder.path(b"/raft/probing", Endpoint(endpoints.probing))
+    builder.path(b"/members", Endpoint(endpoints.members, fields=endpoints.cluster_id_fields))
+    builder.path(b"/version", Endpoint(endpoints.version))
+    builder.path(b"/downgrade/enabled", Endpoint(endpoints.downgrade_enabled))
+    builder.path(b"/members/hashkv", Endpoint(endpoints.hash_kv))
+    builder.prefix(b"/members/promote/", Endpoint(endpoints.promote, b"POST"))
+    builder.path(b"/leases", Endpoint(endpoints.keep_alive, b"POST"))
+    builder.path(renewal_batches.PATH, Endpoint(endpoints.keep_alive_batch, b"POST"))
+    builder.path(b"/leases/internal", Endpoint(endpoints.time_to_live, b"POST"))
+    builder.path(STATE_PATH.encode(), Endpoint(endpoints.state))
+    builder.path(WATCHES_PATH.encode(), Endpoint(endpoints.watches))
     return builder.build()
 
 
@@ -175,7 +177,7 @@ class PipelineRoute:
 Handler = Callable[[RequestHead, bytes], Awaitable[tuple[int, bytes, str]]]
 
 
-class _Endpoint:
+class Endpoint:
     """The route of a request-response endpoint, whose handler runs in a task."""
 
     body_limit = PEER_BODY_BYTES

@@ -80,8 +80,15 @@ _SERVER: Final = (
     Family(
         "dualmode_autopilot_decisions_total",
         COUNTER,
-        "Number of automatic promotions and removals, by outcome.",
+        "Number of automatic membership changes, by kind and outcome.",
         ("change", "outcome"),
+    ),
+    Family("dualmode_member_waiting", GAUGE, "Whether this unattended member is waiting to start (1) or not (0)."),
+    Family("dualmode_recent_repairs", GAUGE, "Number of times that this member's data was replaced in the last 24 h."),
+    Family(
+        "dualmode_scrub_completed_timestamp_seconds",
+        GAUGE,
+        "Unix time at which the last scrub of the store was completed, or 0 if none has been.",
     ),
     Family("etcd_cluster_version", GAUGE, "Always 1; the label is the cluster version.", ("cluster_version",)),
 )

@@ -162,22 +162,21 @@ class AutopilotTask:
         )
         if decision is None:
             return
-        outcome, kind = "refused", "promotion" if isinstance(decision, Promotion) else "removal"
         try:
             if isinstance(decision, Promotion):
                 _log.info("promoting a learner that has caught up", member_id=f"{decision.member_id:x}")
-                await self._cluster.promote_as_leader(decision.member_id)
+                with self._cluster.counting_decision("promotion"):
+                    await self._cluster.promote_as_leader(decision.member_id)
             else:
                 _log.warning(
                     "removing a member that has been unreachable for longer than --autopilot-remove-after",
                     member_id=f"{decision.member_id:x}",
                 )
-                await self._cluster.remove_member(decision.member_id)
-            outcome = "done"
+                with self._cluster.counting_decision("removal"):
+                    await self._cluster.remove_member(decision.member_id)
         except RpcError as error:
             _log.warning(
                 "failed to promote or remove a member; retrying",
                 member_id=f"{decision.member_id:x}",
                 error=error.message,
             )
-        self.decisions[kind, outcome] = self.decisions.get((kind, outcome), 0) + 1

@@ -17,7 +17,7 @@ from typing import Final, TypeVar
 import trio
 
 from dualmode.api import etcdserverpb
-from dualmode.errors import PeerError, RpcError, StartError
+from dualmode.errors import DivergedError, PeerError, RpcError, StartError
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT
@@ -137,7 +137,7 @@ class CorruptionChecks:
         own_id = self._replica.node.id
         corrupt = differing_members(own_id, own, hashes, len(hashes) + 1)
         if own_id in corrupt or UNKNOWN_MEMBER in corrupt:
-            raise StartError(
+            raise (DivergedError if own_id in corrupt else StartError)(
                 f"{own_id:x} found data inconsistency with peers: at revision {own.revision} the local hash is "
                 f"{own.hash} and the peers have {[f'{peer:x}: {kv.hash}' for peer, kv in hashes.items()]}; remove "
                 "this member, add it again, and start it with an empty data dir"

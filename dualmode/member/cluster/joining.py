@@ -28,7 +28,7 @@ _log = log.get("member")
 #: Peer URLs by member name, as in --initial-cluster.
 InitialCluster = Mapping[str, Sequence[str]]
 #: Replaces the given lost member of the given cluster, and returns the cluster with the new member.
-ReplaceLost = Callable[[Member, Sequence[Member]], Awaitable[JoinedCluster]]
+ReplaceLost = Callable[[Member, JoinedCluster], Awaitable[JoinedCluster]]
 #: The addresses that each URL resolves to. A URL without an entry matches only itself.
 Addresses = Mapping[str, frozenset[object]]
 
@@ -128,7 +128,7 @@ async def join(
     # A member publishes its name at its first start, so this one has run before.
     if replace_lost is None:
         raise StartError(_lost_data_message(name, own))
-    return await replace_lost(own, joined.members)
+    return await replace_lost(own, joined)
 
 
 async def _fetch_members(urls: Sequence[str], client: PeerClient) -> tuple[int, list[Member]]:

@@ -1,7 +1,9 @@
 """Replace a member whose data is lost with a new one, before it starts (`--replace-lost-member`).
 
 The steps are those of a manual replacement: remove the old member, add a learner with its peer URLs, start that empty,
-and promote it once it has caught up. This is done only when it is safe:
+and promote it once it has caught up. A dualmode leader with mutual TLS on its peer port makes the changes itself
+(`admission.py`), which needs no credentials. Otherwise they are requested through the client API. Both are done only
+when it is safe:
 
 - The responding members are a majority of all voters, including the lost one, so they have every acknowledged write and
   can commit without it.
@@ -23,6 +25,7 @@ from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import PeerError, StartError
+from dualmode.member.cluster.admission import Applicant, request_admission
 from dualmode.member.cluster.joining import manual_replacement
 from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS
 from dualmode.member.replica.open_member import JoinedCluster
@@ -90,9 +93,24 @@ class LostMemberReplacer:
         self._peers = peers
         self._tls = tls
 
-    async def replace(self, lost: Member, members: Sequence[Member]) -> JoinedCluster:
+    async def replace(self, lost: Member, cluster: JoinedCluster) -> JoinedCluster:
         """Replace `lost`, and return the cluster with the new member that this process becomes. Raises StartError."""
-        check_is_safe(lost, members, await self._responding(members))
+        check_is_safe(lost, cluster.members, await self._responding(cluster.members))
+        joined = await self._through_peer_port(lost, cluster) or await self._through_client_port(lost, cluster.members)
+        _log.warning("replaced a lost member with a new one", lost=f"{lost.id:x}", member_id=f"{joined.member_id:x}")
+        return joined
+
+    async def _through_peer_port(self, lost: Member, cluster: JoinedCluster) -> JoinedCluster | None:
+        """Ask each member for admission, which only the leader grants. Return None if none does."""
+        applicant = Applicant(lost.name, lost.peer_urls, cluster.cluster_id)
+        for url in (url for member in cluster.members if member.id != lost.id for url in member.peer_urls):
+            try:
+                return await request_admission(self._peers, url, applicant)
+            except PeerError as error:
+                _log.debug("not admitted through the peer port", url=url, error=str(error))
+        return None
+
+    async def _through_client_port(self, lost: Member, members: Sequence[Member]) -> JoinedCluster:
         problems: list[str] = []
         for member in members:
             if member.id == lost.id or not member.client_urls:
@@ -108,7 +126,6 @@ class LostMemberReplacer:
                     ) from None
                 problems.append(f"{member.client_urls[0]}: {error}")
                 continue
-            _log.warning("replaced a lost member with a new one", lost=f"{lost.id:x}", member_id=f"{new_id:x}")
             return await self._joined(member, new_id)
         raise StartError(
             f"member {lost.id:x} cannot be replaced: " + "; ".join(problems or ["no other member has client URLs"])

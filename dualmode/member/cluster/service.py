@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import replace
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Protocol
 
 import trio
@@ -91,8 +91,22 @@ class ClusterService:
     def spare_voters(self) -> int:
         """How many of the voters connected to this member can fail before the quorum is lost."""
         voters = [member.id for member in self.members if not member.is_learner]
-        connected = sum(voter == self._own_id or self.connected_since(voter) is not None for voter in voters)
-        return reconfiguration.spare_voters(len(voters), connected)
+        return reconfiguration.spare_voters(len(voters), len(self.connected.intersection(voters)))
+
+    @property
+    def connected(self) -> set[int]:
+        """The IDs of this member and of the members that are connected to it."""
+        return {self._own_id, *(member.id for member in self.members if self.connected_since(member.id) is not None)}
+
+    @contextmanager
+    def counting_decision(self, kind: str) -> Iterator[None]:
+        """Count the automatic change that the block makes: as refused if it raises, and as done otherwise."""
+        outcome = "refused"
+        try:
+            yield
+            outcome = "done"
+        finally:
+            self.autopilot_decisions[kind, outcome] = self.autopilot_decisions.get((kind, outcome), 0) + 1
 
     # --- Queries ---------------------------------------------------------------------------------------------
 
@@ -153,9 +167,13 @@ class ClusterService:
             )
             raise
 
-    async def _add(self, call: UnaryCall, member: Member) -> None:
+    async def add_member(self, member: Member) -> None:
+        """Propose a member's addition and wait until it is applied. Raises `RpcError` if the change is refused."""
         await self._change(conf_changes.add_change(self._next_change_id(), member))
         _log.info("added member", member_id=f"{member.id:x}", peer_urls=list(member.peer_urls))
+
+    async def _add(self, call: UnaryCall, member: Member) -> None:
+        await self.add_member(member)
         response = etcdserverpb.MemberAddResponse(member=member.to_message(), members=self._messages())
         self._respond(call, response)
 
@@ -181,12 +199,17 @@ class ClusterService:
         Raises MEMBER_NOT_FOUND, or BAD_MEMBER_URLS for URLs that etcd accepts unchecked.
         """
         request = decode(etcdserverpb.MemberUpdateRequest, message)
-        known = self._replica.applier.membership.get(request.ID)
+        call.spawn(self._update, call, self._moved(request.ID, request.peerURLs))
+
+    async def update_member(self, member_id: int, urls: Sequence[str]) -> None:
+        """Change a member's peer URLs and wait until that is applied. Raises the errors of `member_update`."""
+        await self._change(conf_changes.update_change(self._next_change_id(), self._moved(member_id, urls)))
+
+    def _moved(self, member_id: int, urls: Sequence[str]) -> Member:
+        known = self._replica.applier.membership.get(member_id)
         if known is None:
             raise errors.MEMBER_NOT_FOUND
-        urls = self._normalize_urls(request.peerURLs)
-        member = replace(Member(known.id, tuple(sorted(urls))), is_learner=known.is_learner)
-        call.spawn(self._update, call, member)
+        return Member(known.id, tuple(sorted(self._normalize_urls(urls))), is_learner=known.is_learner)
 
     async def _update(self, call: UnaryCall, member: Member) -> None:
         await self._change(conf_changes.update_change(self._next_change_id(), member))

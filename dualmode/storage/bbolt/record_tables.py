@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import multiprocessing
 import signal
+import threading
 from array import array
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -166,12 +167,12 @@ def write_in_parallel(
 ) -> list[RunTables]:
     """Convert all runs, in several processes if each would get at least `records_for_process` records.
 
-    The processes are forked, so the caller must have no running threads. `progress` is called with the number of
-    records converted. Raises `StorageError`.
+    The processes are forked, so the main thread must be the only one; any other thread converts the runs itself.
+    `progress` is called with the number of records converted. Raises `StorageError`.
     """
     record_count = sum(location.element_count for location in mapped.bbolt.leaf_locations(b"key"))
     processes = min(platform.usable_cpu_count(), RESTORE_PROCESSES, record_count // records_for_process)
-    if processes < 2:
+    if processes < 2 or threading.current_thread() is not threading.main_thread():
         return _collect(write_runs(mapped.bbolt, directory, RESTORE_LONG_RUN_RECORDS), progress)
     runs = _runs(mapped.bbolt, min(RESTORE_LONG_RUN_RECORDS, record_count // processes + 1))
     try:

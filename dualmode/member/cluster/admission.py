@@ -1,0 +1,162 @@
+"""Admit a member without data to the cluster, at the leader and on its own request to the peer port.
+
+The steps are those of a manual replacement: remove the applicant's former identity, if it had one, and add a learner
+with a new ID. The learner requests its promotion once it has caught up. An applicant is refused unless the connected
+voters are a quorum without it, and while another learner is catching up, so that repairs happen one at a time.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import secrets
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import trio
+
+from dualmode import errors
+from dualmode.errors import PeerError, RpcError
+from dualmode.http.interface import RequestHead
+from dualmode.member.cluster import peer_urls
+from dualmode.member.cluster.service import ClusterService
+from dualmode.member.replica.open_member import JoinedCluster
+from dualmode.member.replica.replica import Replica
+from dualmode.member.state import identity
+from dualmode.peer.client import PeerClient
+from dualmode.peer.member import Member
+from dualmode.peer.responses import JSON, TEXT
+from dualmode.runtime import log
+
+JOIN_PATH: Final = "/dualmode/join"
+#: Added to the timeout of a request to join, during which the leader commits up to two changes.
+_JOIN_EXTRA_SECONDS: Final = 15.0
+
+_log = log.get("member")
+
+
+@dataclass(frozen=True, slots=True)
+class Applicant:
+    """A member that asks to join. With a `size` of 0, it may only replace the member that has its peer URLs."""
+
+    name: str
+    peer_urls: tuple[str, ...]
+    cluster_id: int
+    size: int = 0
+
+
+def name_order(name: str) -> tuple[list[str | int], str]:
+    """Return the key that sorts member names with their numbers compared by value: etcd-2 comes before etcd-10."""
+    parts = re.split("([0-9]{1,18})", name)
+    return [int(part) if position % 2 else part for position, part in enumerate(parts)], name
+
+
+def rank_of(name: str, members: Iterable[Member]) -> int:
+    """Return how many of the named `members` come before `name`. A member is surplus if that is the size or more."""
+    return sum(name_order(member.name) < name_order(name) for member in members if member.name)
+
+
+def former_identity(applicant: Applicant, members: Sequence[Member]) -> Member | None:
+    """Return the member that the applicant used to be, or that was added for it, if there is one."""
+    at_its_urls = [member for member in members if not set(member.peer_urls).isdisjoint(applicant.peer_urls)]
+    if not applicant.size:
+        return next(iter(at_its_urls), None)
+    named = [member for member in members if member.name == applicant.name]
+    return next(iter(named + [member for member in at_its_urls if not member.name]), None)
+
+
+def refusal_of(applicant: Applicant, members: Sequence[Member], connected: Collection[int]) -> str:
+    """Return why the applicant cannot join now, or "" if it can. `connected` includes the leader's own ID."""
+    former = former_identity(applicant, members)
+    others = [member for member in members if member is not former]
+    if former is not None and former.id in connected:
+        return f"member {former.id:x} ({former.name}) is still connected: give each member its own --name and URLs"
+    if applicant.size and rank_of(applicant.name, others) >= applicant.size:
+        names = ", ".join(sorted((member.name for member in others), key=name_order))
+        return (
+            f"this member is surplus: --cluster-size is {applicant.size}, and the cluster has {names}. Stop this "
+            "member, raise the size, or remove a member that is gone for good"
+        )
+    for member in others:
+        if not set(member.peer_urls).isdisjoint(applicant.peer_urls):
+            return f"member {member.name} has this member's peer URL: start it at its new address, or remove it"
+        if member.is_learner:
+            return f"members join one at a time, and {member.name or f'{member.id:x}'} is still a learner"
+    voters = [member.id for member in members if not member.is_learner]
+    present, needed = sum(voter in connected for voter in voters), len(voters) // 2 + 1
+    if present < needed:
+        return f"only {present} of {len(voters)} voters are connected, and {needed} are needed"
+    return ""
+
+
+class Admissions:
+    """The handler of requests to join. They are refused unless the peer port `is_trusted`."""
+
+    def __init__(self, replica: Replica, cluster: ClusterService, is_trusted: bool) -> None:
+        self._replica = replica
+        self._cluster = cluster
+        self._is_trusted = is_trusted
+        self._one_at_a_time = trio.Lock()
+
+    async def handle(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
+        """Respond with the new member's ID and the member list, or with the reason for a refusal."""
+        if not self._is_trusted:
+            return 403, b"the leader's peer port has neither mutual TLS nor --cluster-allow-insecure-peers", TEXT
+        try:
+            fields = json.loads(body)
+            urls = tuple(sorted(peer_urls.normalize(fields["peerURLs"], has_old_members=False)))
+            applicant = Applicant(str(fields["name"]), urls, int(fields["clusterID"]), int(fields["size"]))
+        except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError, RpcError):
+            return 400, b"invalid request to join", TEXT
+        if self._one_at_a_time.locked():
+            return 409, b"members join one at a time, and another one is being added", TEXT
+        try:
+            async with self._one_at_a_time:
+                added = await self._admit(applicant)
+        except RpcError as error:
+            return 409, error.forget_raising().message.encode(), TEXT
+        members = [member.to_json() for member in self._cluster.members]
+        return 200, json.dumps({"id": added.id, "members": members}).encode(), JSON
+
+    async def _admit(self, applicant: Applicant) -> Member:
+        replica, cluster = self._replica, self._cluster
+        if applicant.cluster_id != replica.applier.headers.cluster_id:
+            raise errors.CLUSTER_ID_MISMATCH
+        await replica.pending.wait_until_readable()  # A new leader may not have applied the last change yet.
+        if not replica.is_leader:
+            raise errors.NOT_LEADER
+        if refusal := refusal_of(applicant, cluster.members, cluster.connected):
+            raise RpcError(errors.Code.FAILED_PRECONDITION, refusal)
+        former = former_identity(applicant, cluster.members)
+        # The name lets an applicant that crashes now be recognised at another address. etcd's way to join, which
+        # --replace-lost-member uses, would take a named member for one that has lost its data.
+        name = applicant.name if applicant.size else ""
+        member_id = identity.member_id(applicant.peer_urls, secrets.token_hex())
+        learner = Member(member_id, applicant.peer_urls, name, is_learner=True)
+        with cluster.counting_decision("addition" if former is None else "replacement"):
+            if former is not None:
+                _log.warning("replacing a member that has lost its data", name=former.name, member_id=f"{former.id:x}")
+                await cluster.remove_member(former.id)
+            await cluster.add_member(learner)
+        return learner
+
+
+async def request_admission(client: PeerClient, url: str, applicant: Applicant) -> JoinedCluster:
+    """Ask the leader at `url` to admit this member. Raises `PeerError` with the reason if it does not."""
+    request = {
+        "name": applicant.name,
+        "peerURLs": applicant.peer_urls,
+        "clusterID": applicant.cluster_id,
+        "size": applicant.size,
+    }
+    status, content = await client.post_json(url, JOIN_PATH, request, _JOIN_EXTRA_SECONDS)
+    if status == 404:
+        raise PeerError(f"the leader at {url} cannot admit members: upgrade it, or move the leadership")
+    if status != 200:
+        raise PeerError(content[:1000].decode(errors="replace").strip())
+    try:
+        fields: dict[str, Any] = json.loads(content)
+        return JoinedCluster(int(fields["id"]), applicant.cluster_id, tuple(map(Member.from_json, fields["members"])))
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        raise PeerError(f"{url}{JOIN_PATH}: invalid response") from None

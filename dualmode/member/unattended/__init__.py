@@ -1,0 +1,1 @@
+"""A member that forms, joins, repairs and resizes its cluster without an operator (`--cluster-hosts`)."""

@@ -1,0 +1,46 @@
+"""The file `member/progress.json`, which records how far the logs of the other members are known to have got."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Final
+
+from dualmode.datadir import write_durably
+from dualmode.member.unattended.reports import Report
+from dualmode.runtime import log
+
+NAME: Final = "progress.json"
+
+_log = log.get("member")
+
+
+def merge_progress(own: Report, peers: Iterable[Report]) -> dict[int, int]:
+    """Return `own.reached`, advanced by the applied indexes of `peers` and by what they know of each other."""
+    reached = dict(own.reached)
+    for report in peers:
+        for member_id, index in (*report.reached.items(), (report.member_id, report.applied_index)):
+            reached[member_id] = max(reached.get(member_id, 0), index)
+    return {one: index for one, index in reached.items() if one != own.member_id and one not in own.removed}
+
+
+def read_progress(member_dir: Path) -> dict[int, int]:
+    """Return the recorded indexes by member ID. The other members know them too, so a damaged file is ignored."""
+    try:
+        fields = json.loads((member_dir / NAME).read_bytes())
+        return {int(member_id, 16): int(index) for member_id, index in fields["reached"].items()}
+    except FileNotFoundError:
+        return {}
+    except (OSError, ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
+        _log.warning("ignoring an unreadable file", path=str(member_dir / NAME), error=str(error))
+        return {}
+
+
+def write_progress(member_dir: Path, reached: Mapping[int, int]) -> None:
+    """Replace the record. A failure, usually a full disk, is logged."""
+    fields = {"reached": {f"{member_id:x}": index for member_id, index in sorted(reached.items())}}
+    try:
+        write_durably(member_dir / NAME, json.dumps(fields) + "\n")
+    except OSError as error:
+        _log.warning("cannot save the progress of the other members; retrying later", error=str(error))

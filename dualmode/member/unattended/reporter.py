@@ -1,0 +1,88 @@
+"""Describe this member to the others, at every stage from an empty data directory to a running member."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import secrets
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+from dualmode.config.settings import MemberSettings
+from dualmode.http.interface import RequestHead
+from dualmode.member.replica.open_member import OpenMember
+from dualmode.member.server import MemberServer
+from dualmode.member.state.cluster.membership import Membership
+from dualmode.member.unattended.reports import LogEnd, Report, State
+from dualmode.member.unattended.vote_floor import log_end_of
+from dualmode.peer.responses import JSON, TEXT
+from dualmode.peer.routes import Endpoint
+
+
+def empty_report(settings: MemberSettings) -> Report:
+    """Return the report of a new process with these settings and no data."""
+    cluster, unattended = settings.cluster, settings.cluster.unattended
+    location = unattended.restore_from if unattended else ""
+    return Report(
+        settings.name,
+        tuple(map(str, cluster.advertise_peer_urls)),
+        run=secrets.token_hex(8),
+        size=unattended.size if unattended else 0,
+        token=cluster.token,
+        backups=hashlib.sha256(location.encode(errors="replace")).hexdigest() if location else "",
+    )
+
+
+def starting_report(empty: Report, opened: OpenMember, reached: Mapping[int, int]) -> Report:
+    """Return the report of a member whose data is open but which takes no part in Raft yet."""
+    storage = opened.raft_storage
+    last_index = storage.last_index()
+    return replace(
+        _with_store(empty, opened, Membership(opened.store)),
+        state=State.STARTING,
+        term=storage.initial_state()[0].term,
+        log_end=LogEnd(storage.term(last_index), last_index),
+        reached=reached,
+    )
+
+
+def running_report(empty: Report, member: MemberServer, reached: Mapping[int, int]) -> Report:
+    """Return the report of a running member. A leader adds what its followers have acknowledged to `reached`."""
+    node = member.replica.node
+    # Only committed entries count, because a later leader may make a follower drop the others.
+    acknowledged = {
+        member_id: max(min(progress.match, node.committed), reached.get(member_id, 0))
+        for member_id, progress in node.status().progress.items()
+        if member_id != node.id
+    }
+    return replace(
+        _with_store(empty, member.opened, member.membership),
+        state=State.RUNNING,
+        term=node.term,
+        log_end=log_end_of(node),
+        is_leader=member.replica.is_leader,
+        reached={**reached, **acknowledged},
+    )
+
+
+def _with_store(empty: Report, opened: OpenMember, membership: Membership) -> Report:
+    return replace(
+        empty,
+        cluster_id=opened.cluster_id,
+        member_id=opened.member_id,
+        applied_index=opened.store.applied_index,
+        members=tuple(membership.members()),
+        removed=frozenset(membership.removed),
+    )
+
+
+def report_route(current: Callable[[], Report | None]) -> Endpoint:
+    """Return the route that serves the `current` report, which is None while the data is being opened or changed."""
+
+    async def respond(head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
+        report = current()
+        if report is None:
+            return 503, b"the member is opening its data", TEXT
+        return 200, json.dumps(report.to_json()).encode(), JSON
+
+    return Endpoint(respond)

@@ -1,0 +1,105 @@
+"""Restore the newest backup for the member that founds a cluster (`--restore-from`).
+
+The other members get the data from that one, so all have the same backup. It is restored into a staging directory,
+because that can take long enough for the decision to found a cluster to need confirming.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from dualmode.backups.catalogue import newest_backup
+from dualmode.backups.errors import NoBackupsError
+from dualmode.backups.fetching import fetched
+from dualmode.backups.locations import open_location
+from dualmode.config.settings import MemberSettings, UnattendedSettings
+from dualmode.datadir import RESTORING, write_durably
+from dualmode.member.replica.open_member import Bootstrap
+from dualmode.member.snapshots.restoring import RestorePlan, restore_snapshot
+from dualmode.member.unattended.repairs import move_files
+from dualmode.runtime import log
+from dualmode.runtime.directories import make_private_directory
+from dualmode.storage.failures import classify
+from dualmode.storage.wal.files import sync_directory
+
+#: Added to the backup's revision, which is then marked as compacted. No client can have seen a later revision of the
+#: lost cluster, so every watcher has to resynchronise. It is what Kubernetes recommends.
+REVISION_BUMP: Final = 1_000_000_000
+_PROGRESS_SECONDS: Final = 5.0
+
+_log = log.get("member")
+
+
+class Restorer:
+    """The steps of a restore at bootstrap. Raises `StartError` if the location is invalid."""
+
+    def __init__(self, settings: MemberSettings, unattended: UnattendedSettings) -> None:
+        self._settings = settings
+        self._location = open_location(unattended.restore_from)
+        self._identity = unattended.restore_identity
+        self._staging = settings.data_dir / RESTORING
+        self._staged_member = self._staging / "data" / "member"
+        self._has_separate_log = settings.wal_dir != settings.member_dir / "wal"
+        self._logged_at = 0.0
+
+    def discard(self) -> None:
+        """Delete an unfinished restore, including the part of its log that was already installed."""
+        is_half_installed = (self._staging / "installing").exists() and self._staged_member.exists()
+        if is_half_installed and self._has_separate_log and self._settings.wal_dir.is_dir():
+            for path in self._settings.wal_dir.iterdir():
+                if path.is_file():
+                    path.unlink()
+        shutil.rmtree(self._staging, ignore_errors=True)
+
+    async def stage(self, bootstrap: Bootstrap) -> bool:
+        """Restore the newest backup into the staging directory. Return False if the location has no backups.
+
+        Raises `DualmodeError` or `OSError` if the location is unreachable or its newest backup is unusable.
+        """
+        try:
+            backup = await trio.to_thread.run_sync(newest_backup, self._location, abandon_on_cancel=True)
+        except NoBackupsError:
+            _log.info("there is no backup to restore, so this is a first installation", location=str(self._location))
+            return False
+        _log.info("restoring the newest backup", backup=str(backup), revision=backup.revision)
+        name, members, token = bootstrap.name, bootstrap.members, bootstrap.cluster_token
+        plan = RestorePlan(self._staged_member.parent, name, members, token, members[name], bump_revision=REVISION_BUMP)
+
+        def restore() -> None:
+            self.discard()
+            make_private_directory(self._staging)
+            try:
+                with fetched(backup, identity=self._identity, scratch=self._staging, progress=self._report) as file:
+                    restore_snapshot(file, plan, self._report)
+            except BaseException:
+                self.discard()
+                raise
+
+        await trio.to_thread.run_sync(restore)
+        return True
+
+    def _report(self, stage: str, count: int | None) -> None:
+        trio.from_thread.check_cancelled()
+        if count is None or time.monotonic() - self._logged_at >= _PROGRESS_SECONDS:
+            self._logged_at = time.monotonic()
+            _log.info("restoring", stage=stage, done=count or 0)
+
+    def install(self) -> None:
+        """Make the staged data this member's. Raises `StorageError`."""
+        member_dir = self._settings.member_dir
+        try:
+            if self._has_separate_log:
+                write_durably(self._staging / "installing", "")
+                move_files(self._staged_member / "wal", self._settings.wal_dir)
+            with suppress(FileNotFoundError):
+                shutil.rmtree(member_dir)  # at most the marker of a first start that was interrupted
+            self._staged_member.rename(member_dir)
+            sync_directory(member_dir.parent)
+        except OSError as error:
+            raise classify("install the restored data in", member_dir, error) from error
+        self.discard()

@@ -1,0 +1,79 @@
+"""Collect the reports of the members at --cluster-hosts and at known peer URLs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import trio
+
+from dualmode.errors import PeerError
+from dualmode.member.cluster.peer_urls import Resolve, resolve_host
+from dualmode.member.unattended.reports import REPORT_PATH, Report, State, Survey
+from dualmode.peer.client import PeerClient
+from dualmode.urls import Url
+
+
+class Surveyor:
+    """The source of surveys. A name in `hosts` is resolved each time, and each of its addresses is queried."""
+
+    def __init__(self, hosts: Sequence[Url], client: PeerClient, resolve: Resolve = resolve_host) -> None:
+        self._hosts = hosts
+        self._client = client
+        self._resolve = resolve
+
+    async def survey(self, own: Report, peer_urls: Iterable[str], with_hosts: bool = True) -> Survey:
+        """Query `peer_urls` and the hosts concurrently. Only hosts are listed as silent."""
+        reports: dict[object, Report] = {}
+        silent: list[str] = []
+
+        async def query(url: str, host: Url | None = None) -> str:
+            """Keep the report from `url`, or return why there is none."""
+            try:
+                report = await self._report_from(url, host)
+            except PeerError as error:
+                return str(error)
+            is_same_cluster = bool(own.cluster_id) and report.cluster_id == own.cluster_id
+            if report.size and report.token != own.token and not is_same_cluster:
+                return f"{url}: {report.name} has a different --initial-cluster-token"
+            if report.run != own.run:
+                reports[report.run or url] = report
+            return ""
+
+        async def query_host(host: Url) -> None:
+            addresses: set[tuple[str, int]] = set()
+            with trio.move_on_after(self._client.dialer.call_seconds):
+                addresses = await self._resolve(host.host, host.port)
+            problems: dict[str, str] = {}
+
+            async def query_address(address: str) -> None:
+                problems[address] = await query(str(host._replace(host=address)), host)
+
+            async with trio.open_nursery() as nursery:
+                for address, _ in addresses:
+                    nursery.start_soon(query_address, address)
+            silent.extend(_failures(problems) if addresses else [f"{host.host} (the name has no address)"])
+
+        async with trio.open_nursery() as nursery:
+            for url in set(peer_urls).difference(own.peer_urls):
+                nursery.start_soon(query, url)
+            for host in self._hosts if with_hosts else ():
+                nursery.start_soon(query_host, host)
+        return Survey(tuple(reports.values()), tuple(sorted(silent)))
+
+    async def _report_from(self, url: str, host: Url | None) -> Report:
+        fields = await self._client.get_optional(url, REPORT_PATH, server_name=host.host if host else "")
+        if fields is None:
+            return Report("", (url, str(host or url)), State.UNKNOWN)
+        try:
+            return Report.from_json(fields)
+        except ValueError as error:
+            raise PeerError(f"{url}: {error}") from None
+
+
+def _failures(problems: dict[str, str]) -> list[str]:
+    """Return the failures among the outcomes for one name's addresses.
+
+    Members often listen on only one of IPv4 and IPv6, so a family without any response is ignored if the other has one.
+    """
+    responding = {":" in address for address, problem in problems.items() if not problem}
+    return [text for address, text in problems.items() if text and (not responding or (":" in address) in responding)]

@@ -1,0 +1,80 @@
+"""Decide which change the leader of an unattended cluster makes to its member list. There is no I/O here.
+
+Members disagree about the size during a rolling restart, and a cluster that is growing looks like one that is
+shrinking. A running member is therefore surplus only by its own size. An absent one is surplus by the smallest size of
+any member, since Kubernetes stops it without telling it the new size. If it returns after all, it joins again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from dualmode.member.cluster.admission import name_order, rank_of
+from dualmode.member.cluster.autopilot import Removal
+from dualmode.member.unattended.reports import Report, State, Survey
+from dualmode.peer.member import Member
+
+#: How long a surplus member must be absent before it is removed.
+SURPLUS_ABSENT_SECONDS: Final = 5.0
+#: How long a learner may be absent, and so keep others from joining, before it is removed.
+LEARNER_ABSENT_SECONDS: Final = 30.0
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """The decision to change a member's peer URLs."""
+
+    member_id: int
+    peer_urls: tuple[str, ...]
+
+
+def next_change(own: Report, survey: Survey, absent_seconds: Mapping[int, float]) -> Removal | Move | None:
+    """Return the change that the leader makes now, if any. `absent_seconds` has the members that are not connected."""
+    running = {
+        report.member_id: report
+        for report in (*survey.of_cluster(own.cluster_id), own)
+        if report.state is State.RUNNING
+    }
+    return _move(own.members, running) or _removal(own, survey, running.values(), absent_seconds)
+
+
+def _move(members: Collection[Member], running: Mapping[int, Report]) -> Move | None:
+    moved = {
+        member.id: running[member.id].peer_urls
+        for member in members
+        if member.id in running and running[member.id].size and set(running[member.id].peer_urls) != {*member.peer_urls}
+    }
+    owners = {url: member.id for member in members for url in member.peer_urls}
+    blocking: set[int] = set()
+    for member_id, urls in moved.items():
+        holders = {owners.get(url, member_id) for url in urls} - {member_id}
+        if not holders:
+            return Move(member_id, urls)
+        blocking |= holders
+    # Two members cannot have the same URL, so members that have swapped addresses need a free one in between.
+    parked = min(blocking.intersection(moved), default=None)
+    return None if parked is None else Move(parked, (f"http://{parked:x}.invalid:2380",))
+
+
+def _removal(
+    own: Report, survey: Survey, running: Collection[Report], absent_seconds: Mapping[int, float]
+) -> Removal | None:
+    smallest_size = min(report.size for report in running if report.size)
+    named = [member for member in own.members if member.name]
+    for member in sorted(named, key=lambda member: name_order(member.name), reverse=True):
+        absent = absent_seconds.get(member.id, 0.0)
+        if member.is_learner and absent >= LEARNER_ABSENT_SECONDS:
+            return Removal(member.id)
+        size = next((report.size for report in (own, *survey.reports) if report.is_from(member)), None)
+        if size is None and absent >= SURPLUS_ABSENT_SECONDS:
+            size = smallest_size
+        if size and rank_of(member.name, named) >= size and _has_quorum_without(member, own.members, absent_seconds):
+            return Removal(member.id)
+    return None
+
+
+def _has_quorum_without(leaving: Member, members: Collection[Member], absent: Collection[int]) -> bool:
+    voters = [member.id for member in members if not member.is_learner and member.id != leaving.id]
+    return sum(voter not in absent for voter in voters) > len(voters) // 2

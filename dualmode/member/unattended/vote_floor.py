@@ -1,0 +1,48 @@
+"""Keep a restarted member from acting on a term, a vote or a log that it may have forgotten."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from dualmode.member.unattended.reports import LogEnd
+from dualmode.raft import Message, MessageType, RawNode
+
+
+@dataclass(frozen=True, slots=True)
+class VoteFloor:
+    """The latest term and the most up-to-date log among a member's witnesses when it started.
+
+    Other members remember a member's progress only every few seconds, so a very recent copy can pass for current data.
+    The floor makes that harmless. It only drops messages, which Raft tolerates from any implementation.
+    """
+
+    term: int
+    log_end: LogEnd
+
+    def admits(self, message: Message, node: RawNode) -> bool:
+        """Return whether `node` may receive `message`."""
+        kind = message.type
+        # Pre-votes are not restricted by term, because a candidate that lags learns the current term from them.
+        if kind is MessageType.PRE_VOTE:
+            return LogEnd(message.log_term, message.index) >= self.log_end
+        if kind is MessageType.PRE_VOTE_RESPONSE:
+            return message.reject or log_end_of(node) >= self.log_end
+        if kind is MessageType.VOTE:
+            return message.term > self.term and LogEnd(message.log_term, message.index) >= self.log_end
+        if kind is MessageType.VOTE_RESPONSE and not message.reject:
+            return message.term > self.term and log_end_of(node) >= self.log_end
+        return node.term >= self.term or not 0 < message.term < self.term
+
+    def lowered_to(self, later: VoteFloor) -> VoteFloor:
+        """Return this floor with the log of `later` if that ends earlier: its entries may since have been lost."""
+        return VoteFloor(self.term, min(self.log_end, later.log_end))
+
+
+#: The floor of a member that has no past to forget.
+NO_FLOOR: Final = VoteFloor(0, LogEnd())
+
+
+def log_end_of(node: RawNode) -> LogEnd:
+    """Return the last entry of a node's log."""
+    return LogEnd(node.core.log.last_term(), node.last_index)

@@ -1,0 +1,241 @@
+"""Members with --cluster-hosts, mutual TLS and authentication, which are only ever started and stopped."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import httpx
+import pytest
+
+from dualmode import Client
+from dualmode.api import etcdserverpb
+from dualmode.embed.member import wait_until
+from tests.interop.processes import ServerProcess, environment, free_port, is_http_ok
+from tests.interop.servers import DUALMODE, make_certificates
+
+pytestmark = [pytest.mark.interop, pytest.mark.slow]
+
+until: Callable[[Callable[[], bool]], None] = partial(wait_until, timeout=90, what="not reached")
+
+
+class Site:
+    """The machines m0, m1 and so on, with their ports, data directories and one shared certificate."""
+
+    def __init__(self, directory: Path, stack: ExitStack) -> None:
+        self.directory = directory
+        self._stack = stack
+        self.tls = make_certificates(directory / "certs")
+        self.peer_ports, self.client_ports, self.probe_ports = ([free_port() for _ in range(5)] for _ in range(3))
+        self.processes: dict[int, ServerProcess] = {}
+
+    def launch(self, *numbers: int, size: int = 3, flags: tuple[str, ...] = (), listed: bool = False) -> None:
+        """Start members, which find each other by name or, if `listed`, through --initial-cluster."""
+        tls, ports = self.tls, self.peer_ports[:size]
+        finding = [f"--cluster-size={size}", "--cluster-hosts=" + ",".join(f"localhost:{port}" for port in ports)]
+        if listed:
+            finding = ["--initial-cluster=" + ",".join(f"m{n}=https://127.0.0.1:{p}" for n, p in enumerate(ports))]
+        for number in numbers:
+            peer, client = (f"https://127.0.0.1:{one[number]}" for one in (self.peer_ports, self.client_ports))
+            command = [
+                *(*DUALMODE, "member", f"--name=m{number}", f"--data-dir={self.data(number)}", *finding, *flags),
+                *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
+                *(f"--listen-client-urls={client}", f"--advertise-client-urls={client}", *tls.server_flags()),
+                *(f"--peer-cert-file={tls.peer_certificate}", f"--peer-key-file={tls.peer_key}"),
+                *(f"--peer-trusted-ca-file={tls.authority}", "--bcrypt-cost=4", "--wal-segment-bytes=4194304"),
+                f"--listen-metrics-urls=http://127.0.0.1:{self.probe_ports[number]}",
+            ]
+            process = ServerProcess(f"m{number}", command, self.directory, partial(self.is_ready, number))
+            self._stack.callback(process.kill)
+            process.launch()
+            self.processes[number] = process
+
+    def stop(self, *numbers: int) -> None:
+        assert [self.processes[number].stop() for number in numbers] == [0] * len(numbers)
+
+    def data(self, number: int) -> Path:
+        return self.directory / f"m{number}"
+
+    def is_ready(self, number: int) -> bool:
+        return is_http_ok("127.0.0.1", self.probe_ports[number], "/readyz")
+
+    def get(self, number: int, path: str) -> httpx.Response:
+        return httpx.get(f"http://127.0.0.1:{self.probe_ports[number]}{path}", trust_env=False)
+
+    def wait_for_reason(self, number: int, text: str) -> None:
+        """Wait until a member is alive but not ready, for a reason that contains `text`."""
+        until(lambda: text in self.get(number, "/readyz").text)
+        assert self.get(number, "/livez").status_code == 200
+        assert "\ndualmode_member_waiting 1" in self.get(number, "/metrics").text
+
+    def client(self, number: int, **options: str) -> Client:
+        files = {"ca_file": self.tls.authority, "cert_file": self.tls.nameless, "key_file": self.tls.nameless_key}
+        return Client(f"https://127.0.0.1:{self.client_ports[number]}", timeout=30, **files, **options)
+
+    def root(self, number: int) -> Client:
+        return self.client(number, user="root", password="secret")
+
+    def settled(self, *numbers: int) -> dict[str, int]:
+        """Wait until exactly these members are ready voters that have the test's data, and return their IDs."""
+        ids: dict[str, int] = {}
+
+        def is_settled() -> bool:
+            assert all(map(self.is_ready, numbers)), [self.get(number, "/readyz").text for number in numbers]
+            with self.root(numbers[0]) as etcd:
+                members = etcd.members()
+            ids.clear()
+            ids.update({member.name: member.id for member in members if not member.is_learner})
+            return len(members) == len(numbers) and sorted(ids) == [f"m{number}" for number in numbers]
+
+        until(is_settled)
+        for number in numbers:
+            with self.root(number) as etcd:
+                assert etcd.get("leased").lease
+        return ids
+
+    def form(self, flags: tuple[str, ...] = (), listed: bool = False) -> dict[str, int]:
+        """Start three members, store a key with a lease, enable authentication, and return the members' IDs."""
+        self.launch(0, 1, 2, flags=flags, listed=listed)
+        until(lambda: all(map(self.is_ready, range(3))))
+        with self.client(0) as etcd:
+            etcd.put("leased", "value", lease=etcd.lease(3600, keep_alive=False).grant())
+            etcd.users.add("root", "secret")
+            etcd.users.grant_role("root", "root")
+            etcd.users.enable()
+        return self.settled(0, 1, 2)
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    with ExitStack() as stack:
+        yield Site(tmp_path, stack)
+
+
+def replaced(before: dict[str, int], after: dict[str, int]) -> list[str]:
+    return sorted(name for name in before if before[name] != after[name])
+
+
+def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> None:
+    formed = site.form(flags=("--scrub-interval=1s",))
+
+    site.processes[0].kill()
+    shutil.rmtree(site.data(0))
+    site.launch(0)
+    after_loss = site.settled(0, 1, 2)
+    assert replaced(formed, after_loss) == ["m0"]
+
+    site.stop(1)
+    table = max(site.data(1).glob("member/store*/*.sst"), key=lambda path: path.stat().st_size)
+    content = bytearray(table.read_bytes())
+    content[20] ^= 1
+    table.write_bytes(content)
+    site.launch(1, flags=("--scrub-interval=1s",))
+    until(lambda: "\ndualmode_recent_repairs 1" in site.get(1, "/metrics").text)
+    after_damage = site.settled(0, 1, 2)
+    assert replaced(after_loss, after_damage) == ["m1"]
+    assert (site.data(1) / "member.old" / table.parent.name / table.name).read_bytes() == content
+
+    # The whole cluster restarts, so no leader remembers what m2 had acknowledged.
+    site.stop(2)
+    shutil.copytree(site.data(2), site.directory / "copy")
+    site.launch(2)
+    assert site.settled(0, 1, 2) == after_damage
+    with site.root(2) as etcd:
+        etcd.put("late", "value")
+    site.stop(0, 1, 2)
+    shutil.rmtree(site.data(2))
+    (site.directory / "copy").rename(site.data(2))
+    site.launch(0, 1, 2)
+    after_rollback = site.settled(0, 1, 2)
+    assert replaced(after_damage, after_rollback) == ["m2"]
+
+    with site.root(1) as etcd:
+        alarm = etcdserverpb.AlarmRequest(action="ACTIVATE", memberID=after_rollback["m0"], alarm="CORRUPT")
+        etcd.call("/etcdserverpb.Maintenance/Alarm", alarm, etcdserverpb.AlarmResponse)
+    until(lambda: "\ndualmode_recent_repairs 1" in site.get(0, "/metrics").text)
+    assert replaced(after_rollback, site.settled(0, 1, 2)) == ["m0"]
+    with site.root(0) as etcd:
+        assert etcd.get("late").value == b"value"
+        etcd.put("last", "value")
+
+
+def test_the_cluster_grows_shrinks_and_follows_new_addresses(site: Site) -> None:
+    formed = site.form()
+    site.launch(3, 4, size=5)
+    grown = site.settled(0, 1, 2, 3, 4)
+
+    site.stop(4)
+    site.launch(4, size=4)
+    site.wait_for_reason(4, "surplus")
+    site.stop(3, 4)  # m3 is not told the new size.
+    assert site.settled(0, 1, 2) == formed
+
+    site.stop(0, 1, 2)
+    site.peer_ports[:3] = site.peer_ports[1], site.peer_ports[0], free_port()
+    site.launch(0, 1, 2)
+    site.launch(3, size=4)  # on its old volume
+    assert site.settled(0, 1, 2, 3)["m3"] != grown["m3"]
+    expected = {f"m{number}": [f"https://127.0.0.1:{site.peer_ports[number]}"] for number in range(4)}
+    with site.root(0) as etcd:
+        until(lambda: {member.name: list(member.peer_urls) for member in etcd.members()} == expected)
+
+
+def test_lost_quorums_wait_for_the_operator_or_a_backup(site: Site) -> None:
+    backups = site.directory / "backups"
+    backups.mkdir()
+    restore = (f"--restore-from={backups}",)
+    site.form(flags=restore)
+    files = f"--cacert={site.tls.authority}", f"--cert={site.tls.nameless}", f"--key={site.tls.nameless_key}"
+    take = [*DUALMODE, "backup", "take", str(backups), f"--endpoints=https://127.0.0.1:{site.client_ports[0]}", *files]
+    subprocess.run([*take, "--user=root:secret"], check=True, env=environment(), timeout=90)
+    with site.root(0) as etcd:
+        etcd.put("after the backup", "value")
+        revision = etcd.get("after the backup").mod_revision
+
+    site.stop(0, 1, 2)
+    for number in (0, 1):
+        shutil.rmtree(site.data(number))
+    site.launch(0, 1, 2, flags=restore)
+    site.wait_for_reason(0, "m2 has data")
+    assert "--force-new-cluster" in site.get(0, "/readyz").text
+    assert not (site.data(0) / "member").exists()
+    site.stop(2)
+    site.launch(2, flags=(*restore, "--force-new-cluster"))
+    site.settled(0, 1, 2)
+    with site.root(0) as etcd:
+        assert etcd.get("after the backup").mod_revision == revision
+
+    site.stop(0, 1, 2)
+    for number in range(3):
+        shutil.rmtree(site.data(number))
+    [backup] = backups.glob("*.db")
+    content = backup.read_bytes()
+    backup.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
+    site.launch(0, 1, 2, flags=restore)
+    site.wait_for_reason(0, "will not start empty")
+    backup.write_bytes(content)
+    site.settled(0, 1, 2)
+    with site.root(1) as etcd, pytest.raises(Exception, match="compacted"):
+        etcd.get("leased", revision=revision)
+
+
+def test_a_listed_cluster_replaces_a_lost_member_and_becomes_unattended(site: Site) -> None:
+    formed = site.form(listed=True)
+    site.stop(2)
+    shutil.rmtree(site.data(2))
+    site.launch(2, flags=("--initial-cluster-state=existing", "--replace-lost-member"), listed=True)
+    repaired = site.settled(0, 1, 2)
+    assert replaced(formed, repaired) == ["m2"]
+
+    site.stop(0, 1)
+    site.launch(0)
+    site.wait_for_reason(0, "no response from m1")
+    site.stop(0)
+    site.launch(0, flags=("--cluster-witness-timeout=1ms",))
+    until(lambda: site.is_ready(0))
+    site.launch(1)
+    assert site.settled(0, 1, 2) == repaired
