@@ -24,8 +24,9 @@ HEADER: Final = b"x-dualmode-data-dir"
 MISMATCH: Final = "data dir mismatch"
 _NOTHING: Final = "-"
 _FIELD_COUNT: Final = 4
-#: The instructions for rejoining the cluster with an empty data directory.
-REPLACE: Final = "delete the data directory and start with --initial-cluster-state existing --replace-lost-member"
+#: The instructions for rejoining the cluster with an empty data directory. The old one may be the only copy of some
+#: writes until the replacement has succeeded, so it is not deleted.
+REPLACE: Final = "move the data directory aside and start with --initial-cluster-state existing --replace-lost-member"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,8 +53,8 @@ class Conflict(Enum):
         f"restored, then on the peer, {REPLACE}. If only this member was, do that here"
     )
     BACKUP = (
-        "the peer was restored from a different backup than this member: delete the data directory of one of them, "
-        "and restore it from the same file as the other"
+        "the peer was restored from a different backup than this member: move aside the data directory of the one "
+        "that differs from most members, and restore it from the same file as they were"
     )
     MIXED_UP = (
         "the peer or this member runs with another member's data directory: start each member with its own. "

@@ -22,9 +22,9 @@ _log = log.get("rafthttp")
 ADDRESSEE_MISMATCH: Final = "to field mismatch"
 _MESSAGES: Final = {
     CLUSTER_MISMATCH: (
-        "cluster ID mismatch: the peer belongs to another cluster. To join a cluster, start with an empty data "
-        "directory and --initial-cluster-state existing. The members of a new cluster need the same --initial-cluster "
-        "and --initial-cluster-token"
+        "cluster ID mismatch: the peer belongs to another cluster. To join a cluster, run `member add`, and start with "
+        "a new data directory and --initial-cluster-state existing. The members of a new cluster need the same "
+        "--initial-cluster and --initial-cluster-token"
     ),
     INCOMPATIBLE_VERSION: "incompatible version: upgrade the older of the two members",
     ADDRESSEE_MISMATCH: (

@@ -18,7 +18,7 @@ from tests.interop.servers import ETCDUTL
 
 pytestmark = pytest.mark.interop
 
-REPLACE = "delete the data directory and start with --initial-cluster-state existing --replace-lost-member"
+REPLACE = "move the data directory aside and start with --initial-cluster-state existing --replace-lost-member"
 
 
 @pytest.fixture

@@ -33,8 +33,9 @@ def describe_no_leader(voters: Sequence[Member], missing: Sequence[Member]) -> s
     names = ", ".join(f"{member.name or f'{member.id:x}'} ({', '.join(member.peer_urls)})" for member in missing)
     return (
         f"{needed} of {len(voters)} voters are needed, and these are not connected: {names}. Start them, and "
-        "check this log for peer connection errors. If the quorum is permanently lost, start one member once "
-        "with --force-new-cluster, then add new members"
+        "check this log for peer connection errors. If the quorum is permanently lost, stop all remaining members, "
+        "start the one with the highest Raft index once with --force-new-cluster, then add new members. Writes that "
+        "only the lost members had are then gone"
     )
 
 
