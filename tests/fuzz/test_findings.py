@@ -15,6 +15,7 @@ FINDINGS = {
         "a v2 path is not UTF-8": b"\x01\x08\x01\x12\x03PUT\x1a\x02/\x92",
         "a v2 cluster version is not UTF-8": b'\x01\x08\x01\x12\x03PUT\x1a\x0a/0/version"\x01\x92',
     },
+    "json_splitting": {"a byte order mark is split between chunks": b"\x04\xef\xbb\xbf{}"},
     "peer_codec": {"a long chunk header is accepted if it arrives whole": b"\x071;" + b"x" * 260 + b"\r\na\r\n"},
 }
 

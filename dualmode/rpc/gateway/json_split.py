@@ -6,6 +6,7 @@ Only strings and brackets are examined. The decoder checks that each object is v
 from __future__ import annotations
 
 import re
+from codecs import BOM_UTF8
 from typing import Final
 
 from dualmode.errors import Code, RpcError
@@ -62,7 +63,7 @@ class JsonSplitter:
             space = _SPACES.match(buffer)
             assert space is not None, "it matches nothing as well"
             del buffer[: space.end()]  # a bytearray drops a prefix without copying
-            if not buffer:
+            if len(buffer) < len(BOM_UTF8) and BOM_UTF8.startswith(buffer):  # nothing, or part of a mark
                 return None
             if buffer[0] != ord("{"):
                 raise _NO_OBJECT
