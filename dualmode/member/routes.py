@@ -95,7 +95,6 @@ class MemberRoutes:
         self._member = member
         self._overview = peering.overview
         self._serving = serving
-        self._guard = AccessGuard(AccessRules(serving.host_whitelist, serving.cors), upgraded)
 
     def client_mux(self, audit: Guard | None = None) -> Mux:
         """Return the mux for client listeners."""
@@ -104,7 +103,7 @@ class MemberRoutes:
             builder.guard(self._limits)
         if audit is not None:
             builder.guard(audit)
-        builder.guard(self._guard)
+        builder.guard(AccessGuard(AccessRules(self._serving.host_whitelist, self._serving.cors), upgraded, audit))
         for path, route in grpc_routes(self._table).items():
             builder.grpc(path, route)
         builder.grpc_fallback(UnknownMethodRoute(self._table))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import lru_cache
 
-from dualmode.edge.mux import FixedRoute, is_grpc, text_route
+from dualmode.edge.mux import FixedRoute, Guard, is_grpc, text_route
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 from dualmode.rpc.gateway.websocket_handshake import wants_websocket
@@ -31,9 +31,11 @@ def no_upgrade(route: Route) -> Route | None:
 class AccessGuard:
     """An `edge.mux.Guard` that enforces the host whitelist and CORS."""
 
-    def __init__(self, rules: AccessRules, upgrade: Upgrade = no_upgrade) -> None:
+    def __init__(self, rules: AccessRules, upgrade: Upgrade = no_upgrade, audit: Guard | None = None) -> None:
+        """`audit` is applied to refusals, which replace the routes that it otherwise wraps."""
         self._rules = rules
         self._upgrade = upgrade
+        self._audit = audit
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
         """Return a refusal, a WebSocket route, or `route` with CORS headers. gRPC calls pass unchanged."""
@@ -41,16 +43,20 @@ class AccessGuard:
             return route
         refusal = self._rules.refusal(head, peer)
         if refusal is not None:
-            return text_route(refusal.status, refusal.text)
+            return self._refusal(head, peer, refusal.status, refusal.text)
         pairs = self._rules.cors_fields(head.get(b"origin"))
         if head.method == b"OPTIONS":
             return FixedRoute(200, b"", *pairs)
         if wants_websocket(head) and (upgraded := self._upgrade(route)) is not None:
             # Browsers do not apply CORS to WebSockets, so the server has to check the origin itself.
             if head.get(b"origin") is not None and not pairs:
-                return text_route(403, "The origin of this page is not allowed. Add it to --cors.\n")
+                return self._refusal(head, peer, 403, "The origin of this page is not allowed. Add it to --cors.\n")
             return upgraded
         return CorsRoute(route, pairs) if pairs else route
+
+    def _refusal(self, head: RequestHead, peer: PeerIdentity, status: int, text: str) -> Route:
+        route = text_route(status, text)
+        return route if self._audit is None else self._audit(head, peer, route)
 
 
 class CorsRoute:

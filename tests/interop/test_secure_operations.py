@@ -196,6 +196,20 @@ def test_json_and_websocket_calls_are_audited(cluster: SecureCluster, node: Node
     ]
 
 
+def test_padded_and_oversized_writes_are_audited_with_their_keys(cluster: SecureCluster, node: Node) -> None:
+    name = f"padder{node.port}"
+    key = f"{name}/a"
+    cluster.add_user(name, key.encode())
+    caller = logged_in(cluster, node, name)
+    padding = [{"request_txn": {"compare": [{"key": key.encode()}] * 60}}] * 60
+    caller("etcdserverpb.KV/Txn", success=[*padding, {"request_put": {"key": key.encode()}}])
+    with pytest.raises(grpc.RpcError):
+        caller(PUT, key=key.encode(), value=bytes(3_000_000))
+    _, txn, put = audit_records(cluster, node, name, 3)
+    assert (txn["operations"], txn["result"]) == ([{"op": "success.put", "key": key}], "OK")
+    assert (put["key"], put["result"]) == (key, "RESOURCE_EXHAUSTED")
+
+
 def test_a_certificate_user_is_audited(cluster: SecureCluster) -> None:
     node = cluster.nodes["follower"]
     cluster.add_user("holder", b"holder")

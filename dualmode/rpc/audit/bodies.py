@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from dualmode import limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.rpc.audit.records import Record, describe_request
@@ -24,8 +25,10 @@ from dualmode.runtime.varints import read_varint, varint
 #: The limits on the fields, and on the levels of nested messages, that are read from a malformed message.
 _SALVAGED_FIELDS: Final = 4096
 _SALVAGED_LEVELS: Final = 4
-#: A refused JSON request with more commas and objects than this is not decoded, which would stall other clients.
-_REFUSED_JSON_ELEMENTS: Final = 2048
+#: The size of JSON, in operations, that is still decoded. Decoding more would stall other clients. The limit for
+#: requests that may have been applied is that of a member with default options.
+_REFUSED_OPERATIONS: Final = limits.MAX_TXN_OPERATIONS
+_POSSIBLY_APPLIED_OPERATIONS: Final = limits.MAX_TXN_OPERATIONS * limits.NESTED_TXN_FACTOR
 #: Matches a key, or else the start of a value that is not a string, within which no key may be taken.
 _JSON_KEY: Final = re.compile(rb'"key"\s*:\s*"((?:[\w+/-]{4}){0,342}+(?:[\w+/=-]{2,4})?)|"value"\s*:\s*[\[{]')
 
@@ -60,8 +63,13 @@ def describe_grpc_body(
 
 def describe_json_body(message_class: Any, body: bytes, outcome: Outcome) -> Record:
     """Describe the request in a JSON body, which may be incomplete."""
-    if outcome.is_refused and body.count(b",") + body.count(b"{") > _REFUSED_JSON_ELEMENTS:
-        return {**_first_key(body), "truncated": True}
+    if outcome.has_succeeded is None:
+        try:
+            operations = _REFUSED_OPERATIONS if outcome.is_refused else _POSSIBLY_APPLIED_OPERATIONS
+            json_decode.check_value_count(message_class, body, operations)
+        except RpcError as error:
+            error.forget_raising()
+            return {**_first_key(body), "truncated": True}
     try:
         return _describe(json_decode.decode(message_class, body), outcome)
     except RpcError:

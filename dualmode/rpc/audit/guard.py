@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 
 from dualmode import limits
 from dualmode.api.methods import METHODS, ROWS
-from dualmode.edge.mux import is_grpc
+from dualmode.edge.mux import is_grpc, plain
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import BODY_START_BYTES, STREAMED, WHOLE_OR_STREAMED, Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
@@ -78,10 +78,11 @@ class _AuditedRoute:
         self.guarded_route = route
         self.is_grpc = is_grpc(head)
         self.transport = "grpc" if self.is_grpc else "websocket" if wants_websocket(head) else "http"
-        target = head.path.partition(b"?")[0][:_PATH_BYTES].decode("latin-1")
-        if self.is_grpc:
-            self.method = target.removeprefix("/")
+        raw_path = head.path.partition(b"?")[0]
+        if self.is_grpc:  # An etcd member behind a proxy may unescape the path.
+            self.method = plain(raw_path)[:_PATH_BYTES].decode("latin-1").removeprefix("/")
         else:
+            target = raw_path[:_PATH_BYTES].decode("latin-1")
             self.method = _JSON_METHODS.get(path) or f"{head.method[:_PATH_BYTES].decode('latin-1')} {target}"
         #: None for a request that is not a known API call.
         self.rpc = records.describe_method(self.method) if self.method in METHODS else None
@@ -99,13 +100,13 @@ class _AuditedRoute:
                 self.guarded_route.refuse_body(call, stream_id, head, body[:BODY_START_BYTES])
                 return None
         is_streamed = self.body_limit == STREAMED or (self.body_limit == WHOLE_OR_STREAMED and not body)
-        call.holds_response = is_streamed and self.takes_one_request and self.transport != "websocket"
+        call.awaits_body = is_streamed and self.takes_one_request and self.transport != "websocket"
         try:
             sink = self.guarded_route.serve(call, stream_id, head, body)
         except Exception:
             call.finish(Code.INTERNAL.name)
             raise
-        call.holds_response = False
+        call.is_starting = False
         if sink is not None:
             call.sink = sink
         return None if call.sink is None and call.is_over else call
@@ -142,8 +143,11 @@ class _AuditedCall(LinkAround):
         self._splitter: Unframer | JsonSplitter | None = None
         #: The start of the body of a call that takes one request, or None if none has arrived.
         self._body: bytearray | None = None
-        #: Whether a response is premature now, and the one that waits for the body.
-        self.holds_response = False
+        #: Whether the route is still being called with the request. Nothing has been applied by then.
+        self.is_starting = True
+        self._was_immediate = False
+        #: Whether an immediate response must wait for the body, and the response that does.
+        self.awaits_body = False
         self._held: tuple[Fields, bytes, Fields | None] | None = None
         self._request: Record = {}
         self._http_status = self._grpc_status = self._response_start = b""
@@ -237,7 +241,8 @@ class _AuditedCall(LinkAround):
                 if route.method == _TXN:
                     outcome["succeeded"] = branch = has_succeeded
         if self._body is not None:
-            self._request = self._describe_body(bytes(self._body), bodies.Outcome(records.is_refusal(result), branch))
+            is_refused = result in records.REFUSALS or (self._was_immediate and result != Code.OK.name)
+            self._request = self._describe_body(bytes(self._body), bodies.Outcome(is_refused, branch))
             self._body = None
         if route.takes_one_request:
             self._wants_requests = False
@@ -271,7 +276,8 @@ class _AuditedCall(LinkAround):
         self._read_fields(trailers)
         self._response_start = body[:_RESPONSE_START_BYTES]
         self._held = head, body, trailers
-        if not self.holds_response:
+        self._was_immediate = self.is_starting
+        if not (self.is_starting and self.awaits_body):
             self._release_response()
 
     def _release_response(self) -> None:

@@ -51,8 +51,8 @@ _JSON_ERROR: Final = re.compile(rb'\s*\{\s*"(?:error|code)"')
 _JSON_CODE: Final = re.compile(rb'"(?:grpc_)?code":\s*(\d{1,2})\b')
 _JSON_HEADER: Final = re.compile(rb'"header":\s*\{[^}]*"revision":\s*"(\d+)"[^}]*\}(,\s*"succeeded":\s*true)?')
 _JSON_LEASE: Final = re.compile(rb'"ID":\s*"(-?\d+)"')
-#: The results after which a write may have been applied.
-_NOT_REFUSALS: Final = re.compile(r"OK|CANCELLED|DEADLINE_EXCEEDED|UNAVAILABLE|UNKNOWN|HTTP (?!4\d\d|501).*")
+#: The results that no applied write has. RESOURCE_EXHAUSTED is not one: it can replace a transaction's response.
+REFUSALS: Final = frozenset({Code.INVALID_ARGUMENT.name, Code.PERMISSION_DENIED.name, Code.UNAUTHENTICATED.name})
 _CODES: Final = {b"%d" % code: code.name for code in Code}
 _CANCEL_REASON_CODES: Final = {f"rpc error: code = {name} ": Code(code).name for code, name in CODE_NAMES.items()}
 
@@ -133,11 +133,6 @@ def json_result(http_status: bytes, start: bytes) -> str:
 def http_result(http_status: bytes) -> str:
     """Return the result of a request that has no gRPC code."""
     return f"HTTP {http_status.decode('latin-1')}"
-
-
-def is_refusal(result: str) -> bool:
-    """Return whether a result shows that the request had no effect."""
-    return _NOT_REFUSALS.fullmatch(result) is None
 
 
 def granted_lease(start: bytes, is_grpc: bool) -> Record:

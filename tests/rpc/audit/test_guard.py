@@ -11,15 +11,18 @@ import pytest
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.errors import RpcError
+from dualmode.edge.mux import NOT_FOUND
+from dualmode.errors import Code, RpcError
 from dualmode.http.interface import BODY_START_BYTES, STREAMED, WHOLE_OR_STREAMED, ErrorCode, Fields, RequestHead
 from dualmode.http.routing import Link, PeerIdentity
+from dualmode.rpc.access_guard import AccessGuard
 from dualmode.rpc.audit.guard import AuditGuard
 from dualmode.rpc.audit.transactions import APPLIED, REFUSED
 from dualmode.rpc.gateway import json_encode
 from dualmode.rpc.gateway.responses import OK_HEAD, refuse
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.status import error_only
+from dualmode.rpc.http_access import AccessRules
 from tests.rpc.fake_link import FakeLink, grpc_head, present
 
 LIMIT_BYTES = 2 * 1024 * 1024
@@ -29,13 +32,15 @@ APPLIED_TXN = pb.TxnResponse(header={"revision": 7}, succeeded=True)
 
 @dataclass
 class Responding:
-    """A route that responds immediately with a message or an error."""
+    """A route that responds immediately with a message or an error, or not at all if `response` is None."""
 
     response: Any
     is_grpc: bool
     body_limit: int
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+        if self.response is None:
+            return
         if isinstance(self.response, RpcError) and self.is_grpc:
             link.respond(stream_id, error_only(self.response), b"")
         elif isinstance(self.response, RpcError):
@@ -98,7 +103,7 @@ def test_a_full_ordinary_transaction_is_listed_completely(transport: str) -> Non
 @pytest.mark.parametrize("key", [b"", b"\0" * 2000], ids=["empty keys", "long keys"])
 def test_a_refused_transaction_has_a_small_record_with_its_first_key(transport: str, key: bytes) -> None:
     txn = pb.TxnRequest(compare=[{"key": b"first"}] + [{"key": key}] * (100 if key else 5000))
-    record = Call(transport, "KV/Txn", errors.USER_EMPTY).send(txn)
+    record = Call(transport, "KV/Txn", RpcError(Code.RESOURCE_EXHAUSTED, "rate limit")).send(txn)
     assert len(json.dumps(record)) < REFUSED.size_bytes + 1024
     assert (record.get("operations", [record])[0]["key"], record["truncated"]) == ("first", True)
 
@@ -108,12 +113,16 @@ def test_a_refused_transaction_has_a_small_record_with_its_first_key(transport: 
     [
         ({"compare": [{"key": b"a"}] * 1100}, APPLIED_TXN),
         ({"compare": [{"key": b"a"}] * 1100}, errors.TIMEOUT),
+        ({"compare": [{"key": b"a"}] * 1100}, RpcError(Code.RESOURCE_EXHAUSTED, "the transaction was applied")),
         ({"failure": [put(b"decoy")] * 1100}, APPLIED_TXN),
     ],
-    ids=["comparisons", "unknown outcome", "other branch"],
+    ids=["comparisons", "unknown outcome", "range limit", "other branch"],
 )
 def test_padding_does_not_hide_a_write(transport: str, padding: dict[str, Any], response: Any) -> None:
-    record = Call(transport, "KV/Txn", response).send(pb.TxnRequest(success=[nested(put(b"hidden"))], **padding))
+    call, txn = Call(transport, "KV/Txn", None), pb.TxnRequest(success=[nested(put(b"hidden"))], **padding)
+    audited: Any = call.route.serve(call.link, 1, call.head, call.body(txn))
+    Responding(response, call.is_grpc, 0).serve(audited, 1, call.head, b"")
+    (record,) = call.records
     assert record["operations"] == [{"op": "success.success.put", "key": "hidden"}]
     assert record["truncated"]
 
@@ -185,3 +194,14 @@ def test_an_oversized_request_is_recorded_with_its_key(transport: str) -> None:
     start = call.body(pb.PutRequest(key=b"k" * 1000, value=bytes(100_000)))[:BODY_START_BYTES]
     call.route.refuse_body(call.link, 1, call.head, start)
     assert [record["key"] for record in call.records] == ["k" * 1000]
+
+
+@pytest.mark.parametrize(
+    ("hosts", "fields", "result"), [(["other"], (), "HTTP 421"), ([], ((b"origin", b"http://page"),), "HTTP 403")]
+)
+def test_a_refusal_by_host_or_origin_is_recorded(hosts: list[str], fields: Any, result: str) -> None:
+    records: list[Any] = []
+    guard = AccessGuard(AccessRules(hosts, []), audit=AuditGuard(records.append, lambda call: "", LIMIT_BYTES))
+    link, head = FakeLink(), RequestHead(b"POST", b"http", b"example.org", b"/v3/kv/put", fields)
+    guard(head, link.peer, NOT_FOUND).serve(link, 1, head, b'{"key": "aw=="}')
+    assert [(record["key"], record["result"]) for record in records] == [("k", result)]
