@@ -16,6 +16,7 @@ import dualmode
 BLOCKING = [getattr(dualmode, name) for name in dualmode.__all__ if f"Async{name}" in dualmode.__all__]
 
 LOOKUPS = """
+from collections.abc import KeysView
 from typing import assert_type
 import dualmode
 
@@ -23,7 +24,9 @@ def look_up(mirror: dualmode.Mirror, other: dualmode.AsyncMirror) -> bool:
     assert_type(mirror.get("a"), dualmode.KeyValue | None)
     assert_type(mirror.get(b"a", 1), dualmode.KeyValue | int)
     assert_type(other.get("a", 1), dualmode.KeyValue | int)
-    assert_type([*mirror, *other.keys()], list[bytes])
+    for key in mirror:
+        assert_type(key, bytes)
+    assert_type(other.keys(), KeysView[bytes])
     return "a" in mirror or "a" in other
 """
 
