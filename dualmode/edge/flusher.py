@@ -57,8 +57,6 @@ class Flusher:
         self._is_running = False
         self._is_in_round = False
         self._after_round: Callable[[], None] | None = None
-        #: Counts the reads from a different client connection than the read before. Constant while one client is alone.
-        self.client_switches = 0
         #: The number of rounds of socket reads so far.
         self.rounds = 0
 

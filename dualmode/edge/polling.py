@@ -34,7 +34,6 @@ class Polling:
         self._epoll = new_poll_set()
         self._watchers: dict[int, Callable[[], None]] = {}
         self._urgent: set[int] = set()
-        self._last_client = -1
         self._users = 0
         self._dispatcher = trio.Lock()
         #: Whether the peer of the socket that is being dispatched has closed its half of the connection.
@@ -81,9 +80,6 @@ class Polling:
             on_readable = watchers.get(descriptor)
             if on_readable is None:
                 continue  # An earlier callback of this round has closed the socket.
-            if descriptor != self._last_client and descriptor not in self._urgent:
-                self._last_client = descriptor
-                flusher.client_switches += 1
             self.has_peer_ended = events & PEER_CLOSED != 0
             on_readable()
         flusher.end_round()

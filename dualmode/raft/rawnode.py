@@ -290,34 +290,57 @@ class RawNode:
         return ready
 
     def advance(self, ready: Ready, applied: int | None = None) -> None:
-        """Report that `ready` has been persisted and applied.
-
-        If an entry takes long to apply, pass the index of the entry before it as `applied`. The remaining committed
-        entries are then withheld until `resume_applying` is called, while everything else continues.
-        """
+        """Report that `ready` has been persisted and applied. `applied` is as for `report_applied`."""
         if self.core.config.async_storage_writes:
             self.core.fatal("Advance must not be called when using AsyncStorageWrites")
         assert ready is self._outstanding, "advance must be called with the Ready that was taken last"
         self._outstanding = None
-        core, done, written = self.core, ready.committed_entries, self._outstanding_entry
-        if applied is not None and done and applied < done[-1].index:
-            done = [entry for entry in done if entry.index <= applied]
-            core.log.hold(ready.committed_entries[0].index - 1 + len(done))
+        core, written = self.core, self._outstanding_entry
         for message in self._steps_on_advance:
-            try:
-                step(core, message)
-            except RaftError as error:
-                core.logger.debug(f"{self.id:x} own {message.type.printed} was refused: {error}")
+            self._step_own(message)
         # Entries written in an earlier term may have been overwritten since. The next Ready covers them.
         if written is not None and core.term == self._outstanding_term:
             core.log.unstable.stable_to(written.index, written.term)
         if ready.snapshot is not None:
             snapshot_applied(core, ready.snapshot)
-        if done:
-            entries_applied(core, done)
+        self.report_applied(ready.committed_entries, applied)
+
+    def report_written(self, responses: list[Message]) -> list[Message]:
+        """Process the `responses` of storage appends that are now durable, and return those to send to peers."""
+        own_id, unstable = self.id, self.core.log.unstable
+        to_peers: list[Message] = []
+        for message in responses:
+            if message.to != own_id:
+                to_peers.append(message)
+            elif (
+                message.type is not MessageType.STORAGE_APPEND_RESPONSE
+                or message.index >= unstable.offset  # Otherwise it repeats an earlier one, which Raft would log.
+                or message.snapshot is not None
+            ):
+                self._step_own(message)
+        return to_peers
+
+    def report_applied(self, entries: list[Entry], applied: int | None = None) -> None:
+        """Report that the committed `entries` of a Ready have been applied.
+
+        If an entry takes long to apply, pass the index of the entry before it as `applied`. The remaining committed
+        entries are then withheld until `resume_applying` is called, while everything else continues.
+        """
+        if applied is not None and entries and applied < entries[-1].index:
+            first_index = entries[0].index
+            entries = [entry for entry in entries if entry.index <= applied]
+            self.core.log.hold(first_index - 1 + len(entries))
+        if entries:
+            entries_applied(self.core, entries)
+
+    def _step_own(self, message: Message) -> None:
+        try:
+            step(self.core, message)
+        except RaftError as error:
+            self.core.logger.debug(f"{self.id:x} own {message.type.printed} was refused: {error}")
 
     def resume_applying(self) -> None:
-        """Resume the delivery of committed entries after a partial `advance`."""
+        """Resume the delivery of committed entries after a partial `report_applied`."""
         self.core.log.is_held = False
 
 

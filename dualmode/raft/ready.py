@@ -66,6 +66,18 @@ class Ready:
         self.messages = [] if messages is None else messages
         self.must_sync = must_sync
 
+    def take_responses(self) -> list[Message]:
+        """Remove the messages to the local threads, and return the responses that must wait for this Ready's write.
+
+        This is for an owner with asynchronous storage writes that takes the work from the other fields.
+        """
+        messages = self.messages
+        if messages and messages[-1].type is MessageType.STORAGE_APPLY:
+            messages.pop()
+        if messages and messages[-1].type is MessageType.STORAGE_APPEND:
+            return list(messages.pop().responses)
+        return []
+
     def empty(self) -> bool:
         """Return whether there is nothing to do."""
         return not (

@@ -94,9 +94,6 @@ class SimulatedDiskSync:
     def is_quick(self) -> bool:
         return self._disk.is_quick
 
-    #: A single client gets no special treatment, since it would take the same inline path.
-    is_bearable = False
-
     def sync_inline(self, sync: Callable[[], None]) -> None:
         sync()
 

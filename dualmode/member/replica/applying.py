@@ -190,15 +190,13 @@ class ApplyScheduler:
 
     def apply(self, entries: list[Entry]) -> None:
         """Apply one batch, and send the responses to the writes and reads that were waiting for it."""
-        self._flusher.is_gathering = True
-        self._batches.run(entries)
-        store = self._store
-        self._counters.applied_index = entries[-1].index
-        self._moved.set()
-        for read in self._reads.applied(store.applied_index):
-            read.serve()
-        self._on_applied()
-        self._flusher.flush()
+        with self._flusher:
+            self._batches.run(entries)
+            self._counters.applied_index = entries[-1].index
+            self._moved.set()
+            for read in self._reads.applied(self._store.applied_index):
+                read.serve()
+            self._on_applied()
 
     def installed(self, conf_state: ConfState) -> None:
         """Continue from a snapshot that has replaced the store."""
@@ -209,10 +207,9 @@ class ApplyScheduler:
 
     def serve_reads(self) -> None:
         """Serve the reads whose read index has been applied."""
-        self._flusher.is_gathering = True
-        for read in self._reads.applied(self._store.applied_index):
-            read.serve()
-        self._flusher.flush()
+        with self._flusher:
+            for read in self._reads.applied(self._store.applied_index):
+                read.serve()
 
     async def wait_until(self, index: int) -> None:
         """Wait until the store has applied the entry at `index`."""

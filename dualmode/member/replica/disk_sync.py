@@ -5,12 +5,9 @@ for the GIL. An inline sync has no overhead but blocks the loop. Inline is bette
 ms it would delay watches and reads.
 
 A score selects the method. A slow inline sync raises it sharply and a fast one lowers it slightly, so a single stall
-changes nothing but two in quick succession do. Timings from the thread include waiting for the GIL and are not used.
-Instead, an occasional sync is tried inline to see whether the disk has recovered. After a slow sync, time spent
-waiting for a processor is deducted, because the thread would wait just as long.
-
-A single writing client gains nothing from a free loop, and the hand-over adds more than 50% to the cost of its Put. For
-that case, a second score with a higher threshold applies.
+changes nothing but two in quick succession do. After a slow sync, time spent waiting for a processor is deducted,
+because the thread would wait just as long. Timings from the thread include waiting for the GIL, so they can only show
+that the disk has become fast again. A sync is then tried inline.
 
 A busy loop can starve the thread of the GIL, so incremental work calls `let_finish` before each step.
 """
@@ -31,18 +28,15 @@ from dualmode.runtime.waking import Signal
 
 #: A disk whose WAL syncs are usually shorter than this is synced on the event loop.
 INLINE_SYNC_SECONDS: Final = 0.001
-#: The same threshold while a single client is writing. A second client then waits for at most one sync.
-SINGLE_CLIENT_SYNC_SECONDS: Final = 0.02
-#: On a slow disk, one in this many syncs is tried inline to see whether the disk is still slow.
+#: On a disk that was slow, at most one in this many syncs is tried inline.
 SYNCS_BETWEEN_PROBES: Final = 32
 
 #: How long incremental work waits for the thread before each step. Most syncs take less.
 LET_FINISH_SECONDS: Final = 0.002
 
 _TOO_SLOW: Final = 32
-#: The points for a slow sync, where a fast one subtracts 1. The tolerated shares are 1 in 17 and 1 in 3.
-_SLOW_FOR_MANY: Final = 16
-_SLOW_FOR_ONE: Final = 2
+#: The points for a slow sync, where a fast one subtracts 1, so that 1 slow sync in 17 is tolerated.
+_SLOW_POINTS: Final = 16
 
 
 def _defer_cancellation(_: object) -> trio.lowlevel.Abort:
@@ -53,11 +47,10 @@ def _defer_cancellation(_: object) -> trio.lowlevel.Abort:
 class _Score:
     """Tracks whether syncs usually take less than `quick_seconds`."""
 
-    __slots__ = ("_points", "_slow_points", "quick_seconds")
+    __slots__ = ("_points", "quick_seconds")
 
-    def __init__(self, quick_seconds: float, slow_points: int) -> None:
+    def __init__(self, quick_seconds: float) -> None:
         self.quick_seconds = quick_seconds
-        self._slow_points = slow_points
         self._points = 0
 
     @property
@@ -71,7 +64,7 @@ class _Score:
     def note(self, seconds: float) -> None:
         """Record the duration of an inline sync."""
         if seconds >= self.quick_seconds:
-            self._points = min(self._points + self._slow_points, _TOO_SLOW)
+            self._points = min(self._points + _SLOW_POINTS, _TOO_SLOW)
         elif self._points >= _TOO_SLOW:
             self._points = _TOO_SLOW - 1  # A successful probe returns to inline syncs, until the next slow one.
         elif self._points:
@@ -81,21 +74,21 @@ class _Score:
 class DiskSync:
     """Runs the replica's blocking disk operations one at a time, and reports each sync's duration to `observe`.
 
-    `quick_seconds` and `bearable_seconds` are the thresholds for `is_quick` and `is_bearable`.
+    `quick_seconds` is the threshold for `is_quick`.
     """
 
     def __init__(
         self,
         observe: Callable[[float], None],
         quick_seconds: float = INLINE_SYNC_SECONDS,
-        bearable_seconds: float = SINGLE_CLIENT_SYNC_SECONDS,
         processor_waits: ProcessorWaits | None = None,
     ) -> None:
         self._processor_waits = processor_waits or ProcessorWaits()
         self._observe = observe
-        self._quick = _Score(quick_seconds, _SLOW_FOR_MANY)
-        self._bearable = _Score(bearable_seconds, _SLOW_FOR_ONE)
+        self._quick = _Score(quick_seconds)
         self._until_probe = 0
+        #: The duration of the thread's last operation.
+        self._thread_seconds = 0.0
         self._work: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._worker: threading.Thread | None = None
         #: Whether a task is waiting for the thread, and the signal that the thread has finished.
@@ -108,12 +101,7 @@ class DiskSync:
     @property
     def is_quick(self) -> bool:
         """Whether the next sync should run inline."""
-        return self._quick.is_quick or self._until_probe <= 0
-
-    @property
-    def is_bearable(self) -> bool:
-        """Whether the next sync should run inline if only one client would be delayed."""
-        return self._bearable.is_quick or self._until_probe <= 0
+        return self._quick.is_quick or (self._until_probe <= 0 and self._thread_seconds < self._quick.quick_seconds)
 
     def sync_inline(self, sync: Callable[[], None]) -> None:
         """Run `sync` on the event loop and record its duration."""
@@ -129,7 +117,6 @@ class DiskSync:
             seconds = max(seconds - (self._processor_waits.seconds() - waited_seconds), 0.0)
         self._until_probe = SYNCS_BETWEEN_PROBES
         self._quick.note(seconds)
-        self._bearable.note(seconds)
 
     async def sync(self, sync: Callable[[], None]) -> None:
         """Run `sync` in the thread and record its duration."""
@@ -152,7 +139,7 @@ class DiskSync:
                 function()
             except BaseException as error:  # The waiting task raises it.
                 failure.append(error)
-            self._busy_since = 0.0
+            self._thread_seconds, self._busy_since = time.perf_counter() - self._busy_since, 0.0
             try:
                 token.run_sync_soon(trio.lowlevel.reschedule, task)
             except trio.RunFinishedError:

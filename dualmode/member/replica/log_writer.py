@@ -1,20 +1,23 @@
 """The single owner of the write-ahead log, which appends, syncs, starts segments and waits for disk space.
 
-Raft's decisions are durable before anything acts on them. A change of the commit index alone is deferred to the next
-batch, because recovery does not need it.
+The replica submits Raft's writes and continues with other work. They are performed in order, one sync at a time, and
+all that were submitted during one sync share the next. Each write carries the messages that vouch for it, such as votes
+and acknowledgements, and releases them only once it is durable.
 
-The exception is a commit index that commits a membership change. A removed member cannot confirm the commit again, so
-the remaining one of two members, if killed before writing it, would wait for the other's vote forever.
+A change of the commit index alone is deferred to the next write, because recovery does not need it. The exception is a
+commit index that commits a membership change. A removed member cannot confirm the commit again, so the remaining one of
+two members, if killed before writing it, would wait for the other's vote forever.
 
-The replica and the log compactor share a lock, so nothing touches the log while a sync is in progress.
+The writer's task and the log compactor share a lock, so nothing touches the log while a sync is in progress.
 """
 
 from __future__ import annotations
 
 import contextlib
-import sys
+from collections import deque
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 import trio
 
@@ -22,13 +25,46 @@ from dualmode import limits
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.environment import DiskSyncing
+from dualmode.member.replica.trace import Trace
 from dualmode.peer.codec import encode_conf_state
-from dualmode.raft import Entry, EntryType, HardState, MemoryStorage, Ready, Snapshot
+from dualmode.raft import Entry, EntryType, HardState, MemoryStorage, Message, Ready, Snapshot
 from dualmode.runtime import log
+from dualmode.runtime.waking import Signal, WakeUp
 from dualmode.storage.raft_entries import drop_cached_encodings
 from dualmode.storage.wal import WriteAheadLog
 
+#: Further writes are merged into one until it holds this much entry data. Encoding it occupies the event loop.
+MERGED_WRITE_BYTES: Final = 4 * 1024 * 1024
+
 _log = log.get("replica")
+
+
+class LogWrite:
+    """The entries and hard state of one or more Readys, and the `responses` to deliver once they are durable."""
+
+    __slots__ = ("entries", "hard_state", "is_appended", "must_sync", "responses", "trace")
+
+    def __init__(
+        self, entries: list[Entry], hard_state: HardState | None, must_sync: bool, responses: list[Message]
+    ) -> None:
+        self.entries = entries
+        self.hard_state = hard_state
+        self.must_sync = must_sync
+        self.responses = responses
+        #: Whether it is in the log's file, and only its sync remains.
+        self.is_appended = False
+        self.trace = Trace()
+
+    def absorb(self, later: LogWrite) -> None:
+        """Merge the next write into this one. Its entries replace any from the first of their indexes on."""
+        if later.entries:
+            if self.entries:
+                del self.entries[max(later.entries[0].index - self.entries[0].index, 0) :]
+            self.entries += later.entries
+        if later.hard_state is not None:
+            self.hard_state = later.hard_state
+        self.must_sync = self.must_sync or later.must_sync
+        self.responses += later.responses
 
 
 class LogWriter:
@@ -53,15 +89,19 @@ class LogWriter:
             wal.disable_sync()
         self._full_retry_seconds = full_retry_seconds
         self._lock = trio.Lock()
-        #: The hard state that has not been written yet. Only a new commit index stays here for long.
+        #: The submitted writes that are not durable yet. Only the first can be in progress.
+        self._queue: deque[LogWrite] = deque()
+        #: The completed writes, whose responses the replica has to deliver.
+        self.written: list[LogWrite] = []
+        #: The number of calls of `tick` during which a write was waiting and none has completed.
+        self.waiting_ticks = 0
+        self._wake = WakeUp()
+        self._completed = Signal()
+        #: A hard state that only advances the commit index over durable entries, and awaits the next write.
         self._unsaved: HardState | None = None
-        #: Whether there are entries or a snapshot that have not been written yet.
-        self._is_behind = False
         #: Whether the last write failed for lack of disk space.
         self._is_disk_full = False
-        #: Whether `write_now` has appended a Ready and left the rest to `write`.
-        self._owes_sync = False
-        #: The indexes of the membership changes in the log that no written commit index covers.
+        #: The indexes of the submitted membership changes that no submitted commit index covers.
         self._changes = _uncommitted_changes(storage)
 
     @property
@@ -69,77 +109,69 @@ class LogWriter:
         """The number of bytes written to the log since the start."""
         return self._wal.written_bytes
 
+    def is_durable(self, term: int, vote: int) -> bool:
+        """Return whether `term` and `vote` are those on disk."""
+        state = self._storage.hard_state
+        return state.term == term and state.vote == vote
+
     def settles_change(self, ready: Ready) -> bool:
-        """Return whether `ready` commits a membership change, and so must be synced before its messages are sent."""
-        return bool(self._changes) and ready.hard_state is not None and ready.hard_state.commit >= self._changes[0]
-
-    def write_now(self, ready: Ready, has_single_client: bool) -> bool:
-        """Persist `ready` on the event loop if that is expected to be quick. If this returns False, call `write`.
-
-        `has_single_client` means that no other client would be delayed, which makes a longer sync acceptable.
-        """
-        settles_change = self.settles_change(ready)
-        if not ready.entries and not ready.must_sync and not settles_change:
-            self._take_state(ready)
-            return True
-        disk = self._disk_sync
-        if self._lock.locked() or not (disk.is_quick or (has_single_client and disk.is_bearable)):
+        """Note the membership changes in `ready`, and return whether it commits one. Call this for every Ready."""
+        changes, entries = self._changes, ready.entries
+        if entries:
+            found = _changes(entries)
+            if found or changes:
+                changes = self._changes = [index for index in changes if index < entries[0].index] + found
+        if not changes or ready.hard_state is None or ready.hard_state.commit < changes[0]:
             return False
-        self._take_state(ready)
-        must_sync = self._append(ready.entries)
-        if must_sync is None:
-            return False
-        if self._wal.is_full:  # Starting the next segment is slow, so `write` does it.
-            self._owes_sync = True
-            return False
-        if (must_sync or settles_change) and self._fsync:
-            try:
-                disk.sync_inline(self._wal.sync)
-            except NoSpaceError as error:  # Some file systems report a full disk only now.
-                self._log_disk_space(error)
-                self._owes_sync = True
-                return False
-        self._keep(ready.entries)
+        self._changes = [index for index in changes if index > ready.hard_state.commit]
         return True
 
-    async def write(self, ready: Ready) -> None:
-        """Persist `ready`, waiting for the disk and, for as long as it takes, for free space on it."""
-        settles_change, is_appended = self.settles_change(ready), self._owes_sync
-        self._owes_sync = False
-        if not is_appended:
-            self._take_state(ready)
-        if not ready.entries and not ready.must_sync and not settles_change:
-            return
-        if self._lock.locked():
-            await self._lock.acquire()
+    def submit(self, write: LogWrite) -> None:
+        """Queue `write`, which appears in `written` once it is durable. On a quick disk it is so on return."""
+        if not self._queue and self._write_inline(write):
+            self._complete(write)
         else:
-            self._lock.acquire_nowait()
+            self._queue.append(write)
+            self._wake.set()
+
+    def tick(self) -> None:
+        """Advance `waiting_ticks`."""
+        if self._queue:
+            self.waiting_ticks += 1
+
+    async def drain(self) -> None:
+        """Wait until all submitted writes are durable."""
+        while self._queue:
+            await self._completed.wait()
+
+    async def run(self, on_written: Callable[[], None]) -> None:
+        """Perform the queued writes until cancelled, calling `on_written` after each. Raises `StorageError`."""
+        queue = self._queue
         try:
-            must_sync = True if is_appended else self._append(ready.entries)
-            while must_sync is None:
-                await trio.sleep(self._full_retry_seconds)
-                must_sync = self._append(ready.entries)
-            if (must_sync or settles_change) and self._fsync:
-                await self._sync()
-            if self._wal.is_full:
-                await self._rotate()
+            while True:
+                await self._wake.wait()
+                while queue:
+                    await self._write_first()
+                    self._complete(queue.popleft())
+                    self._completed.set()
+                    on_written()
         finally:
-            self._lock.release()
-        self._keep(ready.entries)
+            with contextlib.suppress(StorageError):
+                self._wal.append([], self._unsaved)
 
     async def install(self, ready: Ready, snapshot: Snapshot) -> None:
-        """Durably restart the log after a snapshot from the leader, waiting for disk space if necessary."""
-        self._take_state(ready)
+        """Durably restart the log after a snapshot from the leader, waiting for disk space. Call `drain` first."""
+        assert not self._queue, "earlier writes must precede the snapshot"
         metadata = snapshot.metadata
         record = partial(self._wal.save_snapshot, metadata.index, metadata.term, encode_conf_state(metadata.conf_state))
         async with self._lock:
             # A snapshot record is valid only once a later hard state has committed its index.
             await self._retry_while_full(record)
-            await self._retry_while_full(partial(self._wal.append, ready.entries, self._unsaved))
-            self._unsaved, self._is_behind = None, False
+            await self._retry_while_full(partial(self._wal.append, ready.entries, ready.hard_state))
+            self._unsaved = None
             await self._retry_while_full(self._wal.sync)
         self._storage.apply_snapshot(Snapshot(b"", metadata))
-        self._keep(ready.entries)
+        self._keep(ready.entries, ready.hard_state)
 
     async def mark_snapshot(self, index: int, term: int) -> None:
         """Durably record that the store has flushed everything up to `index`.
@@ -154,14 +186,52 @@ class LogWriter:
         async with self._lock:
             await self._disk_sync.run(partial(self._wal.release, index, segments_kept))
 
-    def close(self) -> None:
-        """Write the latest commit index, ignoring failures.
+    def _write_inline(self, write: LogWrite) -> bool:
+        """Perform `write` on the event loop if that is expected to be quick, and return whether it is complete."""
+        if not write.must_sync:
+            return True
+        if self._lock.locked() or not self._disk_sync.is_quick or not self._append(write):
+            return False
+        if self._wal.is_full:  # Starting the next segment is slow.
+            return False
+        if self._fsync:
+            try:
+                self._disk_sync.sync_inline(self._wal.sync)
+            except NoSpaceError as error:  # Some file systems report a full disk only now.
+                self._log_disk_space(error)
+                return False
+        return True
 
-        It is skipped if entries are unwritten, because it would then mark other entries at their indexes as committed.
-        """
-        if self._unsaved is not None and not self._is_behind:
-            with contextlib.suppress(StorageError):
-                self._append([])
+    async def _write_first(self) -> None:
+        """Make the first write durable, waiting for the disk and, for as long as it takes, for free space on it."""
+        write = self._queue[0]
+        if not write.must_sync:
+            return
+        if self._lock.locked():
+            await self._lock.acquire()
+        else:
+            self._lock.acquire_nowait()
+        try:
+            if not write.is_appended:
+                self._merge_into_first()
+                while not self._append(write):  # noqa: ASYNC110 - nothing signals that space has been freed
+                    await trio.sleep(self._full_retry_seconds)
+            if self._fsync:
+                await self._sync()
+            if self._wal.is_full:
+                await self._rotate()
+        finally:
+            self._lock.release()
+
+    def _merge_into_first(self) -> None:
+        queue = self._queue
+        first = queue.popleft()
+        size_bytes = _data_bytes(first.entries)
+        while queue and size_bytes < MERGED_WRITE_BYTES:
+            later = queue.popleft()
+            size_bytes += _data_bytes(later.entries)
+            first.absorb(later)
+        queue.appendleft(first)
 
     async def _sync(self) -> None:
         while True:
@@ -178,36 +248,37 @@ class LogWriter:
                     self._log_disk_space(None)
                 return
 
-    def _keep(self, entries: list[Entry]) -> None:
-        """Add written entries to Raft's in-memory storage, and drop their cached encoding."""
-        self._storage.append(entries)
-        drop_cached_encodings(entries)
-        found = _changes(entries)
-        if found or self._changes:
-            commit, first = self._storage.hard_state.commit, entries[0].index if entries else sys.maxsize
-            self._changes = [index for index in self._changes if commit < index < first] + found
+    def _complete(self, write: LogWrite) -> None:
+        if write.must_sync:
+            write.trace.step("wrote and synced the log")
+        elif write.hard_state is not None:
+            self._unsaved = write.hard_state
+        self._keep(write.entries, write.hard_state)
+        self.waiting_ticks = 0
+        self.written.append(write)
 
-    def _take_state(self, ready: Ready) -> None:
-        if ready.hard_state is not None:
-            self._storage.set_hard_state(ready.hard_state)
-            self._unsaved = ready.hard_state
-        if ready.entries or ready.snapshot is not None:
-            self._is_behind = True
+    def _keep(self, entries: list[Entry], hard_state: HardState | None) -> None:
+        """Add what was written to Raft's in-memory storage, and drop the cached encoding of the entries."""
+        if entries:
+            self._storage.append(entries)
+            drop_cached_encodings(entries)
+        if hard_state is not None:
+            self._storage.set_hard_state(hard_state)
 
-    def _append(self, entries: list[Entry]) -> bool | None:
-        """Append `entries` and the unsaved hard state. Return whether a sync is needed, or None if the disk is full.
+    def _append(self, write: LogWrite) -> bool:
+        """Append `write` to the log's file, and return False if the disk is full.
 
         On a full disk, the entries stay in Raft's memory and are appended later, so their requests may time out.
         """
         try:
-            must_sync = self._wal.append(entries, self._unsaved)
+            self._wal.append(write.entries, self._unsaved if write.hard_state is None else write.hard_state)
         except NoSpaceError as error:
             self._log_disk_space(error)
-            return None
+            return False
         if self._is_disk_full:
             self._log_disk_space(None)
-        self._unsaved, self._is_behind = None, False
-        return must_sync
+        self._unsaved, write.is_appended = None, True
+        return True
 
     def _log_disk_space(self, error: NoSpaceError | None) -> None:
         if error is None:
@@ -235,6 +306,10 @@ class LogWriter:
             _log.error(
                 "no disk space for a new write-ahead log segment: continuing with the current one", error=str(error)
             )
+
+
+def _data_bytes(entries: list[Entry]) -> int:
+    return sum([len(entry.data) for entry in entries])
 
 
 def _changes(entries: list[Entry]) -> list[int]:

@@ -47,6 +47,7 @@ def make_node(
         max_inflight_messages=512,
         check_quorum=True,
         pre_vote=pre_vote,
+        async_storage_writes=True,
         requester_confirms_read=True,
     )
     return RawNode(config, storage, _RaftLogger(), random_timeout)

@@ -1,12 +1,17 @@
 """The replica, which drives the Raft node: it proposes, persists, sends, applies and responds.
 
-Work is processed at the end of each round of socket reads, in the poller's callback. The proposals of a round form one
-batch, with one WAL write, one sync and one store write. A batch that has to wait (for a slow or full disk, a snapshot,
-or a long backlog) is completed by the replica's task while the next batch gathers. Nothing else in the member touches
-the Raft node, the tail of the log or an open store batch.
+Work is processed at the end of each round of socket reads, in the poller's callback. Log writes are asynchronous: while
+one is being synced, messages are handled, reads are confirmed and earlier entries are applied. Nothing else in the
+member touches the Raft node or an open store batch.
 
-Safety depends on the order within a batch. A follower acknowledges entries only once they are on its disk. A leader may
-send them while it writes, because its own copy counts only after the write (Raft thesis, section 10.2.1).
+Safety rests on four rules:
+
+- A vote or an acknowledgement, including a leader's own, is released only by the write that makes it durable. A leader
+  may therefore send entries while it writes them (Raft thesis, section 10.2.1).
+- No message is sent while a new term or vote is not durable. A candidate could otherwise win a term, forget it in a
+  crash, and win it again with other entries.
+- An entry is applied only once it is in this member's durable log, so the store never gets ahead of the log.
+- A snapshot and the commit of a membership change wait for all writes, and nothing else is processed meanwhile.
 """
 
 from __future__ import annotations
@@ -25,7 +30,7 @@ from dualmode.member.replica.applying import ApplyScheduler, BatchApplier
 from dualmode.member.replica.free_space import FreeSpace
 from dualmode.member.replica.large_deletions import LargeDeletions
 from dualmode.member.replica.leadership import Leadership
-from dualmode.member.replica.log_writer import LogWriter
+from dualmode.member.replica.log_writer import LogWrite, LogWriter
 from dualmode.member.replica.peer_messages import PeerMessages
 from dualmode.member.replica.peers import Peers
 from dualmode.member.replica.pending_requests import PendingRequests
@@ -33,11 +38,11 @@ from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.replica.trace import Trace, log_slow
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.state.applier import Applier
-from dualmode.member.state.cluster.conf_changes import changes_members
 from dualmode.member.state.requests import is_key_value_request
 from dualmode.raft import (
     ConfState,
     Entry,
+    Message,
     ProgressState,
     ProposalDropped,
     RawNode,
@@ -58,29 +63,24 @@ LATE_HEARTBEAT_LOG_SECONDS: Final = 60.0
 #: The interval between checks of free disk space. It is short because a disk can fill quickly.
 FREE_SPACE_CHECK_SECONDS: Final = 0.2
 
-#: WAL writes without a read from a second client connection, after which a single client is assumed.
-WRITES_UNTIL_SINGLE_CLIENT: Final = 16
-#: A write of more entries than this serves concurrent requests, even if they share a connection.
-_SINGLE_CLIENT_ENTRIES: Final = 2
-
-#: When the messages of a Ready may be sent.
-_BEFORE_WRITE: Final = 0
-_AFTER_WRITE: Final = 1
-_AFTER_APPLY: Final = 2
+#: A member whose disk has completed no write for this many election timeouts falls silent until it does. The other
+#: members then replace it as their leader, and the messages that wait for its disk stop accumulating.
+STALLED_DISK_ELECTION_TIMEOUTS: Final = 1.5
 
 _log = log.get("replica")
 
 
-class _Batch:
-    """A Ready and the progress of its handling."""
+class _BlockedReady:
+    """A Ready that the replica's task has to complete.
 
-    __slots__ = ("is_written", "ready", "send_stage", "trace")
+    `responses` are those of its write, which has not been submitted yet. They are None if only applying remains.
+    """
 
-    def __init__(self, ready: Ready, send_stage: int) -> None:
+    __slots__ = ("ready", "responses")
+
+    def __init__(self, ready: Ready, responses: list[Message] | None) -> None:
         self.ready = ready
-        self.send_stage = send_stage
-        self.trace = Trace()
-        self.is_written = False
+        self.responses = responses
 
 
 class LateHeartbeats:
@@ -168,15 +168,14 @@ class Replica:
             store, self._batches, pending.reads, counters, flusher, large_deletions, on_applied
         )
         self._slow_apply_seconds = slow_apply_seconds
-        #: The batch that the task has to complete, because it involves waiting. Nothing else is processed until then.
-        self._blocked: _Batch | None = None
+        #: The Ready that the task has to complete, because it involves waiting. Nothing else is processed until then.
+        self._blocked: _BlockedReady | None = None
+        self._stalled_ticks = round(STALLED_DISK_ELECTION_TIMEOUTS * node.core.config.election_ticks)
         #: Whether `_process_inline` may process: true while `run` is running and nothing has failed.
         self._is_running = False
         #: An exception from `_process_inline`, which the task raises.
         self._error: Exception | None = None
         self._applied_term = store.applied_term
-        self._client_switches = 0
-        self._writes_until_single_client = 0
         self._round_callback: Callable[[], None] = self._process_inline
         self._wake = WakeUp()
         #: The interface for the peer transport.
@@ -258,10 +257,14 @@ class Replica:
         # A property, because compiled code would enforce mypy's narrowing of `_blocked` across calls that change it.
         return self._blocked is not None
 
+    @property
+    def _is_stalled(self) -> bool:
+        return self._log_writer.waiting_ticks > self._stalled_ticks
+
     def _process_inline(self) -> None:
         """Process pending work in the calling task, and wake the replica's own task only for what is left."""
         if not self._is_running or self._is_blocked:
-            return  # The task looks for work when it starts and when it has completed the blocked batch.
+            return  # The task looks for work when it starts and when it has completed the blocked Ready.
         try:
             self._process()
         except Exception as error:  # A polling callback must not raise.
@@ -275,6 +278,7 @@ class Replica:
         """Drive consensus until cancelled. Raises `StorageError` if the disk fails."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._tick)
+            nursery.start_soon(self._log_writer.run, self._wake.set)
             nursery.start_soon(self.peer_messages.run)
             try:
                 # The node does not know that it is a voter until the committed entries have been applied.
@@ -291,7 +295,7 @@ class Replica:
                     await self._wake.wait()
             finally:
                 self._is_running = False
-                self._stop()
+                self.pending.stop()
 
     async def _work(self) -> None:
         """Process pending work, including the steps that involve waiting."""
@@ -306,7 +310,11 @@ class Replica:
             await self._prepare()
 
     def _has_work(self) -> bool:
-        if self.applying.large_deletions.is_preparing or self._ticks_due or self.peer_messages.has_arrived:
+        if self.applying.large_deletions.is_preparing or self._log_writer.written:
+            return True
+        if self._is_stalled:
+            return False
+        if self._ticks_due or self.peer_messages.has_arrived:
             return True
         return self.leadership.takes_proposals and (self.pending.has_work or self._may_change_members)
 
@@ -322,12 +330,15 @@ class Replica:
             # so catching up would start a needless election.
             self._ticks_due = max(self._ticks_due, 1)
             self.leadership.tick()
+            self._log_writer.tick()
             self._process_inline()
 
     # --- The write path ----------------------------------------------------------------------------------------
 
     def _process(self) -> None:
         """Feed Raft the ticks, messages and requests that have gathered, and handle the result as far as possible."""
+        if self._is_stalled:
+            return
         if self._ticks_due:
             self._ticks_due -= 1
             now, before = trio.current_time(), self._ticked_at
@@ -375,99 +386,103 @@ class Replica:
             self.leadership.refused()
 
     def _handle_readies(self) -> None:
-        """Persist, send and apply until Raft has nothing left or a batch has to wait."""
+        """Persist, send and apply until Raft has nothing left or a Ready has to wait."""
         node, reads = self.node, self.pending.reads
         while True:
+            if self._log_writer.written:
+                self._deliver_written()
             if reads.has_unconfirmed:
                 self._request_read_index()
             if not node.has_ready():
                 return
-            batch = self._begin(node.ready())
-            if not self._complete_now(batch):
-                self._blocked = batch
+            self._blocked = self._handle(node.ready())
+            if self._is_blocked:
                 return
 
-    def _begin(self, ready: Ready) -> _Batch:
-        if ready.hard_state is not None and ready.hard_state.term != self.applier.headers.term:
-            self.applier.headers.term = ready.hard_state.term
-        if self.node.state is StateType.LEADER:
-            stage = _AFTER_WRITE if self._log_writer.settles_change(ready) else _BEFORE_WRITE
-        else:
-            # A vote or an acknowledgement must not be sent before a change of the voters has been applied.
-            stage = (
-                _AFTER_APPLY if ready.committed_entries and changes_members(ready.committed_entries) else _AFTER_WRITE
-            )
-        batch = _Batch(ready, stage)
-        if stage == _BEFORE_WRITE:
-            self._send(batch)
-        return batch
-
-    def _complete_now(self, batch: _Batch) -> bool:
-        """Complete `batch` without waiting. If this returns False, `_complete_blocked` continues it."""
-        ready = batch.ready
-        if ready.snapshot is not None or not self._log_writer.write_now(ready, self._has_single_client(ready)):
-            return False
-        self._after_write(batch)
-        if ready.committed_entries and not self.applying.apply_now(ready.committed_entries):
-            return False
-        self._finish(batch, None)
-        return True
+    def _handle(self, ready: Ready) -> _BlockedReady | None:
+        """Handle `ready` without waiting, and return what is left for the replica's task."""
+        node, writer, state = self.node, self._log_writer, ready.hard_state
+        if state is not None and state.term != self.applier.headers.term:
+            self.applier.headers.term = state.term
+        responses = ready.take_responses()
+        for read in ready.read_states:
+            self.pending.reads.on_index(read.context, read.index)
+        if writer.settles_change(ready) or ready.snapshot is not None:
+            return _BlockedReady(ready, ready.messages + responses)
+        if not writer.is_durable(node.term, node.vote):
+            responses = ready.messages + responses
+        elif ready.messages:
+            self._send(ready.messages, state is not None, node.state is StateType.LEADER and _only_commits_keys(ready))
+        if ready.read_states:
+            self.applying.serve_reads()
+        if responses or state is not None or ready.entries:
+            writer.submit(LogWrite(ready.entries, state, ready.must_sync, responses))
+            if writer.written:
+                self._deliver_written()
+        entries = ready.committed_entries
+        if entries:
+            trace = Trace()
+            if not self.applying.apply_now(entries):
+                return _BlockedReady(ready, None)
+            self._note_applied(entries, None, trace)
+        self._note_leadership()
+        return None
 
     async def _complete_blocked(self) -> None:
-        batch = self._blocked
-        assert batch is not None
-        ready = batch.ready
-        if not batch.is_written:
-            if ready.snapshot is not None:
-                self.pending.waiting.note_snapshot()
-                await self.install(ready, ready.snapshot)
-                self.node.resume_applying()  # The snapshot includes any entry that was being prepared.
-            else:
-                await self._log_writer.write(ready)
-            self._after_write(batch)
-        applied = await self.applying.apply_all(ready.committed_entries) if ready.committed_entries else None
-        self._finish(batch, applied)
+        blocked = self._blocked
+        assert blocked is not None
+        ready = blocked.ready
+        if blocked.responses is not None:
+            await self._write_and_wait(ready, blocked.responses)
+            self.applying.serve_reads()
+        if ready.committed_entries:
+            trace = Trace()
+            self._note_applied(ready.committed_entries, await self.applying.apply_all(ready.committed_entries), trace)
+        self._note_leadership()
         self._blocked = None
 
-    def _has_single_client(self, ready: Ready) -> bool:
-        """Return whether blocking the event loop to write `ready` would delay no client other than its own."""
-        if not ready.entries:
-            return False
-        if self._flusher.client_switches != self._client_switches or len(ready.entries) > _SINGLE_CLIENT_ENTRIES:
-            self._client_switches = self._flusher.client_switches
-            self._writes_until_single_client = WRITES_UNTIL_SINGLE_CLIENT
-        elif self._writes_until_single_client:
-            self._writes_until_single_client -= 1
-        return not self._writes_until_single_client
+    async def _write_and_wait(self, ready: Ready, responses: list[Message]) -> None:
+        """Make `ready` and all earlier writes durable, and deliver their responses."""
+        writer = self._log_writer
+        if ready.snapshot is None:
+            writer.submit(LogWrite(ready.entries, ready.hard_state, True, responses))
+        await writer.drain()
+        self._deliver_written()
+        if ready.snapshot is not None:
+            self.pending.waiting.note_snapshot()
+            await self.install(ready, ready.snapshot)
+            self.node.resume_applying()  # The snapshot includes any entry that was being prepared.
+            self._send(self.node.report_written(responses), True, False)
 
-    def _after_write(self, batch: _Batch) -> None:
-        ready = batch.ready
-        batch.is_written = True
-        if ready.must_sync or ready.snapshot is not None:
-            batch.trace.step("wrote and synced the log")
-        if batch.send_stage == _AFTER_WRITE:
-            self._send(batch)
-        if ready.read_states:
-            for state in ready.read_states:
-                self.pending.reads.on_index(state.context, state.index)
-            self.applying.serve_reads()
+    def _deliver_written(self) -> None:
+        """Deliver the votes and acknowledgements of the writes that have become durable."""
+        writes, self._log_writer.written = self._log_writer.written, []
+        to_peers: list[Message] = []
+        commit_moved = False
+        for write in writes:
+            if write.responses:
+                to_peers += self.node.report_written(write.responses)
+            commit_moved = commit_moved or write.hard_state is not None
+            if write.must_sync:
+                self._warn_if_slow(write.trace, len(write.entries), 0)
+        if to_peers:
+            self._send(to_peers, commit_moved, False)
 
-    def _finish(self, batch: _Batch, applied: int | None) -> None:
-        """Report `batch` to Raft as done; with `applied`, its committed entries only up to that index."""
-        ready, trace = batch.ready, batch.trace
-        if batch.send_stage == _AFTER_APPLY:
-            self._send(batch)
+    def _note_applied(self, entries: list[Entry], applied: int | None, trace: Trace) -> None:
+        """Report `entries` to Raft as applied; with `applied`, only up to that index."""
         trace.step("applied and responded")
-        self.node.advance(ready, applied)
-        self._note_leadership()
+        self.node.report_applied(entries, applied)
+        self._warn_if_slow(trace, 0, len(entries))
+
+    def _warn_if_slow(self, trace: Trace, entries_written: int, entries_applied: int) -> None:
         if trace.took_seconds() > self._slow_apply_seconds:
             self.counters.slow_applies += 1
             log_slow(
                 _log,
                 trace.took_seconds(),
                 self._slow_apply_seconds,
-                entries_written=len(ready.entries),
-                entries_applied=len(ready.committed_entries),
+                entries_written=entries_written,
+                entries_applied=entries_applied,
                 steps=trace.lines(),
             )
 
@@ -496,16 +511,9 @@ class Replica:
                 self._wake.set()
         await trio.lowlevel.checkpoint()
 
-    def _send(self, batch: _Batch) -> None:
-        ready = batch.ready
-        if not ready.messages:
-            return
-        self._flusher.is_gathering = True
-        # Only a leader sends before it writes. Followers check calls against their own users, tokens and leases, so
-        # they learn of such changes immediately.
-        may_delay = batch.send_stage == _BEFORE_WRITE and _only_write_keys(ready.committed_entries)
-        self.peer_messages.send(ready.messages, ready.hard_state is not None, may_delay)
-        self._flusher.flush()
+    def _send(self, messages: list[Message], commit_moved: bool, may_delay: bool) -> None:
+        with self._flusher:
+            self.peer_messages.send(messages, commit_moved, may_delay)
 
     @property
     def _may_change_members(self) -> bool:
@@ -537,11 +545,13 @@ class Replica:
         connected = sum(active is not None and active <= since for active in others)
         return connected + 1 > len(voters) // 2
 
-    def _stop(self) -> None:
-        """Write the final commit index and fail all waiting requests."""
-        self._log_writer.close()
-        self.pending.stop()
 
+def _only_commits_keys(ready: Ready) -> bool:
+    """Return whether all entries that `ready` commits are key-value writes, of which followers may learn later.
 
-def _only_write_keys(entries: list[Entry]) -> bool:
+    Followers check calls against their own users, tokens and leases, so they learn of other changes immediately.
+    """
+    entries, state = ready.committed_entries, ready.hard_state
+    if state is not None and (not entries or entries[-1].index < state.commit):
+        return False  # Some of them are not in this member's durable log yet.
     return all(is_key_value_request(entry.data) for entry in entries)

@@ -56,3 +56,21 @@ def test_waiting_for_a_processor_does_not_make_the_disk_slow(processor_wait_seco
         disk.sync_inline(lambda: None)
     disk.close()
     assert disk.is_quick == is_quick
+
+
+@pytest.mark.parametrize(("sync_seconds", "is_quick"), [(0.0, True), (0.008, False)])
+async def test_a_slow_disk_is_tried_inline_only_once_the_thread_finds_it_fast(monkeypatch, sync_seconds, is_quick):
+    now = 1.0
+
+    def sync_for(seconds):
+        nonlocal now
+        now += seconds
+
+    monkeypatch.setattr("time.perf_counter", lambda: now)
+    disk = DiskSync(lambda _: None, processor_waits=SimpleNamespace(seconds=lambda: 0.0, close=lambda: None))
+    while disk.is_quick:
+        disk.sync_inline(lambda: sync_for(0.008))
+    for _ in range(disk_sync.SYNCS_BETWEEN_PROBES):
+        await disk.sync(lambda: sync_for(sync_seconds))
+    disk.close()
+    assert disk.is_quick == is_quick

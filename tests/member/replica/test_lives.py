@@ -213,7 +213,7 @@ async def test_no_other_log_operation_overlaps_a_sync(tmp_path: Path) -> None:
     class Slow:
         """A disk whose syncs are slow and run in a thread."""
 
-        is_quick = is_bearable = False
+        is_quick = False
 
         def __init__(self, observe: object) -> None: ...
 

@@ -1,53 +1,80 @@
-"""Closing the log writer while a write is incomplete."""
+"""What the log writer leaves in the log."""
 
 from __future__ import annotations
 
 import contextlib
 from pathlib import Path
 
+import pytest
 import trio
 
 from dualmode.member.replica.disk_sync import DiskSync
-from dualmode.member.replica.log_writer import LogWriter
+from dualmode.member.replica.log_writer import LogWrite, LogWriter
 from dualmode.raft import Entry, EntryType, HardState, MemoryStorage, Ready
 from dualmode.storage.wal import WriteAheadLog
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage
 
 
+@contextlib.asynccontextmanager
+async def running_writer(directory: Path):
+    wal, disk_sync = WriteAheadLog.create(directory, b"metadata", 10_000), DiskSync(lambda _: None)
+    writer = LogWriter(wal, MemoryStorage(), disk_sync, fsync=True)
+    with contextlib.closing(disk_sync), contextlib.closing(wal):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(writer.run, lambda: None)
+            yield writer
+            nursery.cancel_scope.cancel()
+
+
+def write_of(term: int, indexes: list[int], commit: int) -> LogWrite:
+    return LogWrite([Entry(term=term, index=index) for index in indexes], HardState(term, 0, commit), bool(indexes), [])
+
+
+def recovered(directory: Path):
+    wal, found = WriteAheadLog.open(directory)
+    wal.close()
+    return [(entry.index, entry.term) for entry in found.entries], found.hard_state
+
+
 async def test_a_writer_stopped_early_does_not_commit_unwritten_entries(tmp_path: Path) -> None:
-    wal = WriteAheadLog.create(tmp_path / "wal", b"metadata", 10_000)
-    disk_sync = DiskSync(lambda _: None)
-    writer = LogWriter(wal, MemoryStorage(), disk_sync, fsync=True)
-    await writer.write(Ready(entries=[Entry(term=1, index=1)], hard_state=HardState(1, 0, 0), must_sync=True))
-    async with writer._lock:
-        with trio.move_on_after(0):
-            await writer.write(Ready(entries=[Entry(term=1, index=2)], hard_state=HardState(1, 0, 2), must_sync=True))
-    writer.close()
-    wal.close()
-    disk_sync.close()
-    wal, recovered = WriteAheadLog.open(tmp_path / "wal")
-    wal.close()
-    assert [entry.index for entry in recovered.entries] == [1]
-    assert recovered.hard_state == (1, 0, 0)
+    async with running_writer(tmp_path / "wal") as writer:
+        writer.submit(write_of(1, [1, 2], 0))
+        writer.submit(write_of(1, [], 1))
+        await writer.drain()
+        await writer._lock.acquire()
+        writer.submit(write_of(2, [2], 1))
+        writer.submit(write_of(2, [], 2))
+        await trio.testing.wait_all_tasks_blocked()
+    assert recovered(tmp_path / "wal") == ([(1, 1), (2, 1)], (1, 0, 1))
 
 
-async def test_a_membership_change_is_committed_in_the_log_before_it_is_applied(tmp_path: Path) -> None:
-    """Other commit indexes are written with the next batch."""
-    wal = WriteAheadLog.create(tmp_path / "wal", b"metadata", 10_000)
-    disk_sync = DiskSync(lambda _: None)
-    writer = LogWriter(wal, MemoryStorage(), disk_sync, fsync=True)
+@pytest.mark.parametrize(
+    ("first_replaced", "terms"), [(2, [1, 2]), (3, [1, 1, 2]), (4, [1, 1, 1, 2]), (5, [1, 1, 1, 1, 2])]
+)
+async def test_merged_writes_replace_entries_in_order(tmp_path: Path, first_replaced: int, terms: list[int]) -> None:
+    async with running_writer(tmp_path / "wal") as writer:
+        writer.submit(write_of(1, [1, 2], 0))
+        await writer.drain()
+        async with writer._lock:
+            writer.submit(write_of(1, [3, 4], 1))
+            writer.submit(write_of(2, [first_replaced], first_replaced))
+        await writer.drain()
+        assert len(writer.written) == 2
+    assert recovered(tmp_path / "wal") == (list(enumerate(terms, 1)), (2, 0, first_replaced))
+
+
+async def test_only_the_commit_of_a_membership_change_is_written_immediately(tmp_path: Path) -> None:
     entries = [Entry(term=1, index=1), Entry(EntryType.CONF_CHANGE, term=1, index=2), Entry(term=1, index=3)]
-    await writer.write(Ready(entries=entries, hard_state=HardState(1, 0, 0), must_sync=True))
     found = []
-    for commit in (1, 2, 3):
-        ready = Ready(hard_state=HardState(1, 0, commit))
-        settles = writer.settles_change(ready)
-        await writer.write(ready)
-        found.append((settles, committed(tmp_path / "wal")))
-    assert found == [(False, 0), (True, 2), (False, 2)]
-    wal.close()
-    disk_sync.close()
+    async with running_writer(tmp_path / "wal") as writer:
+        for commit in range(4):
+            ready = Ready(entries=[] if commit else entries, hard_state=HardState(1, 0, commit))
+            settles = writer.settles_change(ready)
+            writer.submit(LogWrite(ready.entries, ready.hard_state, settles or not commit, []))
+            await writer.drain()
+            found.append((settles, committed(tmp_path / "wal")))
+    assert found == [(False, 0), (False, 0), (True, 2), (False, 2)]
 
 
 def committed(directory: Path) -> int:

@@ -11,15 +11,13 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError, StorageError
-from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.peers import NoPeers
-from dualmode.member.replica.replica import WRITES_UNTIL_SINGLE_CLIENT
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.peer.member import Member
-from dualmode.raft import Message, MessageType
+from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.conftest import QUICK_DISK, StartMember, ask, read_round
 from tests.storage.wal.disk import TestedDisk, is_broken, no_room
@@ -119,51 +117,108 @@ async def test_writes_survive_a_restart(tmp_path: Path, start_member: StartMembe
         assert member.replica.node.core.log.term(committed) < member.replica.node.term
 
 
-@pytest.mark.parametrize(("is_watched", "way"), [(False, "inline"), (True, "thread")])
-async def test_a_slow_disk_is_synced_inline_for_a_single_client(
-    tmp_path: Path, start_member: StartMember, is_watched: bool, way: str
+class HeldDisk:
+    """A slow disk, each of whose syncs ends only when the test calls `finish_sync`."""
+
+    is_quick = False
+
+    def __init__(self) -> None:
+        self.environment = Environment(make_disk_sync=lambda observe: self)
+        self.is_holding = False
+        self._permits = trio.Semaphore(0)
+
+    async def finish_sync(self) -> None:
+        self._permits.release()
+        await trio.testing.wait_all_tasks_blocked()
+
+    async def sync(self, sync: Callable[[], None]) -> None:
+        if self.is_holding:
+            await self._permits.acquire()
+        sync()
+
+    async def run(self, function: Callable[[], object]) -> None:
+        function()
+
+    async def let_finish(self) -> None: ...
+
+    def close(self) -> None: ...
+
+
+async def put_and_settle(member: MemberServer) -> AwaitableReply:
+    put_from_read(member, reply := AwaitableReply())
+    await trio.testing.wait_all_tasks_blocked()
+    return reply
+
+
+async def add_learner(member: MemberServer) -> None:
+    added = AwaitableReply()
+    member.replica.pending.propose_change(add_change(1, Member(77, ("http://127.0.0.1:1",), is_learner=True)), added)
+    await added.result()
+
+
+async def test_writes_that_arrive_during_a_sync_share_the_next_one(tmp_path: Path, start_member: StartMember) -> None:
+    disk = HeldDisk()
+    async with start_member(tmp_path, environment=disk.environment) as member:
+        await ask(member, requests.PUT, PUT)
+        disk.is_holding, revision = True, member.store.revision
+        replies = [await put_and_settle(member) for _ in range(4)]
+        assert (member.store.revision, any(reply.is_over for reply in replies)) == (revision, False)
+        await disk.finish_sync()
+        assert [reply.is_over for reply in replies] == [True, False, False, False]
+        await disk.finish_sync()
+        assert all(reply.is_over for reply in replies)
+
+
+async def test_heartbeats_continue_during_a_sync_until_the_disk_counts_as_hung(
+    tmp_path: Path, start_member: StartMember, mock_clock: trio.testing.MockClock
 ) -> None:
-    ways: list[str] = []
+    disk, peers = HeldDisk(), Learners()
 
-    class Slow:
-        """A disk whose syncs are too slow to run inline while other clients are being served."""
+    async def heartbeats_within(seconds: float) -> int:
+        peers.sent.clear()
+        for _ in range(round(seconds * 10)):
+            mock_clock.jump(0.101)
+            await trio.testing.wait_all_tasks_blocked()
+        return sum(message.type is MessageType.HEARTBEAT for message in peers.sent)
 
-        is_quick = False
-        is_bearable = True
-
-        def __init__(self, observe: Callable[[float], None]) -> None:
-            self.disk = DiskSync(observe)
-            self.run, self.let_finish, self.close = self.disk.run, self.disk.let_finish, self.disk.close
-
-        def sync_inline(self, sync: Callable[[], None]) -> None:
-            ways.append("inline")
-            self.disk.sync_inline(sync)
-
-        async def sync(self, sync: Callable[[], None]) -> None:
-            ways.append("thread")
-            await self.disk.sync(sync)
-
-    async with start_member(tmp_path, environment=Environment(make_disk_sync=Slow)) as member:
-        for _ in range(WRITES_UNTIL_SINGLE_CLIENT + 2):
-            member.flusher.client_switches += 2 if is_watched or not member.flusher.client_switches else 0
-            reply = AwaitableReply()
-            put_from_read(member, reply)
-            await reply.result()
-    assert ways[-1] == way
-    assert ways[-3 - WRITES_UNTIL_SINGLE_CLIENT // 2] == "thread"  # It is not a single client at first.
+    async with start_member(tmp_path, environment=disk.environment, peers=peers) as member:
+        await add_learner(member)
+        disk.is_holding = True
+        reply = await put_and_settle(member)
+        assert await heartbeats_within(1) == 10
+        await heartbeats_within(1)
+        assert await heartbeats_within(1) == 0
+        await disk.finish_sync()
+        assert reply.is_over
+        assert await heartbeats_within(1) == 10
 
 
-def test_a_single_client_has_a_higher_slow_disk_threshold() -> None:
-    disk = DiskSync(lambda _: None, quick_seconds=0, bearable_seconds=60)
-    for _ in range(2):
-        disk.sync_inline(lambda: None)
-    assert (disk.is_quick, disk.is_bearable) == (False, True)
+async def test_a_follower_waits_for_the_sync_only_to_use_a_new_term_or_new_entries(
+    tmp_path: Path, start_member: StartMember
+) -> None:
+    disk, peers = HeldDisk(), Learners()
+    async with start_member(tmp_path, environment=disk.environment, peers=peers) as member:
+        await add_learner(member)
+        node, disk.is_holding = member.replica.node, True
+        term, index = node.term + 1, node.last_index
 
+        async def responses_to(kind: MessageType, **fields: Any) -> list[MessageType]:
+            peers.sent.clear()
+            member.replica.peer_messages.receive(Message(kind, to=node.id, sender=77, term=term, **fields))
+            await trio.testing.wait_all_tasks_blocked()
+            return [message.type for message in peers.sent]
 
-def test_a_mostly_slow_disk_exceeds_the_single_client_threshold() -> None:
-    disk = DiskSync(lambda _: None, quick_seconds=0, bearable_seconds=0)
-    for _ in range(15):
-        disk.sync_inline(lambda: None)
-    assert (disk.is_quick, disk.is_bearable) == (False, True)
-    disk.sync_inline(lambda: None)
-    assert (disk.is_quick, disk.is_bearable) == (False, False)
+        assert await responses_to(MessageType.HEARTBEAT) == []
+        await disk.finish_sync()
+        assert [message.type for message in peers.sent] == [MessageType.HEARTBEAT_RESPONSE]
+
+        entries = [Entry(term=term, index=index + 1)]
+        assert (
+            await responses_to(MessageType.APPEND, index=index, log_term=term - 1, entries=entries, commit=index + 1)
+            == []
+        )
+        assert await responses_to(MessageType.HEARTBEAT) == [MessageType.HEARTBEAT_RESPONSE]
+        assert member.store.applied_index == index
+        await disk.finish_sync()
+        assert (peers.sent[-1].type, peers.sent[-1].index) == (MessageType.APPEND_RESPONSE, index + 1)
+        assert member.store.applied_index == index + 1

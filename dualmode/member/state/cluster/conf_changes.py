@@ -76,11 +76,6 @@ def apply_conf_change(node: RawNode, membership: Membership, entry: Entry) -> Ap
     return AppliedChange(change.id, node.apply_conf_change(change, entry.index), error)
 
 
-def changes_members(entries: list[Entry]) -> bool:
-    """Return whether any of the entries is a membership change."""
-    return any(entry.type != EntryType.NORMAL for entry in entries)
-
-
 def _change_members(membership: Membership, change: ConfChange) -> RpcError | None:
     """Apply a change to the membership, or return the error that rejects it."""
     member_id = change.node_id

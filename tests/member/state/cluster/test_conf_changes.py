@@ -10,7 +10,6 @@ from dualmode.errors import RpcError
 from dualmode.member.state.cluster.conf_changes import (
     add_change,
     apply_conf_change,
-    changes_members,
     promote_change,
     remove_change,
     update_change,
@@ -157,12 +156,6 @@ def test_the_number_of_learners_is_limited(group: Group) -> None:
     assert group.apply(add_change(1, LEARNER))[0] is None
     more = Member(4, ("http://four:2380",), is_learner=True)
     assert group.apply(add_change(2, more)) == (errors.TOO_MANY_LEARNERS, ((1, 2), (3,)))
-
-
-def test_membership_change_entries_are_detected() -> None:
-    assert not changes_members([Entry(), Entry()])
-    assert changes_members([Entry(), Entry(EntryType.CONF_CHANGE)])
-    assert changes_members([Entry(EntryType.CONF_CHANGE_V2)])
 
 
 # --- Forcing a new cluster -----------------------------------------------------------------------------------
