@@ -110,6 +110,8 @@ class _Connection(asyncio.Protocol):
         if url.is_unix:
             unix_family()
             await self._loop.create_unix_connection(lambda: self, url.path)
+        elif not isinstance(self._loop, asyncio.BaseEventLoop):  # uvloop refuses `happy_eyeballs_delay`
+            await self._loop.create_connection(lambda: self, url.host, url.port)
         else:
             # Without a delay, an address that drops packets would keep the name's other addresses from being tried.
             await self._loop.create_connection(lambda: self, url.host, url.port, happy_eyeballs_delay=0.25)
