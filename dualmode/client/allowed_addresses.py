@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from dualmode.urls import Url, parse_url
 
 if TYPE_CHECKING:
-    from dualmode.api.etcdserverpb import MemberListResponse
+    from dualmode.api import etcdserverpb
 
 NO_LEADER: Final = "it has no leader"
 A_LEARNER: Final = "it is a learner"
@@ -135,7 +135,7 @@ def counts(requested: Sequence[str], advertised: Iterable[Sequence[str]]) -> boo
     return any(not set(requested).isdisjoint(one) for one in advertised)
 
 
-def own_urls(response: MemberListResponse) -> tuple[Url, ...]:
+def own_urls(response: etcdserverpb.MemberListResponse) -> tuple[Url, ...]:
     """Return the client URLs of the member that returned a member list."""
     members = {one.ID: one for one in response.members if one.ID}
     itself = members.get(response.header.member_id)

@@ -10,12 +10,14 @@ from dualmode.client.status import CallError
 from dualmode.errors import Code
 
 if TYPE_CHECKING:
-    from dualmode.api.etcdserverpb import MemberListResponse
+    from dualmode.api import etcdserverpb
     from dualmode.client.core.link import Link
     from dualmode.urls import Url
 
 
-async def may_follow(link: Link, reached: Url, response: MemberListResponse, timeout_seconds: float) -> bool:
+async def may_follow(
+    link: Link, reached: Url, response: etcdserverpb.MemberListResponse, timeout_seconds: float
+) -> bool:
     """Return whether the server at `reached`, which sent `response`, advertises that address. Raises CallError."""
     # A proxy that lists itself and its fellow proxies gives them no IDs.
     own = own_urls(response) or dialable([url for one in response.members if not one.ID for url in one.clientURLs])
