@@ -24,6 +24,9 @@ _EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 _DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 _TOO_MANY: Final = "dualmode: too many watches on one stream"
 
+#: etcd raises a shorter progress interval to this.
+_SHORTEST_PROGRESS_SECONDS: Final = 0.1
+
 _FILTERS: Final = {0: encoding.WITHOUT_PUTS, 1: encoding.WITHOUT_DELETES}
 
 
@@ -213,13 +216,20 @@ class WatchHub:
 
     # --- Progress ----------------------------------------------------------------------------------------------
 
+    def tick_seconds(self) -> float:
+        """Return how often `tick` must be called, so that a notification is at most a tenth of its interval late."""
+        return min(limits.TICK_SECONDS, self._progress_seconds() / 10)
+
+    def _progress_seconds(self) -> float:
+        return max(self._interval_seconds(), _SHORTEST_PROGRESS_SECONDS)
+
     def tick(self, now: float) -> None:
-        """Send due progress notifications and resume streams that drained unnoticed. Call this about twice a second."""
+        """Send due progress notifications and resume streams that drained unnoticed."""
         for stream in list(self._streams):
             if stream.paused:
                 self.drained(stream)
             if stream.progress_due <= now:
-                stream.progress_due = now + self._interval_seconds()
+                stream.progress_due = now + self._progress_seconds()
                 self._notify_of_progress(stream)
 
     def _notify_of_progress(self, stream: WatchStream) -> None:

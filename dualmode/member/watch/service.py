@@ -6,7 +6,6 @@ from collections.abc import Callable
 
 import trio
 
-from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.replica.leader_streams import LeaderStreams
@@ -63,8 +62,9 @@ class WatchService:
                 await self._wake.wait()
 
     async def _tick(self) -> None:
+        tick_seconds = self.hub.tick_seconds()
         while True:
-            await trio.sleep(limits.TICK_SECONDS)
+            await trio.sleep(tick_seconds)
             self.hub.tick(trio.current_time())
 
     # --- The call ----------------------------------------------------------------------------------------------

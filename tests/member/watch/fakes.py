@@ -168,7 +168,8 @@ class Scene:
         self.history = FakeHistory()
         headers = ResponseHeaders(0xC0FFEE, 0xBEEF)
         headers.term = 7
-        self.hub = WatchHub(self.history, headers.field, interval_seconds=lambda: 600.0, **options)
+        self.progress_seconds = 600.0
+        self.hub = WatchHub(self.history, headers.field, interval_seconds=lambda: self.progress_seconds, **options)
         self.wakes = 0
         self.hub.wake = self._wake
 

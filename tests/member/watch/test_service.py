@@ -153,6 +153,16 @@ async def test_progress_notifications_are_sent_periodically(autojump_clock: Any)
         assert (progress.watch_id, progress.header.revision, len(progress.events)) == (0, 1, 0)
 
 
+@pytest.mark.parametrize(("interval_seconds", "expected"), [(0.001, 100), (0.1, 100), (0.7, 14)])
+async def test_a_short_progress_interval_is_kept(autojump_clock: Any, interval_seconds: float, expected: int) -> None:
+    async with stage() as one:
+        one.scene.progress_seconds = interval_seconds
+        one.stream.request(create_request={"key": b"a", "progress_notify": True})
+        await one.settle()
+        await trio.sleep(10)
+        assert len(one.stream.take()) == pytest.approx(expected, rel=0.15)
+
+
 async def test_a_refused_watch_leaves_the_stream_open(autojump_clock: Any) -> None:
     asked: list[tuple[bytes, bytes]] = []
 
