@@ -7,6 +7,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready-run
 READY_DEV := $(VENV)/.ready-dev
 READY_COMPILED := build/.ready-compiled
+READY_LOWEST := build/.ready-lowest
 # Two more workers than cores, because many tests wait for elections, leases and processes.
 JOBS ?= $(shell expr $$($(PYTHON) -c 'import os; print(os.cpu_count())') + 2)
 # CAN_COMPILE is non-empty if a C compiler and Python's headers are installed.
@@ -16,7 +17,7 @@ SEEDS ?= 100
 FIRST ?= 0
 PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 
-.PHONY: member proxy wheel release can-compile test test-slow test-all test-compiled lint guard sim judge fuzz bench bench-workloads bench-proxies bench-large bench-all protos clean help
+.PHONY: member proxy wheel release can-compile test test-slow test-all test-compiled test-released test-lowest lint guard sim judge fuzz bench bench-workloads bench-proxies bench-large bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -64,6 +65,26 @@ can-compile: $(READY_DEV)
 test-compiled: $(READY_COMPILED) ## run every test against the compiled build
 	rm -rf $(addprefix build/compiled/,tests benchmarks tools) && cp -r tests benchmarks tools docs conf certs examples packages README.md CHANGELOG.md CONTRIBUTING.md LICENSE Makefile pyproject.toml build/compiled
 	cd build/compiled && PYTHONPATH=$$PWD ../../$(BIN)/python $(PYTEST) $(ARGS)
+
+test-released: $(READY_DEV) ## run the public tests and examples of each release against this checkout (needs the git history)
+	$(BIN)/python -m tools.released_tests -q -n $(JOBS) --dist worksteal $(ARGS)
+
+$(READY_LOWEST): $(READY_DEV) tools/lowest_versions.py
+	rm -rf build/lowest && mkdir -p build/lowest
+	$(BIN)/python -m tools.lowest_versions >build/lowest/requirements.txt
+	$(BIN)/python -m tools.lowest_versions --constraints >build/lowest/constraints.txt
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --target build/lowest \
+	  -r build/lowest/requirements.txt -c build/lowest/constraints.txt
+	touch $@
+
+# The selection reaches every dependency. The old versions precede the environment's on the path, also in child processes.
+LOWEST_TESTS := $(addprefix tests/,test_end_to_end.py api backups client/public/test_basics.py ctl/test_backups.py \
+  ctl/test_certificates.py ctl/test_go_text.py edge/test_idle_wait.py edge/tls http/test_both_engines.py \
+  http/test_conformance_hpack.py http/test_header_blocks.py http/test_h1.py main/test_main.py member/auth \
+  proxy/endpoints/test_member_discovery.py proxy/forwarding/test_http_route.py rpc/gateway rpc/test_decode.py \
+  rpc/test_json.py runtime status/test_metrics.py storage/test_backend.py storage/test_column_families.py)
+test-lowest: $(READY_LOWEST) ## run tests with the lowest version of each dependency that pyproject.toml allows
+	PYTHONPATH=$(CURDIR)/build/lowest $(BIN)/python $(PYTEST) -m "not slow" $(or $(ARGS),$(LOWEST_TESTS))
 
 lint: $(READY_DEV) ## run ruff, mypy --strict and import-linter
 	$(BIN)/ruff check .

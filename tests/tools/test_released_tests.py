@@ -1,0 +1,22 @@
+"""The parts of the runner that decide which released tests can run."""
+
+from pathlib import Path
+
+from dualmode.client.core.link import finish
+from tools.released_tests import missing_commits, tolerate_private_imports
+
+
+def test_private_imports_that_fail_are_left_undefined() -> None:
+    source = "from dualmode.client.gone import Place\nfrom dualmode.client.core.link import finish\n"
+    names: dict[str, object] = {}
+    exec(tolerate_private_imports(source), names)
+    assert names["finish"] is finish
+    assert "Place" not in names
+
+
+def test_public_imports_are_left_alone() -> None:
+    assert tolerate_private_imports("from dualmode import Gone\n") == "from dualmode import Gone\n"
+
+
+def test_all_commits_are_missing_without_a_history(tmp_path: Path) -> None:
+    assert missing_commits(["b7e8cec"], tmp_path) == ["b7e8cec"]

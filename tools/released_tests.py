@@ -1,0 +1,180 @@
+"""Run the public tests and examples of each released commit against this checkout.
+
+    python -m tools.released_tests [--commit COMMIT] [PYTEST ARGUMENTS]
+
+The tests come from the git history and run in `build/released/COMMIT`, next to a copy of the current package. At a
+release, add its commit to `RELEASES`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import filecmp
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).parents[1]
+
+
+@dataclass(frozen=True)
+class Release:
+    """The tests of one commit that use commands, routes or the public Python API."""
+
+    #: Patterns of test files, relative to `tests/` and separated by white space.
+    files: str
+    #: A test function, as `FILE::NAME`, or a file -> why it is not run.
+    excluded: dict[str, str] = field(default_factory=dict)
+    #: Text in the tests -> its replacement, for private names that moved and for messages that were reworded.
+    replaced: dict[str, str] = field(default_factory=dict)
+
+
+_PRIVATE: Final = "uses private names"
+_PRIVATE_MEMBER_TESTS: Final = {
+    "embed/test_member.py::test_a_forked_child_leaves_the_member_alone": _PRIVATE,
+    "embed/test_member.py::test_clients_neither_hold_up_a_stop_nor_are_lost_by_it": _PRIVATE,
+}
+
+RELEASES: Final = {
+    # It had no Python API.
+    "98760eb": Release("interop/test_curl.py interop/test_grpcio.py main/test_program.py"),
+    "3a877e5": Release("client/test_faces.py embed/test_examples.py embed/test_member.py", _PRIVATE_MEMBER_TESTS),
+    "ac9d0b2": Release(
+        """client/test_faces.py client/test_giving_up.py client/test_interruptions.py client/test_leases.py
+        client/test_limits.py client/test_locks_and_elections.py client/test_observing.py client/test_values.py
+        client/test_watching.py client/test_what_programs_reach_for.py embed/test_cluster.py embed/test_examples.py
+        embed/test_member.py embed/test_plugin.py embed/test_projects.py embed/test_tls.py""",
+        excluded={
+            **_PRIVATE_MEMBER_TESTS,
+            "client/test_giving_up.py::test_a_lock_leaves_no_thread_and_no_memory": _PRIVATE,
+            "client/test_giving_up.py::test_a_watch_that_is_left_with_break_ends": _PRIVATE,
+            "client/test_leases.py::test_a_late_answer_does_not_revive_what_was_given_back": _PRIVATE,
+            "client/test_observing.py::test_what_a_signal_handler_raises_takes_no_leader_with_it": _PRIVATE,
+            "client/test_values.py::test_a_call_may_take_for_ever": _PRIVATE,
+            "client/test_watching.py::test_what_a_signal_handler_raises_takes_no_events_with_it": _PRIVATE,
+            "embed/test_member.py::test_an_interrupted_start_is_no_answer_to_the_next": _PRIVATE,
+        },
+        replaced={
+            "dualmode.client.blocking import": "dualmode.client.drivers.blocking import",
+            "dualmode.client.event_loop import": "dualmode.client.core.link import",
+            "dualmode.client.asynchronous.client._runs_on_trio": "trio.lowlevel.in_trio_run",
+            "timeout is a number of seconds above 0": "timeout must be a positive number",
+            "make one here": "create a new one here",
+            "make a new one": "create a new one",
+            "a watch was lost": "a watch was interrupted",
+            "not ours>": "not held>",
+            "ended while waiting in line": "expired or the key was deleted while waiting in the queue",
+            "give others its endpoints": "pass its endpoints",
+            "give others its url": "pass its url",
+            "no majority: m. is (frozen, m. is cut off|cut off,": "no quorum: m. is (frozen, m. is isolated|isolated,",
+            "did not serve within": "was not ready within",
+            "does not run": "is not running",
+            "is none of <dualmode": "is not a member of <dualmode",
+        },
+    ),
+    "b7e8cec": Release(
+        """client/public/test_*.py client/recipes/test_*.py client/core/test_watching.py client/test_values.py
+        embed/test_cluster.py embed/test_examples.py embed/test_member.py embed/test_projects.py embed/test_tls.py
+        testing/test_plugin.py""",
+        excluded={
+            "client/core/test_watching.py::test_a_watch_does_not_resume_on_another_cluster": (
+                "corrected: the client no longer moves to a stray endpoint of another cluster"
+            ),
+            "client/public/test_compatibility.py::test_the_api_reference_is_generated": "compares the old manual",
+            "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
+            "client/recipes/test_contention.py": "a long campaign, which the current suite runs",
+        },
+    ),
+}
+
+#: The files that come from the release, and those that come from this checkout.
+_RELEASED_PATHS: Final = ("tests", "tools", "docs", "examples", "conf", "README.md")
+_CURRENT_PATHS: Final = ("dualmode", "requirements", "pyproject.toml", "hatch_build.py", "hatch_readme.py", "LICENSE")
+#: These files test the release's documents, so they must run even if the same file is in this checkout.
+_TESTS_OF_EXAMPLES: Final = ("test_examples.py", "test_projects.py")
+_PRIVATE_IMPORT: Final = re.compile(r"^from dualmode\.[\w.]+ import [^(\n]+$", re.MULTILINE)
+
+
+def tolerate_private_imports(source: str) -> str:
+    """Return a module in which a missing private name fails only the tests that use it, not the import."""
+    return _PRIVATE_IMPORT.sub(r"try: \g<0>\nexcept ImportError: pass", source)
+
+
+def missing_commits(commits: Sequence[str], root: Path = ROOT) -> list[str]:
+    """Return the commits that the git history of `root` lacks."""
+    if shutil.which("git") is None:
+        return list(commits)
+    return [
+        commit
+        for commit in commits
+        if subprocess.run(["git", "cat-file", "-e", f"{commit}^{{commit}}"], cwd=root, capture_output=True).returncode
+    ]
+
+
+def _extract(commit: str, directory: Path) -> None:
+    """Fill `directory` with the release's tests and the current package. Its `build/` is kept as a cache."""
+    directory.mkdir(parents=True, exist_ok=True)
+    for name in (*_RELEASED_PATHS, *_CURRENT_PATHS):
+        shutil.rmtree(directory / name, ignore_errors=True)
+    paths = subprocess.check_output(["git", "ls-tree", "--name-only", commit, *_RELEASED_PATHS], cwd=ROOT, text=True)
+    archive = subprocess.check_output(["git", "archive", commit, *paths.split()], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
+    for name in _CURRENT_PATHS:
+        (shutil.copytree if (ROOT / name).is_dir() else shutil.copy)(ROOT / name, directory / name)
+
+
+def _select(release: Release, directory: Path) -> list[str]:
+    """Return pytest's arguments for the release's tests, without the files that the current suite has unchanged."""
+    tests, arguments = directory / "tests", []
+    for pattern in release.files.split():
+        if not (files := sorted(tests.glob(pattern))):
+            raise SystemExit(f"{directory.name} has no tests/{pattern}; correct RELEASES")
+        for file in files:
+            name = str(file.relative_to(tests))
+            current = ROOT / "tests" / name
+            is_unchanged = current.exists() and filecmp.cmp(file, current, shallow=False)
+            if name not in release.excluded and (not is_unchanged or file.name in _TESTS_OF_EXAMPLES):
+                arguments.append(f"tests/{name}")
+    return arguments + [f"--deselect=tests/{name}" for name in release.excluded]
+
+
+def run(commit: str, pytest_arguments: Sequence[str]) -> bool:
+    """Run the tests of one release, and return whether they passed."""
+    directory = ROOT / "build" / "released" / commit
+    _extract(commit, directory)
+    selection = _select(RELEASES[commit], directory)
+    for file in (directory / "tests").rglob("*.py"):
+        source = file.read_text(encoding="utf-8")
+        for old, new in RELEASES[commit].replaced.items():
+            source = source.replace(old, new)
+        file.write_text(tolerate_private_imports(source), encoding="utf-8")
+    print(f"Running the tests of {commit}", flush=True)
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *selection, *pytest_arguments]
+    return subprocess.run(command, cwd=directory).returncode == 0
+
+
+def main() -> None:
+    """Run the tests of all releases, or of those given, and exit with an error if any fails."""
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0], allow_abbrev=False)
+    parser.add_argument("--commit", action="append", choices=list(RELEASES), help="test only this release")
+    parser.add_argument("--skip-without-history", action="store_true", help="succeed if git lacks the commits")
+    options, pytest_arguments = parser.parse_known_args()
+    commits = options.commit or list(RELEASES)
+    if missing := missing_commits(commits):
+        print(
+            f"cannot run the tests of {', '.join(missing)}: they are read from the git history, which is missing or "
+            "incomplete here; use a git clone, and run `git fetch --unshallow` if it is shallow",
+            file=sys.stderr,
+        )
+        raise SystemExit(0 if options.skip_without_history else 1)
+    if failed := [commit for commit in commits if not run(commit, pytest_arguments)]:
+        raise SystemExit(f"tests of {', '.join(failed)} failed, so programs written for those releases may break")
+
+
+if __name__ == "__main__":
+    main()
