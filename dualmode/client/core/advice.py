@@ -14,7 +14,10 @@ _BY_MESSAGE: Final = {
     errors.USER_EMPTY.message: "Authentication is enabled: pass user= and password= to the client.",
     errors.AUTH_FAILED.message: "Check user= and password=.",
     errors.PERMISSION_DENIED.message: "Grant one of the user's roles access with users.grant_permission().",
-    errors.NO_SPACE.message: "Call compact(), defragment() and disarm(), or restart the members with a larger quota.",
+    errors.NO_SPACE.message: (
+        "Call compact(), defragment() and disarm(), or restart the members with a larger quota. `dualmode ctl du` "
+        "shows what uses the space."
+    ),
     errors.NO_LEADER.message: "More than half of the members must be running and able to reach each other.",
     errors.NOT_LEADER.message: "Only the leader serves this call: add its client URL to the endpoints.",
     errors.COMPACTED.message: "Read at a newer revision, or without one.",
