@@ -44,6 +44,8 @@ _DOWNLOAD_CHUNK_BYTES: Final = 1 << 20
 #: obstore's default is 30 s for a whole request, which no large download meets. These are given as settings of the
 #: store, because `client_options` would replace the client settings in the environment.
 _TIMEOUTS: Final[Any] = {"timeout": "24h", "read_timeout": "60s"}
+#: A server can be silent for minutes while it joins the parts of an upload, and a repeated request would then fail.
+_UPLOAD_TIMEOUTS: Final[Any] = _TIMEOUTS | {"read_timeout": "10min"}
 _MARKER: Final = re.compile(r"uploading-([0-9]+)-bytes-(.+)")
 
 
@@ -56,7 +58,10 @@ class Bucket:
         self._scheme = scheme
         self._url = f"{scheme}://{bucket}/{prefix}".removesuffix("/")
         try:
-            self._store = _STORES[scheme](bucket, prefix=prefix or None, config=_TIMEOUTS, retry_config=_RETRIES)
+            self._store, self._upload_store = (
+                _STORES[scheme](bucket, prefix=prefix or None, config=timeouts, retry_config=_RETRIES)
+                for timeouts in (_TIMEOUTS, _UPLOAD_TIMEOUTS)
+            )
         except (BaseError, ValueError) as error:
             raise StartError(f"cannot use {self}: {explain(scheme, str(error))}") from None
 
@@ -108,7 +113,7 @@ class Bucket:
                     progress("bytes uploaded", file.tell())
 
             self._store.put(marker, b"")
-            self._store.put(name, parts(), chunk_size=part_bytes, max_concurrency=_CONCURRENT_PARTS)
+            self._upload_store.put(name, parts(), chunk_size=part_bytes, max_concurrency=_CONCURRENT_PARTS)
         with suppress(LocationError):
             objects = self._objects()
             if objects.get(name) == size_bytes:

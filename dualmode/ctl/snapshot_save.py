@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -10,7 +11,9 @@ import trio
 from dualmode.client.core.snapshots import save_snapshot
 from dualmode.client.status import CallError
 from dualmode.ctl.concurrent_session import ConcurrentSession
+from dualmode.ctl.errors import innermost
 from dualmode.ctl.global_flags import GlobalOptions
+from dualmode.ctl.progress import PROGRESS_SECONDS, print_status
 from dualmode.errors import StorageError
 
 #: Generous, because a large store delays the first chunk and a slow disk delays later ones.
@@ -23,8 +26,14 @@ def save(options: GlobalOptions, file: Path, endpoint: str) -> int:
     session = ConcurrentSession(options)
 
     async def receive() -> int:
-        async with session.connected(endpoint) as cluster:
-            return await save_snapshot(cluster, file, _IDLE_TIMEOUT_SECONDS)
+        try:
+            async with session.connected(endpoint) as cluster, trio.open_nursery() as nursery:
+                nursery.start_soon(_report_size, trio.Path(f"{file}.part"))
+                size_bytes = await save_snapshot(cluster, file, _IDLE_TIMEOUT_SECONDS)
+                nursery.cancel_scope.cancel()
+        except BaseExceptionGroup as group:
+            raise innermost(group) from None
+        return size_bytes
 
     try:
         return trio.run(receive)
@@ -33,3 +42,11 @@ def save(options: GlobalOptions, file: Path, endpoint: str) -> int:
     except CallError as error:
         remedy = "; use a user that has the role root" if "permission denied" in error.message else ""
         raise StorageError(f"cannot take a snapshot from {session.url_of(endpoint)}: {error}{remedy}") from None
+
+
+async def _report_size(part: trio.Path) -> None:
+    while True:
+        await trio.sleep(PROGRESS_SECONDS)
+        with suppress(OSError):
+            if size_bytes := (await part.stat()).st_size:
+                print_status(f"bytes received: {size_bytes}")
