@@ -146,7 +146,8 @@ def _console(has_colours: bool) -> Callable[..., str]:
 
 def _terminal() -> Callable[..., str]:
     """Return a terminal renderer that shows the time, the level, the message and its fields, but not the caller."""
-    renderer = structlog.dev.ConsoleRenderer(pad_event_to=0, pad_level=False)
+    # The first argument, the width of the message, has another name in older versions of structlog.
+    renderer = structlog.dev.ConsoleRenderer(0, pad_level=False)
 
     def render(logger: Any, method: str, event: MutableMapping[str, Any]) -> str:
         event["timestamp"] = time.strftime("%H:%M:%S")
