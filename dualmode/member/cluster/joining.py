@@ -8,6 +8,7 @@ acknowledged a write that it no longer remembers.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Final
 
 import trio
 
@@ -22,6 +23,10 @@ from dualmode.peer.member import Member
 from dualmode.runtime import log
 from dualmode.urls import parse_url
 from dualmode.version import ETCD_VERSION
+
+#: The longest wait for a peer before a first start. Members that start together accept connections but do not respond
+#: yet, so each of them waits this long.
+FIRST_START_QUERY_SECONDS: Final = 2.0
 
 _log = log.get("member")
 
@@ -246,7 +251,7 @@ async def _urls_that_know(own_id: int, urls: Sequence[str], client: PeerClient) 
 
     async def query(url: str) -> None:
         try:
-            with trio.fail_after(client.dialer.timeout_seconds):
+            with trio.fail_after(min(client.dialer.timeout_seconds, FIRST_START_QUERY_SECONDS)):
                 _, members = await client.members(url)
         except (PeerError, trio.TooSlowError):
             return
