@@ -325,6 +325,16 @@ def test_too_many_pings(engine: str) -> None:
     assert wire.ended is not None
 
 
+@pytest.mark.slow
+def test_cancelling_established_streams_is_no_rapid_reset(engine: str) -> None:
+    wire = Wire(engine, body_limit=STREAMED, answers=False)
+    streams = range(1, 2 * (limits.HTTP2_RESET_BUDGET + 100), 2)
+    wire.feed(*(headers(stream_id, end=False) for stream_id in streams))
+    wire.now += limits.TYPICAL_RESPONSE_SECONDS
+    wire.feed(*map(reset, streams[1:]))
+    assert (wire.ended, wire.server.open_streams) == (None, 1)
+
+
 def test_rapid_reset(engine: str) -> None:
     wire = Wire(engine, answers=False)
     for number in range(limits.HTTP2_RESET_BUDGET + 1):

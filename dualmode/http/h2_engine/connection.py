@@ -67,6 +67,7 @@ class Connection:
         #: The memory that the queues of streamed responses take.
         self._streamed_bytes = 0
         self._is_ended = False
+        self._reads = 0
         self._now = 0.0
 
     def start(self, now: float) -> None:
@@ -304,6 +305,7 @@ class Connection:
         if self._is_ended:
             return self._take_events()
         self._now = now
+        self._reads += 1
         self._keepalive.last_received_at = now
         if not data:
             self._end("", ErrorCode.NO_ERROR, ErrorCode.CANCEL)
@@ -338,6 +340,8 @@ class Connection:
                 self._on_reset(event.stream_id, event.error_code, event.remote_reset)
             case h2.events.WindowUpdated() | h2.events.RemoteSettingsChanged():
                 self._budgets.charge_idle_frame()
+                if isinstance(event, h2.events.RemoteSettingsChanged):
+                    self._budgets.charge_window_changes(len(self._streams), self._reads)
                 self._has_opened = True
             case h2.events.SettingsAcknowledged():
                 self._settings_sent_at = None
@@ -415,7 +419,10 @@ class Connection:
         if stream.is_announced:
             self._events.append(StreamReset(stream_id, error_code, by_peer))
         if not self._is_client:
-            self._budgets.charge_reset()
+            if by_peer:
+                self._budgets.charge_cancellation(stream.head_sent, self._now - stream.opened_at)
+            else:
+                self._budgets.charge_reset()
 
     def _on_goaway(self, event: h2.events.ConnectionTerminated) -> None:
         """Handle the peer's GOAWAY. The streams that it includes may finish."""

@@ -90,6 +90,7 @@ class ServerConnection(Connection):
             self._reset_malformed(stream_id, error)
             return
         stream = self._streams[stream_id] = Stream(stream_id, head, streamed_at_most(self._classify(head)))
+        stream.opened_at = self._now
         stream.is_head_method = head.method == b"HEAD"
         stream.has_length = content_length > 0
         if stream.body_limit == STREAMED:

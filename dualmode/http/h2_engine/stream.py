@@ -17,6 +17,7 @@ class Stream:
         "head_sent",
         "is_head_method",
         "is_whole",
+        "opened_at",
         "peer_ended",
         "queue",
         "responded_at",
@@ -36,6 +37,8 @@ class Stream:
         self.unacknowledged = 0
         self.queue: SendQueue | None = None
         self.head_sent = False
+        #: Server only: when the request's head arrived.
+        self.opened_at = 0.0
         self.is_head_method = False
         #: Whether the response was given complete, through `respond`.
         self.is_whole = False
