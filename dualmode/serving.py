@@ -93,7 +93,7 @@ class Serving:
         self._peer_options = self._options
         if peer_tls is not None:
             peer_server_tls = server_tls(peer_tls, data_dir / "fixtures" / "peer", peer_urls)
-            self._peer_options = ServerOptions(tls=peer_server_tls)
+            self._peer_options = ServerOptions(tls=peer_server_tls, chunk_bytes=2 * limits.RECEIVE_BYTES)
         self._metrics_listeners: list[Listener] = []
         self._peer_listeners: list[Listener] = []
         #: The client listeners, by kind of traffic.

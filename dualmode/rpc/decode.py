@@ -14,8 +14,8 @@ from dualmode.api.fields import is_repeated
 from dualmode.errors import TOO_MANY_OPERATIONS, Code, RpcError
 
 _SHORT_BYTES: Final = 16 * 1024
-#: The unknown fields that one request may have, at all levels together.
-MOST_UNKNOWN_FIELDS: Final = 16 * 1024
+#: The total size of the unknown fields that one request may have. Each field takes a microsecond to examine.
+UNKNOWN_FIELD_BYTES: Final = 32 * 1024
 
 
 def decode(message_class: Any, data: bytes, total_operations: int = sys.maxsize) -> Any:
@@ -37,7 +37,14 @@ def decode(message_class: Any, data: bytes, total_operations: int = sys.maxsize)
         if message.ByteSize() == len(data):
             return message
         message = message_class.FromString(data)
-    _TypeCheck(total_operations).check(message)
+    elif len(data) > UNKNOWN_FIELD_BYTES:
+        message.DiscardUnknownFields()
+        known_bytes = message.ByteSize()
+        if known_bytes != len(data):
+            message = message_class.FromString(data)
+            if message.ByteSize() - known_bytes > UNKNOWN_FIELD_BYTES:
+                raise _refused("too many unknown fields")
+    _check_types(message, total_operations)
     return message
 
 
@@ -46,37 +53,31 @@ def _holds_messages(message_class: Any) -> bool:
     return any(field.message_type is not None for field in message_class.DESCRIPTOR.fields)
 
 
-class _TypeCheck:
-    """A walk through one request that gives up when it has too many parts."""
+def _check_types(message: Any, elements_left: int) -> int:
+    """Raise `RpcError` if a known field at any depth has the wrong wire type, or the lists have too many elements.
 
-    __slots__ = ("_elements_left", "_unknown_left")
-
-    def __init__(self, most_elements: int) -> None:
-        self._elements_left = most_elements
-        self._unknown_left = MOST_UNKNOWN_FIELDS
-
-    def check(self, message: Any) -> None:
-        """Raise `RpcError` if a known field at any depth has the wrong wire type."""
-        unknown: Any = UnknownFieldSet(message)
-        self._unknown_left -= len(unknown)
-        if self._unknown_left < 0:
-            raise _refused("too many unknown fields")
-        for field in unknown:
-            known = message.DESCRIPTOR.fields_by_number.get(field.field_number)
-            if known is not None:
-                raise _refused(f"proto: wrong wireType = {field.wire_type} for field {_go_name(known.name)}")
-        message_class: Any = type(message)
-        if not _holds_messages(message_class):
-            return
-        for descriptor, value in message.ListFields():
-            if descriptor.message_type is None:
-                continue
-            if is_repeated(descriptor):
-                self._elements_left -= len(value)
-                if self._elements_left < 0:
-                    raise TOO_MANY_OPERATIONS
-            for part in value if is_repeated(descriptor) else (value,):
-                self.check(part)
+    Return how many of `elements_left` remain.
+    """
+    unknown: Any = UnknownFieldSet(message)
+    for field in unknown:
+        known = message.DESCRIPTOR.fields_by_number.get(field.field_number)
+        if known is not None:
+            raise _refused(f"proto: wrong wireType = {field.wire_type} for field {_go_name(known.name)}")
+    message_class: Any = type(message)
+    if not _holds_messages(message_class):
+        return elements_left
+    for descriptor, value in message.ListFields():
+        if descriptor.message_type is None:
+            continue
+        if not is_repeated(descriptor):
+            elements_left = _check_types(value, elements_left)
+            continue
+        elements_left -= len(value)
+        if elements_left < 0:
+            raise TOO_MANY_OPERATIONS
+        for part in value:
+            elements_left = _check_types(part, elements_left)
+    return elements_left
 
 
 def _refused(reason: object) -> RpcError:

@@ -18,9 +18,11 @@ from dualmode.member.kv.read_queue import UNREAD_BYTES
 from dualmode.member.replica.reads import Read
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
+from dualmode.member.watch.watcher import WatchBounds
 from dualmode.rpc.local_calls import AwaitableReply, LocalCall
 from dualmode.rpc.metadata import CallMetadata
 from tests.member.conftest import StartMember, ask, read_round
+from tests.member.watch.fakes import FakeStream
 from tests.rpc.calling import call_unary
 
 GET = pb.RangeRequest(key=b"a").SerializeToString()
@@ -125,3 +127,20 @@ async def test_client_api_versions_are_limited(tmp_path: Path, start_member: Sta
     counts = calls.counts()
     assert (len(counts), sum(counts.values())) == (MOST_VERSIONS, 103)
     assert (counts["unary", "3.5"], counts["unary", OTHER_VERSION]) == (2, 71)
+
+
+@pytest.mark.slow
+async def test_the_memory_of_watches_is_limited_per_connection(tmp_path: Path, start_member: StartMember) -> None:
+    async with start_member(tmp_path, watch_bounds=WatchBounds(connection_bytes=50_000)) as member:
+        hub = member.watch_hub
+
+        def is_created(address: str) -> bool:
+            client = FakeStream()
+            stream = hub.open_stream(client)
+            stream.peer = PeerIdentity(address, is_tls=False)
+            hub.create(stream, pb.WatchCreateRequest(key=bytes(10_000)), 0.0)
+            return not pb.WatchResponse.FromString(client.sent[0]).canceled
+
+        assert [is_created(address) for address in ("a:1", "a:1", "a:1", "a:2")] == [True, True, False, True]
+        hub.close_stream(hub.open_streams()[0])
+        assert is_created("a:1")

@@ -15,7 +15,7 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.connection_budget import ConnectionBudget
-from dualmode.rpc.decode import MOST_UNKNOWN_FIELDS, decode
+from dualmode.rpc.decode import UNKNOWN_FIELD_BYTES, decode
 from dualmode.rpc.gateway.json_decode import TOO_MANY_VALUES
 from dualmode.rpc.gateway.json_split import MOST_SIGNS, JsonSplitter
 from dualmode.rpc.gateway.request import serialised
@@ -76,9 +76,9 @@ def test_operations_are_counted_over_all_levels() -> None:
 
 
 def test_unknown_fields_are_limited() -> None:
-    unknown = b"\x78\x00"
-    decode(pb.PutRequest, unknown * MOST_UNKNOWN_FIELDS)
-    assert "too many unknown fields" in error_of(decode, pb.PutRequest, unknown * (MOST_UNKNOWN_FIELDS + 1)).message
+    put, unknown = pb.PutRequest(value=bytes(100_000)).SerializeToString(), b"\x78\x00" * (UNKNOWN_FIELD_BYTES // 2)
+    assert len(decode(pb.PutRequest, put + put + unknown).value) == 100_000
+    assert "too many unknown fields" in error_of(decode, pb.PutRequest, unknown + b"\x78\x00").message
 
 
 def test_identity_is_checked_before_a_large_or_compressed_request_is_read() -> None:

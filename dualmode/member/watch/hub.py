@@ -18,11 +18,13 @@ from dualmode.member.watch.encoding import Commit
 from dualmode.member.watch.index import WatchIndex
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
 from dualmode.rpc.calls import ClientCall, ServerStream
+from dualmode.rpc.connection_budget import ConnectionBudget
 from dualmode.storage.mvcc.changes import LargeCommit
 
 _EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 _DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 _TOO_MANY: Final = "dualmode: too many watches on one stream"
+_TOO_LARGE: Final = "dualmode: the watches of this connection take too much memory"
 
 #: etcd raises a shorter progress interval to this.
 _SHORTEST_PROGRESS_SECONDS: Final = 0.1
@@ -63,6 +65,7 @@ class WatchHub:
         self._history = history
         self._header_field = header_field
         self._bounds = bounds
+        self._memory = ConnectionBudget(bounds.connection_bytes)
         #: The last published revision, which all synced watchers have received.
         self.revision = history.revision
         self.synced = WatchIndex()
@@ -180,6 +183,9 @@ class WatchHub:
         watch_id = request.watch_id or stream.free_watch_id()
         start_revision = request.start_revision or self.revision + 1
         watcher = Watcher(stream, watch_id, low, high, wants, start_revision)
+        if stream.peer is not None and not self._memory.try_change(stream.peer, watcher.size_bytes):
+            self.refuse(stream, _TOO_LARGE)
+            return
         watcher.wants_fragments = request.fragment
         stream.watchers[watch_id] = watcher
         self.watchers += 1
@@ -310,6 +316,8 @@ class WatchHub:
         stream = watcher.stream
         del stream.watchers[watcher.watch_id]
         self.watchers -= 1
+        if stream.peer is not None:
+            self._memory.try_change(stream.peer, -watcher.size_bytes)
         if watcher.is_ended:
             return
         index = watcher.index

@@ -72,6 +72,7 @@ class WatchService:
     async def watch(self, stream: ServerStream) -> None:
         """Serve one stream until its client leaves. A client that has half-closed still receives events."""
         watch_stream = self.hub.open_stream(stream)
+        watch_stream.peer = stream.peer
         changed = Signal()
 
         def on_drained() -> None:

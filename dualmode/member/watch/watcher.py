@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from dualmode import limits
+from dualmode.http.routing import PeerIdentity
 from dualmode.member.watch.encoding import WATCH_RESPONSE_BYTES, watch_id_field
 from dualmode.rpc.calls import ClientCall, ServerStream
 
@@ -35,6 +36,9 @@ WATCH_SLICE_REVISIONS: Final = 1000
 WATCH_SLICE_CHANGES: Final = 128
 #: The watchers that one slice moves between states, in about 2 ms.
 WATCH_SLICE_WATCHERS: Final = 256
+#: The memory that the watchers of one connection may take, and what each is assumed to take in addition to its keys.
+WATCH_CONNECTION_BYTES: Final = 1024 * 1024 * 1024
+WATCHER_BYTES: Final = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +46,7 @@ class WatchBounds:
     """Limits on the work and the memory that watches use. Tests override the defaults."""
 
     watchers_per_stream: int = limits.WATCHERS_PER_STREAM
+    connection_bytes: int = WATCH_CONNECTION_BYTES
     response_bytes: int = WATCH_RESPONSE_BYTES
     #: Limits per stream: bytes that its client has not read, and bytes sent per event-loop iteration.
     unsent_bytes: int = limits.WATCH_STREAM_UNSENT_BYTES
@@ -107,6 +112,11 @@ class Watcher:
         self.index: WatcherCollection | None = None
 
     @property
+    def size_bytes(self) -> int:
+        """The estimated memory that the watcher takes."""
+        return WATCHER_BYTES + len(self.low) + len(self.high or b"")
+
+    @property
     def range_end(self) -> bytes:
         """The end of the interval in the form that requests use."""
         if self.high is None:
@@ -137,6 +147,7 @@ class WatchStream:
         "outgoing",
         "outgoing_count",
         "paused",
+        "peer",
         "progress_due",
         "send",
         "stream",
@@ -147,6 +158,8 @@ class WatchStream:
     def __init__(self, stream: ServerStream, call: ClientCall, bounds: WatchBounds = DEFAULT_BOUNDS) -> None:
         #: The client's call: the stream itself, or the lock or election call that watches on the client's behalf.
         self.call = call
+        #: The connection that is charged for the watchers. None for the single watcher of a lock or an election.
+        self.peer: PeerIdentity | None = None
         #: With --enforce-revocation: the user of `call`, and the auth revision at which the watchers were last checked.
         self.user = ""
         self.auth_revision = 0

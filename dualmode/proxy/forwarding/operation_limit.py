@@ -15,9 +15,14 @@ from dualmode.api import etcdserverpb
 _BYTES_PER_OPERATION: Final = 128
 
 
+def most_operations(limit_bytes: int) -> int:
+    """Return the limit on comparisons and operations that goes with a size limit."""
+    return limit_bytes // _BYTES_PER_OPERATION
+
+
 def check_operations(request: etcdserverpb.TxnRequest, limit_bytes: int) -> None:
     """Raise TOO_MANY_OPERATIONS if a transaction and its nested ones exceed the limit, without visiting the excess."""
-    left = limit_bytes // _BYTES_PER_OPERATION
+    left = most_operations(limit_bytes)
     unvisited = [request]
     while unvisited:
         txn = unvisited.pop()
@@ -32,5 +37,5 @@ def check_json_operations(body: bytes, limit_bytes: int) -> None:
 
     An operation consists of two objects. Keys and values are base64, so they contain no braces.
     """
-    if body.count(b"{") > 2 * (limit_bytes // _BYTES_PER_OPERATION) + 1:
+    if body.count(b"{") > 2 * most_operations(limit_bytes) + 1:
         raise errors.TOO_MANY_OPERATIONS

@@ -12,7 +12,7 @@ from dualmode.http.routing import Link, Route, Sink
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.grpc_messages import MessageForward
-from dualmode.proxy.forwarding.operation_limit import check_json_operations
+from dualmode.proxy.forwarding.operation_limit import check_json_operations, most_operations
 from dualmode.proxy.member_pages import WITHOUT_KEYS as PAGES_WITHOUT_KEYS
 from dualmode.proxy.member_pages import add_member_pages
 from dualmode.proxy.namespace.key_space import KeySpace
@@ -44,7 +44,8 @@ class NamespaceRoutes:
         methods = {method.path: method for method in service.methods()}
         methods |= {method.path: method for method in own}
         self._own = {method.path for method in own}
-        self._table = MethodTable(methods.values(), Shared(receive_limit_bytes=receive_limit_bytes))
+        shared = Shared(receive_limit_bytes=receive_limit_bytes, total_operations=most_operations(receive_limit_bytes))
+        self._table = MethodTable(methods.values(), shared)
         self._grpc = grpc_routes(self._table)
 
     def add_to(self, builder: MuxBuilder, forward_grpc: Route, forward_http: Route, has_json: bool) -> None:
