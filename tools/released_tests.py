@@ -74,6 +74,7 @@ RELEASES: Final = {
             "no majority: m. is (frozen, m. is cut off|cut off,": "no quorum: m. is (frozen, m. is isolated|isolated,",
             "did not serve within": "was not ready within",
             "does not run": "is not running",
+            "it is cut off": "it is isolated",
             "is none of <dualmode": "is not a member of <dualmode",
         },
     ),
