@@ -17,7 +17,7 @@ SEEDS ?= 100
 FIRST ?= 0
 PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 
-.PHONY: member proxy wheel release can-compile test test-slow test-all test-compiled test-released test-lowest lint guard sim judge fuzz bench bench-workloads bench-proxies bench-large bench-all protos clean help
+.PHONY: member cluster proxy wheel release can-compile test test-slow test-all test-compiled test-released test-lowest lint guard sim judge fuzz bench bench-workloads bench-proxies bench-large bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -37,6 +37,9 @@ member: $(READY) ## run one member on 127.0.0.1:2379, with its data in default.e
 	$(if $(COMPILED),$(MAKE) wheel)
 	@$(if $(COMPILED),,echo "Running plain Python. make member COMPILED=1 uses less CPU; it needs a C compiler and a few minutes once.")
 	$(if $(COMPILED),PYTHONPATH=build/compiled $(BIN)/python -P -m dualmode,$(BIN)/dualmode) member $(ARGS)
+
+cluster: $(READY) ## run three members with mutual TLS and authentication, with their data in cluster.etcd
+	@$(BIN)/python -m tools.local_cluster $(ARGS)
 
 proxy: $(READY) ## run a proxy in front of 127.0.0.1:2379
 	$(BIN)/dualmode proxy $(ARGS)
