@@ -22,13 +22,14 @@ class S3Server:
 
     url = "s3://backups/cluster"
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, host: str = "127.0.0.1") -> None:
+        self._host = host
         self._root = root
         self._port = free_port()
         self._process: subprocess.Popen[bytes] | None = None
         self.files = root / "buckets" / "backups" / "cluster"
         self.files.mkdir(parents=True)
-        endpoint = f"http://127.0.0.1:{self._port}"
+        endpoint = f"http://{host}:{self._port}"
         #: With an explicit endpoint and static credentials, obstore contacts no cloud service.
         self.environment = {
             "AWS_ENDPOINT_URL": endpoint,
@@ -36,12 +37,12 @@ class S3Server:
             "AWS_ALLOW_HTTP": "true",
             "AWS_ACCESS_KEY_ID": _ACCESS_KEY,
             "AWS_SECRET_ACCESS_KEY": _SECRET_KEY,
-            "NO_PROXY": "127.0.0.1",
+            "NO_PROXY": host,
         }
 
     def start(self) -> None:
         """Start the server, and wait until it accepts connections."""
-        command = ["rclone", "serve", "s3", self._root / "buckets", "--addr", f"127.0.0.1:{self._port}"]
+        command = ["rclone", "serve", "s3", self._root / "buckets", "--addr", f"{self._host}:{self._port}"]
         # Without the cache, the server sees the files that tests write.
         command += ["--auth-key", f"{_ACCESS_KEY},{_SECRET_KEY}", "--dir-cache-time", "0s", "--config", os.devnull]
         command += ["--etag-hash", ""]
@@ -50,7 +51,7 @@ class S3Server:
         deadline = time.monotonic() + 60
         while True:
             with socket.socket() as probe:
-                if probe.connect_ex(("127.0.0.1", self._port)) == 0:
+                if probe.connect_ex((self._host, self._port)) == 0:
                     return
             assert self._process.poll() is None, (self._root / "rclone.log").read_text()
             assert time.monotonic() < deadline, "rclone did not start"

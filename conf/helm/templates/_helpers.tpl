@@ -1,0 +1,98 @@
+{{/* The DNS suffix of the release's Services. */}}
+{{- define "dualmode.domain" -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The name that resolves to all members, whether or not they are ready. */}}
+{{- define "dualmode.peers" -}}
+{{ .Release.Name }}-peers.{{ include "dualmode.domain" . }}
+{{- end }}
+
+{{/* The labels of one component. Takes (list . COMPONENT). */}}
+{{- define "dualmode.labels" -}}
+app.kubernetes.io/name: dualmode
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{/* The settings that all pods share. */}}
+{{- define "dualmode.pod" -}}
+automountServiceAccountToken: false
+# A Service named etcd would otherwise add variables such as ETCD_PORT.
+enableServiceLinks: false
+imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- end }}
+
+{{/* The settings that all containers share. */}}
+{{- define "dualmode.container" -}}
+image: {{ required "set image to the image built from conf/Containerfile" .Values.image | quote }}
+command: [dualmode]
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The probes of a member or a proxy, on the plaintext metrics port. */}}
+{{- define "dualmode.probes" -}}
+startupProbe:
+  httpGet: {path: /livez, port: metrics}
+  periodSeconds: 2
+  failureThreshold: 150
+livenessProbe:
+  httpGet: {path: /livez, port: metrics}
+  periodSeconds: 10
+  timeoutSeconds: 10
+  failureThreshold: 6
+readinessProbe:
+  httpGet: {path: /readyz, port: metrics}
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 2
+{{- end }}
+
+{{/* The variables with which ctl and backup connect as root. */}}
+{{- define "dualmode.rootVariables" -}}
+- {name: ETCDCTL_CACERT, value: /run/tls/ca.pem}
+- {name: ETCDCTL_CERT, value: /run/tls/client-root.pem}
+- {name: ETCDCTL_KEY, value: /run/tls/client-root-key.pem}
+{{- end }}
+
+{{/* The client URLs of all members, separated by commas. */}}
+{{- define "dualmode.endpoints" -}}
+{{- range $ordinal := until (int .Values.replicas) -}}
+{{ if $ordinal }},{{ end }}https://{{ $.Release.Name }}-{{ $ordinal }}.{{ include "dualmode.peers" $ }}:2379
+{{- end -}}
+{{- end }}
+
+{{/* A volume with the CA and only the named key pairs. Takes (list . NAME...). */}}
+{{- define "dualmode.tlsVolume" -}}
+{{- $root := first . -}}
+{{- $tls := $root.Values.tls -}}
+{{- if eq (empty $tls.secretName) (not $tls.certManager.enabled) -}}
+{{- fail "set exactly one of tls.secretName and tls.certManager.enabled" -}}
+{{- end -}}
+- name: tls
+  projected:
+    defaultMode: 0440
+    sources:
+      {{- range $position, $name := rest . }}
+      - secret:
+          name: {{ $tls.secretName | default (printf "%s-%s" $root.Release.Name $name) | quote }}
+          items:
+            - {key: {{ if $tls.secretName }}{{ $name }}.pem{{ else }}tls.crt{{ end }}, path: {{ $name }}.pem}
+            - {key: {{ if $tls.secretName }}{{ $name }}-key.pem{{ else }}tls.key{{ end }}, path: {{ $name }}-key.pem}
+            {{- if not $position }}
+            - {key: {{ if $tls.secretName }}ca.pem{{ else }}ca.crt{{ end }}, path: ca.pem}
+            {{- end }}
+      {{- end }}
+{{- end }}

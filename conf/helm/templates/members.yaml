@@ -1,0 +1,145 @@
+{{- $labels := include "dualmode.labels" (list . "member") }}
+{{- $host := printf "$(POD_NAME).%s" (include "dualmode.peers" .) }}
+{{- $restore := .Values.restore }}
+{{- if and $restore.enabled .Values.backup.encryptFor (not $restore.identitySecretName) }}
+{{- fail "the backups are encrypted, so restore.enabled needs restore.identitySecretName" }}
+{{- end }}
+{{- $hasIdentity := and $restore.enabled $restore.identitySecretName }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ .Release.Name }}-peers
+  # No member is ready without a quorum, so they must start together.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- $labels | nindent 8 }}
+    spec:
+      {{- include "dualmode.pod" . | nindent 6 }}
+      affinity:
+        podAntiAffinity:
+          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (fromYaml $labels)) }}
+          {{- if eq .Values.antiAffinity "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution: [{weight: 100, podAffinityTerm: {{ toJson $term }}}]
+          {{- end }}
+      containers:
+        - name: member
+          {{- include "dualmode.container" . | nindent 10 }}
+          args:
+            - member
+            - --name=$(POD_NAME)
+            - --data-dir=/var/lib/dualmode/data
+            - --cluster-hosts={{ include "dualmode.peers" . }}
+            - --cluster-size={{ .Values.replicas }}
+            - --initial-cluster-token={{ .Release.Name }}.{{ .Release.Namespace }}
+            - --listen-client-urls=https://0.0.0.0:2379
+            - --advertise-client-urls=https://{{ $host }}:2379
+            - --listen-peer-urls=https://0.0.0.0:2380
+            - --initial-advertise-peer-urls=https://{{ $host }}:2380
+            - --listen-metrics-urls=http://0.0.0.0:2381
+            - --cert-file=/run/tls/server.pem
+            - --key-file=/run/tls/server-key.pem
+            - --trusted-ca-file=/run/tls/ca.pem
+            - --client-cert-auth
+            - --peer-cert-file=/run/tls/peer.pem
+            - --peer-key-file=/run/tls/peer-key.pem
+            - --peer-trusted-ca-file=/run/tls/ca.pem
+            - --peer-client-cert-auth
+            - {{ printf "--peer-cert-allowed-cn=%s" .Values.tls.peerCommonName | quote }}
+            - --drain-delay=5s
+            {{- if $restore.enabled }}
+            - {{ required "restore.enabled needs backup.location" .Values.backup.location | printf "--restore-from=%s" | quote }}
+            {{- end }}
+            {{- if $hasIdentity }}
+            - --restore-identity=/run/restore/identity.txt
+            {{- end }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # An annotation applies to one pod and disappears with it, which a flag in this template would not.
+            - name: ETCD_FORCE_NEW_CLUSTER
+              valueFrom: {fieldRef: {fieldPath: "metadata.annotations['dualmode/force-new-cluster']"}}
+            - {name: ETCDCTL_ENDPOINTS, value: "https://{{ $host }}:2379"}
+            {{- include "dualmode.rootVariables" . | nindent 12 }}
+            - {name: TMPDIR, value: /var/tmp}
+          {{- if and $restore.enabled .Values.backup.credentialsSecretName }}
+          envFrom: [{secretRef: {name: {{ quote .Values.backup.credentialsSecretName }}}}]
+          {{- end }}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
+          {{- include "dualmode.probes" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/dualmode}
+            - {name: tls, mountPath: /run/tls, readOnly: true}
+            - {name: scratch, mountPath: /var/tmp}
+            {{- if $hasIdentity }}
+            - {name: identity, mountPath: /run/restore, readOnly: true}
+            {{- end }}
+      volumes:
+        {{- include "dualmode.tlsVolume" (list . "server" "peer" "client-root") | nindent 8 }}
+        - {name: scratch, emptyDir: {}}
+        {{- if $hasIdentity }}
+        - name: identity
+          projected:
+            defaultMode: 0440
+            sources: [{secret: {name: {{ quote $restore.identitySecretName }}, items: [{key: identity.txt, path: identity.txt}]}}]
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: {requests: {storage: {{ quote .Values.storage.size }}}}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-peers
+  labels: {{- $labels | nindent 4 }}
+spec:
+  clusterIP: None
+  # Members must find each other in order to become ready.
+  publishNotReadyAddresses: true
+  selector: {{- $labels | nindent 4 }}
+  ports:
+    - {name: client, port: 2379}
+    - {name: peer, port: 2380}
+    - {name: metrics, port: 2381}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  selector: {{- $labels | nindent 4 }}
+  ports:
+    - {name: client, port: 2379}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}

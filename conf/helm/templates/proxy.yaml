@@ -1,0 +1,56 @@
+{{- if .Values.proxy.enabled }}
+{{- $labels := include "dualmode.labels" (list . "proxy") }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ .Release.Name }}-proxy
+  labels: {{- $labels | nindent 4 }}
+spec:
+  replicas: {{ .Values.proxy.replicas }}
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- $labels | nindent 8 }}
+    spec:
+      {{- include "dualmode.pod" . | nindent 6 }}
+      containers:
+        - name: proxy
+          {{- include "dualmode.container" . | nindent 10 }}
+          args:
+            # Unlike `dualmode proxy`, this form needs no data directory and follows a restored cluster.
+            - grpc-proxy
+            - start
+            - --endpoints={{ include "dualmode.endpoints" . }}
+            - --cacert=/run/tls/ca.pem
+            - --cert=/run/tls/proxy.pem
+            - --key=/run/tls/proxy-key.pem
+            - --listen-addr=0.0.0.0:2379
+            - --metrics-addr=http://0.0.0.0:2381
+            - --cert-file=/run/tls/server.pem
+            - --key-file=/run/tls/server-key.pem
+            - --trusted-ca-file=/run/tls/ca.pem
+            - --drain-delay=5s
+            {{- range .Values.proxy.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: metrics, containerPort: 2381}
+          {{- include "dualmode.probes" . | nindent 10 }}
+          resources: {{ toJson .Values.proxy.resources }}
+          volumeMounts:
+            - {name: tls, mountPath: /run/tls, readOnly: true}
+      volumes:
+        {{- include "dualmode.tlsVolume" (list . "server" "proxy") | nindent 8 }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-proxy
+  labels: {{- $labels | nindent 4 }}
+spec:
+  selector: {{- $labels | nindent 4 }}
+  ports:
+    - {name: client, port: 2379}
+{{- end }}

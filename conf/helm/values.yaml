@@ -1,0 +1,57 @@
+# See docs/kubernetes.md.
+
+# The image built from conf/Containerfile, with its tag. Required.
+image: ""
+imagePullSecrets: []
+
+# The number of members. Lower it by less than half at a time.
+replicas: 3
+# "required" keeps members on separate nodes. Use "preferred" on a cluster with fewer nodes than members.
+antiAffinity: required
+nodeSelector: {}
+tolerations: []
+clusterDomain: cluster.local
+resources:
+  requests: {cpu: 500m, memory: 512Mi}
+
+storage:
+  # A repair keeps the damaged copy beside the new one, so allow three times the size of the store.
+  size: 8Gi
+  className: ""
+
+# Further flags for the members, such as --auto-compaction-retention=1h.
+extraArgs: []
+
+# Certificates. Set either secretName or certManager.enabled.
+tls:
+  # A Secret with the files that `dualmode certs create` writes.
+  secretName: ""
+  certManager:
+    enabled: false
+    # An issuer that fills in ca.crt, such as {kind: ClusterIssuer, name: internal}. By default the chart creates a CA.
+    issuerRef: {}
+  # Only certificates with this common name may use the peer port, which grants full access.
+  peerCommonName: peer
+
+backup:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. Empty disables backups.
+  location: ""
+  schedule: "0 * * * *"
+  keep: 24h,7d,4w
+  # An age public key. Empty stores the backups unencrypted.
+  encryptFor: ""
+  # A Secret with the provider's variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  credentialsSecretName: ""
+
+restore:
+  # Whether a cluster whose volumes are all empty starts from the newest backup at backup.location.
+  enabled: false
+  # A Secret whose key identity.txt holds the age private key. Required with backup.encryptFor.
+  identitySecretName: ""
+
+proxy:
+  enabled: false
+  replicas: 2
+  resources:
+    requests: {cpu: 250m, memory: 128Mi}
+  extraArgs: []

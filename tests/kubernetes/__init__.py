@@ -1,0 +1,1 @@
+"""The Helm chart: its manifests, and its pods running in network namespaces."""

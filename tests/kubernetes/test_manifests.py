@@ -1,0 +1,125 @@
+"""The chart's values, and its manifests as a real kube-apiserver validates them."""
+
+import secrets
+import time
+
+import httpx
+import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from tests.interop.processes import free_port, start_program
+from tests.interop.servers import start_dualmode
+from tests.kubernetes.chart import NAMESPACE, RELEASE, RenderError, needs, render
+
+pytestmark = needs("helm")
+
+EVERYTHING = {
+    "replicas": 5,
+    "antiAffinity": "preferred",
+    "tls": {"certManager": {"enabled": True}},
+    "storage": {"className": "fast"},
+    "extraArgs": ["--auto-compaction-retention=1h"],
+    "backup": {"location": "s3://bucket/etcd", "encryptFor": "age1example", "credentialsSecretName": "s3"},
+    "restore": {"enabled": True, "identitySecretName": "identity"},
+    "proxy": {"enabled": True},
+}
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"image": ""}, "set image"),
+        ({"tls": {}}, "exactly one of tls.secretName and tls.certManager.enabled"),
+        ({"tls": {"secretName": "a", "certManager": {"enabled": True}}}, "exactly one of"),
+        ({"restore": {"enabled": True}}, "needs backup.location"),
+        ({"restore": {"enabled": True}, "backup": EVERYTHING["backup"]}, "needs restore.identitySecretName"),
+        ({"replicaCount": 5}, "replicaCount"),
+        ({"backup": {"location": "/backups"}}, "location"),
+    ],
+)
+def test_values_that_cannot_work_are_refused(values, message):
+    with pytest.raises(RenderError, match=message):
+        render(**values)
+
+
+def test_pods_mount_only_secrets_that_cert_manager_creates():
+    manifests = render(**EVERYTHING)
+    created = {one["spec"]["secretName"] for (kind, _), one in manifests.items() if kind == "Certificate"}
+    mounted = {
+        source["secret"]["name"]
+        for template in pod_templates(manifests)
+        for volume in template["spec"]["volumes"]
+        if volume["name"] == "tls"
+        for source in volume["projected"]["sources"]
+    }
+    assert mounted == created - {f"{RELEASE}-ca"}
+    assert "commonName" not in manifests["Certificate", f"{RELEASE}-proxy"]["spec"]
+
+
+def pod_templates(manifests):
+    specs = [one["spec"].get("jobTemplate", one)["spec"] for one in manifests.values()]
+    return [spec["template"] for spec in specs if "template" in spec]
+
+
+@pytest.fixture
+def api(tmp_path):
+    """Return a client of a kube-apiserver that stores its objects in dualmode."""
+    token, port = secrets.token_hex(), free_port()
+    (tmp_path / "tokens").write_text(f"{token},admin,1,system:masters\n")
+    key = ec.generate_private_key(ec.SECP256R1()).private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()
+    )
+    (tmp_path / "key").write_bytes(key)
+    headers = {"Authorization": f"Bearer {token}"}
+    member = start_dualmode(tmp_path)
+    flags = [f"--etcd-servers={member.url}", f"--cert-dir={tmp_path}", f"--token-auth-file={tmp_path}/tokens"]
+    flags += ["--bind-address=127.0.0.1", f"--secure-port={port}", "--advertise-address=127.0.0.1"]
+    flags += ["--endpoint-reconciler-type=none", "--disable-admission-plugins=ServiceAccount"]
+    flags += [f"--service-account-{name}-file={tmp_path}/key" for name in ("key", "signing-key")]
+    flags += ["--service-account-issuer=test", "--service-cluster-ip-range=10.96.0.0/24"]
+    server = start_program(["kube-apiserver", *flags], tmp_path / "kube-apiserver.log")
+    try:
+        with httpx.Client(
+            base_url=f"https://127.0.0.1:{port}", headers=headers, verify=False, trust_env=False, timeout=60
+        ) as client:
+            deadline = time.monotonic() + 180
+            while not is_ready(client):
+                assert server.poll() is None, (tmp_path / "kube-apiserver.log").read_text()[-2000:]
+                assert time.monotonic() < deadline, "kube-apiserver did not become ready"
+                time.sleep(0.2)
+            yield client
+    finally:
+        server.kill()
+        server.wait()
+        member.stop()
+
+
+def is_ready(client):
+    try:
+        return client.get("/readyz").is_success
+    except httpx.TransportError:
+        return False
+
+
+def create(api, manifest):
+    group = "api" if manifest["apiVersion"] == "v1" else "apis"
+    path = f"/{group}/{manifest['apiVersion']}/namespaces/{NAMESPACE}/{manifest['kind'].lower()}s"
+    return api.post(path, json=manifest, params={"fieldValidation": "Strict", "dryRun": "All"})
+
+
+@pytest.mark.slow
+@needs("kube-apiserver")
+def test_kubernetes_accepts_the_manifests_in_a_restricted_namespace(api):
+    labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+    api.post("/api/v1/namespaces", json={"metadata": {"name": NAMESPACE, "labels": labels}}).raise_for_status()
+    for manifests in (render(), render(**EVERYTHING)):
+        built_in = [one for one in manifests.values() if not one["apiVersion"].startswith("cert-manager.io/")]
+        for template in pod_templates(manifests):
+            spec = template["spec"] | {"volumes": [*template["spec"]["volumes"], {"name": "data", "emptyDir": {}}]}
+            built_in.append({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "pod"}, "spec": spec})
+        for manifest in built_in:
+            response = create(api, manifest)
+            assert (response.status_code, response.headers.get("warning")) == (201, None), response.text
+    unrestricted = {"containers": [{"name": "member", "image": "dualmode"}]}
+    assert create(api, {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "pod"}, "spec": unrestricted}).is_error

@@ -1,0 +1,14 @@
+"""A sample of the scenarios in `python -m tests.kubernetes`."""
+
+import pytest
+
+from tests.interop.namespaces import run_in_namespaces
+from tests.kubernetes.chart import needs
+
+pytestmark = [pytest.mark.slow, needs("helm", "coredns", "rclone", "setpriv")]
+
+
+def test_the_charts_pods_form_repair_and_restore_a_cluster(tmp_path):
+    scenarios = ("deleted_volume", "restore")
+    output = run_in_namespaces("tests.kubernetes", "--megabytes=1", *scenarios, directory=tmp_path, timeout_seconds=600)
+    assert [line.partition(":")[0] for line in output.splitlines()] == ["cold start", *scenarios]
