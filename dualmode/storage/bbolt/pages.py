@@ -81,6 +81,8 @@ def decode_meta(page: bytes, number: int) -> Meta:
         raise StorageError(f"page {number}: meta page checksum mismatch")
     if page_size not in PAGE_SIZES:
         raise StorageError(f"page {number}: unsupported page size of {page_size} bytes")
+    if high_water < 2:
+        raise StorageError(f"page {number}: the meta page declares only {high_water} pages")
     return Meta(page_size, root, freelist, high_water, transaction)
 
 

@@ -66,11 +66,19 @@ def summarise(
                 revision = max(revision, newest_revision(leaf.keys))
                 if counts_live_keys:
                     for key, record in leaf.items():
-                        (live.discard if revision_of(key)[2] else live.add)(keyvalue.key_of(record))
+                        (live.discard if revision_of(key)[2] else live.add)(_key_of(record))
             elif name == b"meta" and b"storageVersion" in leaf.keys:
                 version = leaf.values()[leaf.keys.index(b"storageVersion")]
     size = file.meta.high_water * file.meta.page_size
     return Summary(crc, revision, count, size, len(live), version.decode(errors="replace"))
+
+
+def _key_of(record: bytes) -> bytes:
+    """Return the key of a record that has not been validated. Raises `StorageError`."""
+    try:
+        return keyvalue.key_of(record)
+    except IndexError:
+        raise StorageError("bucket key: a record has a truncated or invalid key length") from None
 
 
 def newest_revision(keys: list[bytes]) -> int:
@@ -125,9 +133,9 @@ def hash_history(
         if revision and main > revision:
             continue
         if is_deletion:
-            live.pop(keyvalue.key_of(record), None)
+            live.pop(_key_of(record), None)
         else:
-            live[keyvalue.key_of(record)] = name
+            live[_key_of(record)] = name
         if not count % _PROGRESS_ITEMS:
             progress(count)
     if revision and revision < compacted:
