@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 
 from dualmode.edge.log_limiter import LogLimiter
 from dualmode.edge.tls.ciphers import OBSOLETE_NAMES, openssl_ciphers, tls_version
+from dualmode.edge.tls.peer_chain import PeerChain
 from dualmode.edge.tls.reloaded_files import ReloadedFiles, read_file
-from dualmode.edge.tls.session import PeerChain, TlsSession
+from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError, StartError
 from dualmode.runtime.lazy_imports import lazily
 

@@ -17,7 +17,7 @@ from typing import Any, Final
 from cryptography import x509
 
 from dualmode.edge.tls.certificates import PARSE_ERRORS
-from dualmode.edge.tls.session import CertificateId, PeerChain
+from dualmode.edge.tls.peer_chain import CertificateId, PeerChain
 from dualmode.errors import PeerError
 
 _PEM_LIST: Final = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----", re.DOTALL)

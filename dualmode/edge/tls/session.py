@@ -9,27 +9,14 @@ from __future__ import annotations
 
 import contextlib
 import ssl
-from dataclasses import dataclass
 from typing import Any, Final
 
 from dualmode.edge.tls.errors import as_peer_error
+from dualmode.edge.tls.peer_chain import PeerChain
 from dualmode.errors import PeerError
 
 #: The maximum plaintext in one TLS record (RFC 8446 section 5.1), which is all that one read can return.
 _RECORD_BYTES: Final = 16 * 1024
-
-#: A certificate's issuer, in a normalized form, and its serial number.
-CertificateId = tuple[str, int]
-
-
-@dataclass(frozen=True, slots=True)
-class PeerChain:
-    """The properties of a peer's certificate chain that can make it invalid after the handshake."""
-
-    #: The peer's own certificate comes first.
-    certificates: tuple[CertificateId, ...]
-    #: The earliest expiry time in the chain, in Unix seconds.
-    expires_at: float
 
 
 class TlsSession:

@@ -90,9 +90,9 @@ def describe_request(request: Any) -> Record:
             record[name] = value if name == "at_revision" else f"{value:x}"  # etcdctl prints IDs in hexadecimal
         else:
             add_text(record, name, value if isinstance(value, str | bytes) else ",".join(value[:MAX_KEY_BYTES]))
-    if isinstance(request, pb.AlarmRequest | pb.DowngradeRequest):
-        actions = request.DESCRIPTOR.fields_by_name["action"].enum_type.values_by_number
-        record["action"] = actions[request.action].name if request.action in actions else str(request.action)
+    if (action := request.DESCRIPTOR.fields_by_name.get("action")) is not None:
+        known = action.enum_type.values_by_number.get(request.action)
+        record["action"] = str(request.action) if known is None else known.name
     return record
 
 
