@@ -162,6 +162,13 @@ def _certs(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     return certs_main(list(arguments))
 
 
+def _link_etcd(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
+    from dualmode.ctl.etcd_links import LINK_ETCD
+    from dualmode.ctl.local_tools import run_tool
+
+    return run_tool(LINK_ETCD, arguments)
+
+
 def _ctl(arguments: Sequence[str], name: str, usage_code: int | None = None) -> int:
     from dualmode.ctl.program import main as ctl_main
 
@@ -186,6 +193,7 @@ TOOLS: dict[str, Callable[[Sequence[str], Mapping[str, str]], int]] = {
     "config": _config,
     "ctl": lambda arguments, environ: _ctl(arguments, "dualmode ctl"),
     "help": _help,
+    "link-etcd": _link_etcd,
     "snapshot": lambda arguments, environ: _ctl(["snapshot", *arguments], "dualmode", EXIT_CONFIGURATION),
     "version": _version,
 }

@@ -32,6 +32,7 @@ Usage:
                              manage snapshots in etcd's format
   dualmode snapshot import DATA-DIR NEW-DATA-DIR
                              convert the data directory of a stopped etcd member
+  dualmode link-etcd         provide the commands etcd, etcdctl and etcdutl
   dualmode version           print dualmode's version and the etcd version it reports
   dualmode help member       list a member's options (or: help proxy)
 

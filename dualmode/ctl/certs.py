@@ -9,7 +9,6 @@ from __future__ import annotations
 import datetime
 import os
 import re
-import sys
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -29,9 +28,9 @@ from dualmode.ctl.certificates import (
     load_pair,
     make_ca,
 )
-from dualmode.ctl.command_line.commands import Command, Invocation
+from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, number, text
-from dualmode.ctl.command_line.help import help_of
+from dualmode.ctl.local_tools import run_tool
 from dualmode.edge.tls.compatibility import find_problems
 
 _MOST_DAYS: Final = 3650
@@ -42,25 +41,7 @@ _COMMON_NAME: Final = re.compile(r"[A-Za-z0-9_@+.-]{1,64}")
 
 def main(arguments: Sequence[str]) -> int:
     """Run `dualmode certs` and return the exit code."""
-    invocation = Invocation("dualmode certs", CERTS, arguments)
-    try:
-        invocation.find()
-        parsed = invocation.flags.parse(invocation.rest)
-        if parsed.given.pop("help", False) or invocation.command.run is None:
-            print(help_of(invocation))
-        else:
-            invocation.command.run(parsed.words, **invocation.values(parsed))
-    except UsageError as error:
-        print(f"Error: {error}\nRun '{invocation.path} --help' for usage.", file=sys.stderr)
-        return 2
-    except (OSError, ValueError) as error:
-        print(f"Error: {_describe_error(error)}", file=sys.stderr)
-        return 1
-    return 0
-
-
-def _describe_error(error: OSError | ValueError) -> str:
-    return f"{error.filename}: {error.strerror}" if isinstance(error, OSError) else str(error)
+    return run_tool(CERTS, arguments)
 
 
 def _create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: int, force: bool) -> None:  # noqa: A002

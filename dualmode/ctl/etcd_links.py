@@ -1,0 +1,64 @@
+"""`dualmode link-etcd`, which provides the commands `etcd`, `etcdctl` and `etcdutl` as links to this program."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from dualmode.ctl.command_line.commands import Command
+from dualmode.ctl.command_line.flags import UsageError, boolean, text
+
+NAMES: Final = ("etcd", "etcdctl", "etcdutl")
+
+
+def _installed_program() -> Path:
+    """Return the `dualmode` command of this installation. Raises ValueError if there is none."""
+    for candidate in (Path(sys.argv[0]).resolve(), Path(sys.executable).with_name("dualmode")):
+        if candidate.name == "dualmode" and candidate.is_file():
+            return candidate.resolve()
+    raise ValueError("cannot find the dualmode command to link to; install dualmode with pip")
+
+
+def _link(words: Sequence[str], dir: str, shadow: bool, remove: bool) -> None:  # noqa: A002
+    """Create or remove all three links, or change nothing. Raises OSError, ValueError or UsageError."""
+    if words:
+        raise UsageError(f"link-etcd accepts only flags, got {words[0]}")
+    program = _installed_program()
+    directory = Path(dir).absolute() if dir else program.parent
+    links = [directory / name for name in NAMES]
+    existing = [link for link in links if link.is_symlink() and link.resolve() == program]
+    if remove:
+        for link in existing:
+            link.unlink()
+            print(f"removed {link}")
+        return
+    missing = [link for link in links if link not in existing]
+    for link in missing:
+        if os.path.lexists(link):
+            raise ValueError(f"{link} already exists, and nothing was changed; choose another directory with --dir")
+        other = shutil.which(link.name)
+        if other is not None and Path(other).resolve().name != "dualmode" and not shadow:
+            raise ValueError(f"{other} is on the PATH, and nothing was changed; pass --shadow to add the links anyway")
+    directory.mkdir(parents=True, exist_ok=True)
+    for link in missing:
+        link.symlink_to(os.path.relpath(program, directory.resolve()))
+    for link in links:
+        found = shutil.which(link.name)
+        is_first = found is not None and Path(found).resolve() == program
+        print(f"{link} runs dualmode" + ("" if is_first else f"; put {directory} first on the PATH to use it"))
+
+
+LINK_ETCD: Final = Command(
+    "link-etcd",
+    _link,
+    help="Provide the commands etcd, etcdctl and etcdutl as links to dualmode. No existing file is replaced.",
+    flags=[
+        text("dir", "Directory for the links. The default is that of the dualmode command.", ""),
+        boolean("shadow", "Add the links even if other programs with these names are on the PATH."),
+        boolean("remove", "Remove the links instead."),
+    ],
+)

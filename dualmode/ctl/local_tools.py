@@ -1,0 +1,33 @@
+"""The entry point of the tools that work on local files and need no connection, such as `dualmode certs`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+
+from dualmode.ctl.command_line.commands import Command, Invocation
+from dualmode.ctl.command_line.flags import UsageError
+from dualmode.ctl.command_line.help import help_of
+
+
+def run_tool(tool: Command, arguments: Sequence[str]) -> int:
+    """Run `tool` and return the exit code. Its commands raise `UsageError`, `OSError` or `ValueError`."""
+    invocation = Invocation(f"dualmode {tool.name}", tool, arguments)
+    try:
+        invocation.find()
+        parsed = invocation.flags.parse(invocation.rest)
+        if parsed.given.pop("help", False) or invocation.command.run is None:
+            print(help_of(invocation))
+        else:
+            invocation.command.run(parsed.words, **invocation.values(parsed))
+    except UsageError as error:
+        print(f"Error: {error}\nRun '{invocation.path} --help' for usage.", file=sys.stderr)
+        return 2
+    except (OSError, ValueError) as error:
+        print(f"Error: {_describe_error(error)}", file=sys.stderr)
+        return 1
+    return 0
+
+
+def _describe_error(error: OSError | ValueError) -> str:
+    return f"{error.filename}: {error.strerror}" if isinstance(error, OSError) else str(error)

@@ -1,0 +1,58 @@
+"""`dualmode link-etcd` provides etcd's commands and never hides real ones by accident."""
+
+import subprocess
+
+import pytest
+
+from dualmode.ctl.etcd_links import NAMES
+from dualmode.main import main
+
+
+@pytest.fixture
+def directory(tmp_path, monkeypatch):
+    """Return the first of two empty directories that make up the PATH."""
+    for name in ("first", "second"):
+        (tmp_path / name).mkdir()
+    monkeypatch.setenv("PATH", f"{tmp_path}/first:{tmp_path}/second")
+    return tmp_path / "first"
+
+
+def link(directory, *flags):
+    return main(["link-etcd", f"--dir={directory}", *flags], {})
+
+
+def names_in(directory):
+    return sorted(file.name for file in directory.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("command", "start"),
+    [
+        ("etcd --version", "etcd Version: "),
+        ("etcdctl version", "etcdctl version"),
+        ("etcdutl version", "etcdutl version"),
+    ],
+)
+def test_each_link_behaves_as_its_namesake(directory, command, start):
+    assert link(directory) == 0
+    assert subprocess.check_output(command.split(), text=True).startswith(start)
+
+
+def test_linking_can_be_repeated_and_undone(directory):
+    assert (link(directory), link(directory), names_in(directory)) == (0, 0, list(NAMES))
+    assert (link(directory, "--remove"), names_in(directory)) == (0, [])
+
+
+def test_a_real_program_is_shadowed_only_on_request(directory, capsys):
+    real = directory.with_name("second") / "etcdutl"
+    real.touch(mode=0o755)
+    assert (link(directory), names_in(directory)) == (1, [])
+    assert f"{real} is on the PATH" in capsys.readouterr().err
+    assert (link(directory, "--shadow"), names_in(directory)) == (0, list(NAMES))
+
+
+@pytest.mark.parametrize(("flag", "code"), [("--shadow", 1), ("--remove", 0)])
+def test_another_file_is_never_replaced_or_removed(directory, flag, code):
+    (directory / "etcdctl").write_text("real")
+    assert (link(directory, flag), names_in(directory)) == (code, ["etcdctl"])
+    assert (directory / "etcdctl").read_text() == "real"
