@@ -29,12 +29,14 @@ from dualmode.runtime.waking import WakeUp
 ROUND_SECONDS: Final = 0.01
 #: The time for which queued reads are served in one step.
 STEP_SECONDS: Final = 0.002
-#: A connection's reads wait while it has left more than this unread.
-UNREAD_BYTES: Final = 16 * 1024 * 1024
+#: A connection's reads wait while it has left more than this unread. With one more response, that must stay below the
+#: amount at which its socket is no longer read, or one user's queue would shut out the other users of a proxy.
+UNREAD_BYTES: Final = limits.CONNECTION_UNSENT_BYTES // 2
 #: A smaller response is not worth asking the connection for its unread bytes, nor timing a single-key read.
 NOTABLE_BYTES: Final = 4 * 1024
-#: The interval at which stalled connections are checked again.
-_STALLED_SECONDS: Final = 0.01
+#: The interval at which stalled connections are checked again. It doubles while no read can be served.
+_SHORTEST_PAUSE_SECONDS: Final = 0.001
+_LONGEST_PAUSE_SECONDS: Final = 0.02
 _PARTY: Final = Party("", "reads")
 
 
@@ -61,6 +63,7 @@ class ReadQueue:
         self._lines: dict[Party, deque[_QueuedRead]] = {}
         self._ready: FairQueue[Party] = FairQueue()
         self._stalled: list[Party] = []
+        self._pause_seconds = _SHORTEST_PAUSE_SECONDS
         self._wake = WakeUp()
 
     def charge(self, call: UnaryCall, seconds: float, size_bytes: int) -> None:
@@ -107,8 +110,9 @@ class ReadQueue:
 
     async def _wait_for_work(self) -> None:
         if self._stalled and not self._ready:
-            with trio.move_on_after(_STALLED_SECONDS):
+            with trio.move_on_after(self._pause_seconds):
                 await self._wake.wait()
+            self._pause_seconds = min(2 * self._pause_seconds, _LONGEST_PAUSE_SECONDS)
         elif not self._ready:
             await self._wake.wait()
         stalled, self._stalled = self._stalled, []
@@ -132,6 +136,7 @@ class ReadQueue:
         if not read.call.is_awaited:
             read.call.fail(errors.REQUEST_CANCELED)
         elif read.call.unread_bytes <= UNREAD_BYTES:
+            self._pause_seconds = _SHORTEST_PAUSE_SECONDS
             read.serve()
         elif now >= read.deadline:
             read.call.fail(UNREAD)
