@@ -1,0 +1,18 @@
+"""A sample of the bad neighbour test: each misbehaviour once at the leader and once through the proxy."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+
+import pytest
+
+from tests.neighbour.run import Plan, run
+
+
+@pytest.mark.slow
+def test_other_clients_do_not_notice_a_bad_neighbour(tmp_path: Path) -> None:
+    # These keep an overloaded machine or disk from causing an election.
+    flags = ("--election-timeout=5000", "--unsafe-no-fsync")
+    plan = Plan(0, seed=1, cores=math.inf, targets=("leader", "proxy"), flags=flags)
+    assert run(tmp_path, plan, print) == []
