@@ -90,7 +90,9 @@ def _signature(value: Any, with_result: bool = True) -> str:
         if one.name not in ("self", "task_status")
     ]
     text = str(signature.replace(parameters=parameters, return_annotation=signature.empty))
-    result = re.sub(r"\bAsync", "", str(signature.return_annotation))
+    result = str(signature.return_annotation)
+    if getattr(value, "__name__", "") != "async_client":
+        result = re.sub(r"\bAsync", "", result)
     return f"{text} -> {result}" if with_result and result not in ("None", "Any", "Result", "Item | None") else text
 
 

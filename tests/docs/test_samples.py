@@ -13,11 +13,17 @@ import yaml
 
 from dualmode.backups.taking import BackupResult, metrics_text
 from dualmode.status.catalogue import FAMILIES
+from tools import metrics_page
 
 CONF = Path(__file__).parents[2] / "conf"
 
 
 OF_BACKUPS = re.findall(r"^(\w+) ", metrics_text(BackupResult("", 1, 1, 1), 1), re.MULTILINE)
+
+
+def test_the_metrics_page_is_up_to_date() -> None:
+    text = (CONF.parent / "docs" / "metrics.md").read_text(encoding="utf-8")
+    assert text == metrics_page.page(), "run: python -m tools.metrics_page >docs/metrics.md"
 
 
 def test_alerts_use_existing_metrics() -> None:
