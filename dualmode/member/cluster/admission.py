@@ -52,9 +52,9 @@ def name_order(name: str) -> tuple[list[str | int], str]:
     return [int(part) if position % 2 else part for position, part in enumerate(parts)], name
 
 
-def rank_of(name: str, members: Iterable[Member]) -> int:
-    """Return how many of the named `members` come before `name`. A member is surplus if that is the size or more."""
-    return sum(name_order(member.name) < name_order(name) for member in members if member.name)
+def rank_of(name: str, names: Iterable[str]) -> int:
+    """Return how many different `names` come before `name`. A member is surplus if that is the size or more."""
+    return sum(name_order(other) < name_order(name) for other in set(names) if other)
 
 
 def former_identity(applicant: Applicant, members: Sequence[Member]) -> Member | None:
@@ -72,11 +72,11 @@ def refusal_of(applicant: Applicant, members: Sequence[Member], connected: Colle
     others = [member for member in members if member is not former]
     if former is not None and former.id in connected:
         return f"member {former.id:x} ({former.name}) is still connected: give each member its own --name and URLs"
-    if applicant.size and rank_of(applicant.name, others) >= applicant.size:
-        names = ", ".join(sorted((member.name for member in others), key=name_order))
+    names = sorted((member.name for member in others), key=name_order)
+    if applicant.size and rank_of(applicant.name, names) >= applicant.size:
         return (
-            f"this member is surplus: --cluster-size is {applicant.size}, and the cluster has {names}. Stop this "
-            "member, raise the size, or remove a member that is gone for good"
+            f"this member is surplus: --cluster-size is {applicant.size}, and the cluster has {', '.join(names)}. "
+            "Stop this member, raise the size, or remove a member that is gone for good"
         )
     for member in others:
         if not set(member.peer_urls).isdisjoint(applicant.peer_urls):

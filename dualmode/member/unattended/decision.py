@@ -145,12 +145,13 @@ def _missing_witnesses(
         return [] if len(survey.reports) >= own.size - 1 else list(survey.silent) or ["the other members"]
     voters = [member for member in others if not member.is_learner]
     witness_ids = {report.member_id for report in witnesses}
+    names = [own.name, *(member.name for member in members), *(report.name for report in survey.reports)]
     for group in (voters, others):  # A learner may have been promoted since.
         # Surplus members are stopped without notice when the size is lowered, and never return.
         silent = [
             member
             for member in group
-            if not any(report.is_from(member) for report in survey.reports) and rank_of(member.name, members) < own.size
+            if not any(report.is_from(member) for report in survey.reports) and rank_of(member.name, names) < own.size
         ]
         quorum = (len(group) + 1) // 2 + 1
         if silent and sum(member.id not in witness_ids for member in group) >= quorum - 1:

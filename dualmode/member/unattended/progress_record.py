@@ -9,11 +9,22 @@ from typing import Final
 
 from dualmode.datadir import write_durably
 from dualmode.member.unattended.reports import Report
+from dualmode.raft import RawNode
 from dualmode.runtime import log
 
 NAME: Final = "progress.json"
 
 _log = log.get("member")
+
+
+def with_acknowledged(reached: Mapping[int, int], node: RawNode) -> dict[int, int]:
+    """Return `reached`, advanced by what the followers of `node` have acknowledged if it is the leader."""
+    advanced = dict(reached)
+    for member_id, progress in node.status().progress.items():
+        if member_id != node.id:
+            # Only committed entries count, because a later leader may make a follower drop the others.
+            advanced[member_id] = max(min(progress.match, node.committed), reached.get(member_id, 0))
+    return advanced
 
 
 def merge_progress(own: Report, peers: Iterable[Report]) -> dict[int, int]:

@@ -13,6 +13,7 @@ from dualmode.http.interface import RequestHead
 from dualmode.member.replica.open_member import OpenMember
 from dualmode.member.server import MemberServer
 from dualmode.member.state.cluster.membership import Membership
+from dualmode.member.unattended.progress_record import with_acknowledged
 from dualmode.member.unattended.reports import LogEnd, Report, State
 from dualmode.member.unattended.vote_floor import log_end_of
 from dualmode.peer.responses import JSON, TEXT
@@ -47,21 +48,15 @@ def starting_report(empty: Report, opened: OpenMember, reached: Mapping[int, int
 
 
 def running_report(empty: Report, member: MemberServer, reached: Mapping[int, int]) -> Report:
-    """Return the report of a running member. A leader adds what its followers have acknowledged to `reached`."""
+    """Return the report of a running member."""
     node = member.replica.node
-    # Only committed entries count, because a later leader may make a follower drop the others.
-    acknowledged = {
-        member_id: max(min(progress.match, node.committed), reached.get(member_id, 0))
-        for member_id, progress in node.status().progress.items()
-        if member_id != node.id
-    }
     return replace(
         _with_store(empty, member.opened, member.membership),
         state=State.RUNNING,
         term=node.term,
         log_end=log_end_of(node),
         is_leader=member.replica.is_leader,
-        reached={**reached, **acknowledged},
+        reached=with_acknowledged(reached, node),
     )
 
 

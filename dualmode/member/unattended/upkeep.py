@@ -63,6 +63,7 @@ def _removal(
 ) -> Removal | None:
     smallest_size = min(report.size for report in running if report.size)
     named = [member for member in own.members if member.name]
+    names = [member.name for member in named]
     for member in sorted(named, key=lambda member: name_order(member.name), reverse=True):
         absent = absent_seconds.get(member.id, 0.0)
         if member.is_learner and absent >= LEARNER_ABSENT_SECONDS:
@@ -70,7 +71,7 @@ def _removal(
         size = next((report.size for report in (own, *survey.reports) if report.is_from(member)), None)
         if size is None and absent >= SURPLUS_ABSENT_SECONDS:
             size = smallest_size
-        if size and rank_of(member.name, named) >= size and _has_quorum_without(member, own.members, absent_seconds):
+        if size and rank_of(member.name, names) >= size and _has_quorum_without(member, own.members, absent_seconds):
             return Removal(member.id)
     return None
 
