@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.config.option import Mode
-from dualmode.errors import StartError, StorageError
+from dualmode.errors import IncompleteDataError, StartError, StorageError
 from dualmode.runtime import platform
 from dualmode.runtime.directories import make_private_directory
 
@@ -116,7 +116,7 @@ def _check_member(listing: Listing) -> None:
                 "or join its cluster with an empty data dir"
             )
         if listing.member_names:
-            raise StartError(
+            raise IncompleteDataError(
                 f"{listing.path}/member is not empty and has no {MARKER}: the file was deleted, a restore was "
                 "interrupted, or another program wrote the directory. Restore the file from a copy, or start with an "
                 "empty data dir"
@@ -136,7 +136,7 @@ def _format(listing: Listing) -> int:
     except (ValueError, KeyError, TypeError, RecursionError):
         version = None
     if type(version) is not int or version < 1:
-        raise StartError(f'{listing.path}/member/{MARKER} is damaged; it should hold {{"format": {FORMAT}}}')
+        raise IncompleteDataError(f'{listing.path}/member/{MARKER} is damaged; it should hold {{"format": {FORMAT}}}')
     return version
 
 

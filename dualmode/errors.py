@@ -54,8 +54,8 @@ class OtherHistoryError(DualmodeError):
     """The data directory is an older copy, or belongs to an earlier cluster, so its history is not the cluster's."""
 
 
-class IncompleteLogError(StartError):
-    """A member's write-ahead log ends before its store does."""
+class IncompleteDataError(StartError):
+    """A member's data directory has lost its marker or the end of its write-ahead log."""
 
 
 class DivergedError(StartError):

@@ -14,6 +14,7 @@ import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -25,7 +26,7 @@ from dualmode.config.load import Loaded, load
 from dualmode.config.option import Mode
 from dualmode.config.resolve import data_dir
 from dualmode.config.settings import MemberSettings, ProxySettings
-from dualmode.errors import StartError
+from dualmode.errors import IncompleteDataError, StartError
 from dualmode.runtime import platform
 from dualmode.runtime.garbage_collection import collector_paused, freeze_memory
 from dualmode.runtime.lazy_imports import skip_httpx_command_line
@@ -83,7 +84,11 @@ def choose(loaded: Loaded) -> Choice:
     notices = [
         f"found {name} in the data directory, which dualmode did not create" for name in datadir.unexpected(listing)
     ]
-    if loaded.command:
+    if loaded.command != Mode.PROXY and loaded.values["cluster-hosts"] and not wants_proxy:
+        mode = Mode.MEMBER
+        with suppress(IncompleteDataError):  # An unattended member repairs that.
+            datadir.check_mode(listing, mode)
+    elif loaded.command:
         mode = Mode(loaded.command)
         datadir.check_mode(listing, mode)
     else:

@@ -17,6 +17,7 @@ def _values(line: str, command: str = "") -> Values:
     return Values(command, reading.given)
 
 
+_UNATTENDED = "--cluster-hosts=a --cluster-size=3 --cluster-allow-insecure-peers"
 _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
 
 
@@ -53,6 +54,14 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ("--discovery-endpoints=b:1", "both --discovery-endpoints and --discovery-token must be set"),
         ("--discovery-token=t", "both --discovery-endpoints and --discovery-token must be set"),
         ("--initial-cluster=a=http://h:1,b=http://h:1", "--initial-cluster assigns http://h:1 to both a and b"),
+        ("--cluster-hosts=a --cluster-allow-insecure-peers", "--cluster-hosts requires --cluster-size"),
+        ("--cluster-size=3", "--cluster-size requires --cluster-hosts"),
+        ("--restore-from=/backups", "--restore-from requires --cluster-hosts"),
+        ("--restore-identity=key", "--restore-identity requires --restore-from"),
+        ("--cluster-hosts=a --cluster-size=3", "lets any host that reaches the peer port join the cluster"),
+        (f"{_UNATTENDED} --initial-cluster=default=http://a:1", "remove --initial-cluster"),
+        (f"{_UNATTENDED} --initial-cluster-state=existing", "remove --initial-cluster-state"),
+        (f"{_UNATTENDED} --initial-advertise-peer-urls=unix://a:1", "requires a host and a port"),
         ("--heartbeat-interval=0", "--heartbeat-interval must be >0 (set to 0ms)"),
         ("--election-timeout=0", "--election-timeout must be >0 (set to 0ms)"),
         (

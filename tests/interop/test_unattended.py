@@ -237,5 +237,9 @@ def test_a_listed_cluster_replaces_a_lost_member_and_becomes_unattended(site: Si
     site.stop(0)
     site.launch(0, flags=("--cluster-witness-timeout=1ms",))
     until(lambda: site.is_ready(0))
+    site.launch(1, flags=("--force-new-cluster",))
+    site.wait_for_reason(1, "without --force-new-cluster")
+    site.stop(1)
+    (site.data(1) / "member" / "dualmode.json").write_text("damaged")
     site.launch(1)
-    assert site.settled(0, 1, 2) == repaired
+    assert replaced(repaired, site.settled(0, 1, 2)) == ["m1"]

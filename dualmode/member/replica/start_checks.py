@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from dualmode.api import etcdserverpb
-from dualmode.errors import CorruptionError, IncompleteLogError, StartError, StorageError
+from dualmode.errors import CorruptionError, IncompleteDataError, StartError, StorageError
 from dualmode.member.replica import data_dir_record, store_directories
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.state.cluster.force_new_cluster import removes_member
@@ -94,7 +94,7 @@ class StoredState:
                 "or its files come from an older copy",
             )
         if recovered.last_index < applied and not is_forced:
-            raise IncompleteLogError(
+            raise IncompleteDataError(
                 f"the end of the write-ahead log in {wal_dir} is missing: it ends at entry {recovered.last_index}, "
                 f"but the store has applied entry {applied}. If log files were moved, put them back, but never use "
                 "an older copy. Otherwise, if this member belongs to a cluster, remove it and add it again with an "

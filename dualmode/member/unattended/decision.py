@@ -81,7 +81,7 @@ def decide(own: Report, survey: Survey, is_overdue: bool = False) -> Decision:
 
 def find_defect(own: Report, survey: Survey) -> Abandon | None:
     """Return the decision to abandon this member's data, if another member's report shows that it is obsolete."""
-    peers = survey.of_cluster(own.cluster_id)
+    peers = survey.peers_of(own)
     for report in (own, *peers):
         if own.member_id in report.removed:
             return Abandon(State.REMOVED, f"{report.name} reports that this member was removed from the cluster")
@@ -92,15 +92,31 @@ def find_defect(own: Report, survey: Survey) -> Abandon | None:
                 f"the data is an older copy: its log ends at entry {own.log_end.last_index}, but {report.name} knows "
                 f"that it had reached entry {reached}",
             )
+        if _has_overtaken_sole_voter(report, own):
+            return Abandon(State.DAMAGED, f"the data is an older copy, from before {report.name} became a voter")
     is_led = any(report.is_leader for report in peers)
     if not own.log_end.last_index and not is_led and any(report.is_leader for report in survey.reports):
         return Abandon(State.REMOVED, "this member has received nothing from the cluster that it joined")
     return None
 
 
+def _has_overtaken_sole_voter(report: Report, own: Report) -> bool:
+    """Return whether this member takes itself for the only voter, although the cluster has moved on without it.
+
+    It would elect itself without receiving any message, so a vote floor could not stop it.
+    """
+    if _voter_ids(own) != [own.member_id] or report.applied_index <= own.applied_index:
+        return False
+    return report.applied_index > own.log_end.last_index or _voter_ids(report) != [own.member_id]
+
+
+def _voter_ids(report: Report) -> list[int]:
+    return [member.id for member in report.members if not member.is_learner]
+
+
 def is_outvoted(own: Report, alarmed: Collection[int]) -> bool:
     """Return whether this member is among the `alarmed` ones, whose data differs, and a quorum of others is not."""
-    voters = [member.id for member in own.members if not member.is_learner]
+    voters = _voter_ids(own)
     return own.member_id in alarmed and sum(voter not in alarmed for voter in voters) > len(voters) // 2
 
 
@@ -116,7 +132,7 @@ def is_beyond_size(own: Report, hosts: Collection[Url]) -> bool:
 
 
 def _start(own: Report, survey: Survey, is_overdue: bool) -> Start | Wait:
-    peers = survey.of_cluster(own.cluster_id)
+    peers = survey.peers_of(own)
     newest = max((own, *peers), key=lambda report: report.applied_index)
     witnesses = [report for report in peers if not _is_rolled_back(report, (own, *peers))]
     if not is_overdue and (missing := _missing_witnesses(own, newest.members, survey, witnesses)):
@@ -140,10 +156,10 @@ def _missing_witnesses(
 ) -> list[str]:
     """Return the names of the members that must still respond, or none if the witnesses suffice."""
     others = [member for member in members if member.id != own.member_id]
-    if not others:
-        # The data may date from the cluster's first moments, when it had no other members.
-        return [] if len(survey.reports) >= own.size - 1 else list(survey.silent) or ["the other members"]
     voters = [member for member in others if not member.is_learner]
+    if not voters and len(survey.reports) < own.size - 1:
+        # The data may date from the cluster's first moments, when it had no other voters.
+        return list(survey.silent) or ["the other members"]
     witness_ids = {report.member_id for report in witnesses}
     names = [own.name, *(member.name for member in members), *(report.name for report in survey.reports)]
     for group in (voters, others):  # A learner may have been promoted since.

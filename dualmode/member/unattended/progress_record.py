@@ -28,12 +28,11 @@ def with_acknowledged(reached: Mapping[int, int], node: RawNode) -> dict[int, in
 
 
 def merge_progress(own: Report, peers: Iterable[Report]) -> dict[int, int]:
-    """Return `own.reached`, advanced by the applied indexes of `peers` and by what they know of each other."""
+    """Return `own.reached`, advanced by the applied indexes of `peers`, without removed members."""
     reached = dict(own.reached)
     for report in peers:
-        for member_id, index in (*report.reached.items(), (report.member_id, report.applied_index)):
-            reached[member_id] = max(reached.get(member_id, 0), index)
-    return {one: index for one, index in reached.items() if one != own.member_id and one not in own.removed}
+        reached[report.member_id] = max(reached.get(report.member_id, 0), report.applied_index)
+    return {one: index for one, index in reached.items() if one not in own.removed}
 
 
 def read_progress(member_dir: Path) -> dict[int, int]:

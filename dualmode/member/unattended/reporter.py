@@ -12,12 +12,34 @@ from dualmode.config.settings import MemberSettings
 from dualmode.http.interface import RequestHead
 from dualmode.member.replica.open_member import OpenMember
 from dualmode.member.server import MemberServer
+from dualmode.member.state.buckets import BucketRows
+from dualmode.member.state.cluster.conf_changes import change_members
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.unattended.progress_record import with_acknowledged
 from dualmode.member.unattended.reports import LogEnd, Report, State
 from dualmode.member.unattended.vote_floor import log_end_of
 from dualmode.peer.responses import JSON, TEXT
 from dualmode.peer.routes import Endpoint
+from dualmode.raft import ConfChange, EntryType, decode_change
+
+
+class _ScratchRows:
+    """The rows of a store for a `Membership`, which keeps its changes in memory as well. Writes are discarded."""
+
+    def __init__(self, store: BucketRows) -> None:
+        self._store = store
+
+    def bucket_get(self, bucket: bytes, key: bytes) -> bytes | None:
+        return self._store.bucket_get(bucket, key)
+
+    def bucket_rows(self, bucket: bytes) -> list[tuple[bytes, bytes]]:
+        return self._store.bucket_rows(bucket)
+
+    def bucket_put(self, bucket: bytes, key: bytes, value: bytes) -> None:
+        """Do nothing."""
+
+    def bucket_delete(self, bucket: bytes, key: bytes) -> None:
+        """Do nothing."""
 
 
 def empty_report(settings: MemberSettings) -> Report:
@@ -34,14 +56,22 @@ def empty_report(settings: MemberSettings) -> Report:
     )
 
 
-def starting_report(empty: Report, opened: OpenMember, reached: Mapping[int, int]) -> Report:
-    """Return the report of a member whose data is open but which takes no part in Raft yet."""
-    storage = opened.raft_storage
-    last_index = storage.last_index()
+def starting_report(empty: Report, opened: OpenMember, reached: Mapping[int, int], max_learners: int) -> Report:
+    """Return the report of a member whose data is open but which takes no part in Raft yet.
+
+    After a crash the store can be far behind the log, so this describes it as it will be once that is replayed.
+    """
+    storage, membership = opened.raft_storage, Membership(_ScratchRows(opened.store), max_learners)
+    (term, _, committed), last_index = storage.initial_state()[0], storage.last_index()
+    applied_index = opened.store.applied_index
+    for entry in storage.entries(applied_index + 1, committed + 1) if committed > applied_index else ():
+        if entry.type != EntryType.NORMAL and isinstance(change := decode_change(entry), ConfChange):
+            change_members(membership, change)
     return replace(
-        _with_store(empty, opened, Membership(opened.store)),
+        _with_store(empty, opened, membership),
         state=State.STARTING,
-        term=storage.initial_state()[0].term,
+        applied_index=max(committed, applied_index),
+        term=term,
         log_end=LogEnd(storage.term(last_index), last_index),
         reached=reached,
     )

@@ -125,6 +125,13 @@ class Survey:
     reports: tuple[Report, ...] = ()
     silent: tuple[str, ...] = ()
 
-    def of_cluster(self, cluster_id: int) -> list[Report]:
-        """Return the reports of the members that have usable data of the given cluster."""
-        return [report for report in self.reports if report.has_usable_data and report.cluster_id == cluster_id]
+    def peers_of(self, own: Report) -> list[Report]:
+        """Return the reports of the members with usable data of the same cluster.
+
+        Removed members are left out, because after --force-new-cluster their history is no longer the cluster's.
+        """
+        return [
+            report
+            for report in self.reports
+            if report.has_usable_data and report.cluster_id == own.cluster_id and report.member_id not in own.removed
+        ]

@@ -13,12 +13,14 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from dualmode import datadir
 from dualmode.config.settings import MemberSettings, UnattendedSettings
 from dualmode.edge.mux import MuxBuilder, text_route
-from dualmode.errors import CorruptionError, DualmodeError, IncompleteLogError, PeerError, StorageError
+from dualmode.errors import CorruptionError, DualmodeError, IncompleteDataError, PeerError, StorageError
 from dualmode.http.routing import Mux
 from dualmode.member.cluster.admission import Applicant, request_admission
 from dualmode.member.cluster.opening import Opened
+from dualmode.member.replica.data_dir_record import read_record
 from dualmode.member.replica.open_member import Bootstrap
 from dualmode.member.replica.start_checks import check_has_never_run
 from dualmode.member.unattended import repairs
@@ -41,8 +43,10 @@ from dualmode.storage.wal.files import list_segments
 if TYPE_CHECKING:
     from dualmode.member.unattended.restoring import Restorer
 
-#: The pause between two surveys of a waiting member.
-SURVEY_SECONDS: Final = 0.5
+#: The pause between two surveys of a waiting member, which is longer once it has waited for a while.
+SURVEY_SECONDS: Final = 0.25
+LATE_SURVEY_SECONDS: Final = 2.0
+_LATE_AFTER_SECONDS: Final = 20.0
 #: The first and the longest pause before a failed restore is tried again.
 _RESTORE_RETRY_SECONDS: Final = (2.0, 120.0)
 
@@ -92,6 +96,7 @@ class Starter:
             self._restorer.discard()
         self._restore_backoff = Backoff(*_RESTORE_RETRY_SECONDS)
         self._restore_at = -math.inf
+        self._waiting_since = 0.0
 
     def bindings(self) -> Bindings:
         """Return the metrics of waiting and repairs."""
@@ -115,10 +120,15 @@ class Starter:
     async def prepare(self, client: PeerClient, open_data: Open) -> Cleared:
         """Wait until this member may run, and return its open data. Raises errors that a repair would not cure."""
         surveyor = Surveyor(self.unattended.hosts, client)
+        self._waiting_since = trio.current_time()
         if self.own is None and (cleared := await self._use_existing(surveyor, open_data)):
             return cleared
         bootstrap = await self._find_place(surveyor, client)
         return Cleared(await open_data(bootstrap), NO_FLOOR)
+
+    async def _pause(self) -> None:
+        is_late = trio.current_time() - self._waiting_since >= _LATE_AFTER_SECONDS
+        await trio.sleep(LATE_SURVEY_SECONDS if is_late else SURVEY_SECONDS)
 
     async def _decide(self, surveyor: Surveyor, is_overdue: bool = False) -> Decision:
         own = self.own
@@ -139,12 +149,15 @@ class Starter:
                 self.abandon(State.DAMAGED, str(error))
             return None
         try:
+            datadir.identify(datadir.read_listing(settings.data_dir, settings.wal_dir))
+            await self._until_forcing_is_safe(surveyor)
             data = await open_data(Bootstrap("", {}, ""))
-        except (CorruptionError, IncompleteLogError) as error:
+        except (CorruptionError, IncompleteDataError) as error:
             self.abandon(State.DAMAGED, str(error))
             return None
         try:
-            self.own = starting_report(self.empty, data.member, read_progress(settings.member_dir))
+            reached = read_progress(settings.member_dir)
+            self.own = starting_report(self.empty, data.member, reached, settings.core.max_learners)
             decision = Start(NO_FLOOR) if data.is_forced else await self._await_witnesses(surveyor)
         except BaseException:
             data.member.close()
@@ -156,6 +169,15 @@ class Starter:
         with suppress(CorruptionError):
             data.member.close()
         return None
+
+    async def _until_forcing_is_safe(self, surveyor: Surveyor) -> None:
+        """Wait while --force-new-cluster would split a cluster that has a leader."""
+        record = read_record(self._settings.member_dir)
+        if not self._settings.cluster.force_new_cluster or (record is not None and record.forced_new_cluster):
+            return
+        while leaders := [one.name for one in (await surveyor.survey(self.empty, ())).reports if one.is_leader]:
+            self.waiting.note(f"{leaders[0]} leads a working cluster: start this member without --force-new-cluster")
+            await self._pause()
 
     async def _await_witnesses(self, surveyor: Surveyor) -> Start | Abandon:
         assert self.own is not None
@@ -170,14 +192,14 @@ class Starter:
                 return decision
             assert isinstance(decision, Wait)
             self.waiting.note(decision.reason)
-            await trio.sleep(SURVEY_SECONDS)
+            await self._pause()
 
     async def _find_place(self, surveyor: Surveyor, client: PeerClient) -> Bootstrap:
         """Wait until this member has founded a cluster or has been admitted to one."""
         if is_beyond_size(self.empty, self.unattended.hosts):
             while True:
                 self.waiting.note(f"this member is surplus: its ordinal is not below --cluster-size {self.empty.size}")
-                await trio.sleep(SURVEY_SECONDS)
+                await self._pause()
         previous: Decision | None = None
         while True:
             decision, bootstrap = await self._decide(surveyor), None
@@ -191,7 +213,7 @@ class Starter:
                 self.own = None
                 return bootstrap
             previous = decision
-            await trio.sleep(SURVEY_SECONDS)
+            await self._pause()
 
     async def _join(self, client: PeerClient, leader: Report) -> Bootstrap | None:
         own, settings, now = self.own, self._settings, time.time()

@@ -111,7 +111,7 @@ class Supervisor:
         return [alarm.memberID for alarm in self._member.replica.applier.alarms.raised(CORRUPT)]
 
     def _learn(self, own: Report, survey: Survey) -> None:
-        peers, transport = survey.of_cluster(own.cluster_id), self._peering.transport
+        peers, transport = survey.peers_of(own), self._peering.transport
         self._reached = merge_progress(own, peers)
         for report in peers:
             # If most members have moved, the member list can only be updated once they have found each other.

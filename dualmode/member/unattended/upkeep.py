@@ -32,11 +32,7 @@ class Move:
 
 def next_change(own: Report, survey: Survey, absent_seconds: Mapping[int, float]) -> Removal | Move | None:
     """Return the change that the leader makes now, if any. `absent_seconds` has the members that are not connected."""
-    running = {
-        report.member_id: report
-        for report in (*survey.of_cluster(own.cluster_id), own)
-        if report.state is State.RUNNING
-    }
+    running = {report.member_id: report for report in (*survey.peers_of(own), own) if report.state is State.RUNNING}
     return _move(own.members, running) or _removal(own, survey, running.values(), absent_seconds)
 
 

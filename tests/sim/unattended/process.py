@@ -216,7 +216,7 @@ class Process:
         if defect := find_defect(own, survey):
             self.abandon(defect.state, defect.reason)
             return
-        self._reached = merge_progress(own, survey.of_cluster(own.cluster_id))
+        self._reached = merge_progress(own, survey.peers_of(own))
         if self.world.dice.random() < 0.2:
             self._volume.reached = self._reached
         if not node.leader and isinstance(decision := self.world.decide(own, survey), Start):

@@ -50,6 +50,7 @@ class Events:
             self._change_dns: 2,
             self._copy: 5,
             self._roll_back: 5,
+            self._forget_last_writes: 3,
             self._lose_volume: 1.5,
             self._lose_two_volumes: 0.1,
             self._lose_everything: 0.2,
@@ -120,6 +121,18 @@ class Events:
         if self._world.dice.random() < 0.5:  # The member that knows best may fail too, and the partition may move.
             self._partition(machine)
         return True
+
+    def _forget_last_writes(self, machine: Machine) -> bool:
+        """Cut the power soon after a partition, and lose what one disk was told since, before anyone has noted it."""
+        if machine.volume is None or self._has_rolled_back or self._has_resized or not self._may_lose_more():
+            return False
+        machine.copies = [machine.volume.copy()]
+        self._partition(machine)
+        for _ in range(3):
+            self._world.advance()
+        self._crash_all(machine)
+        self._heal(machine)
+        return self._roll_back(machine)
 
     def _lose_volume(self, machine: Machine) -> bool:
         others = [one for one in list(self._world.machines.values())[:3] if one is not machine and one.has_data]

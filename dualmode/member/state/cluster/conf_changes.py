@@ -70,13 +70,13 @@ def apply_conf_change(node: RawNode, membership: Membership, entry: Entry) -> Ap
     change = decode_change(entry)
     if not isinstance(change, ConfChange):
         return AppliedChange(0, node.apply_conf_change(change, entry.index), None)
-    error = _change_members(membership, change)
+    error = change_members(membership, change)
     if error is not None:
         change = replace(change, node_id=0)
     return AppliedChange(change.id, node.apply_conf_change(change, entry.index), error)
 
 
-def _change_members(membership: Membership, change: ConfChange) -> RpcError | None:
+def change_members(membership: Membership, change: ConfChange) -> RpcError | None:
     """Apply a change to the membership, or return the error that rejects it."""
     member_id = change.node_id
     if membership.is_removed(member_id):

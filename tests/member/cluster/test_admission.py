@@ -1,0 +1,61 @@
+"""When a leader admits a member without data, and which identity it replaces."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from dualmode.member.cluster.admission import Admissions, Applicant, former_identity, refusal_of
+from tests.member.unattended.reports import members
+
+THREE = members(3)
+WITH_LEARNER = (*THREE, replace(members(4)[3], is_learner=True))
+
+
+def applicant(name: str, host: str, size: int = 3) -> Applicant:
+    return Applicant(name, (f"http://{host}:2380",), 9, size)
+
+
+@pytest.mark.parametrize(
+    ("asking", "listed", "connected", "former_id"),
+    [
+        (applicant("m2", "m2"), THREE, {1, 2}, 3),
+        (applicant("m2", "moved"), THREE, {1, 2}, 3),
+        (applicant("renamed", "m2", size=0), THREE, {1, 2}, 3),
+        (applicant("m6", "m6", size=7), THREE, {1, 2}, None),
+        (applicant("m3", "m3", size=5), WITH_LEARNER, {1, 2}, 4),
+    ],
+)
+def test_admitted(asking: Applicant, listed: Any, connected: set[int], former_id: int | None) -> None:
+    former = former_identity(asking, listed)
+    assert (refusal_of(asking, listed, connected), former and former.id) == ("", former_id)
+
+
+@pytest.mark.parametrize(
+    ("asking", "listed", "connected", "reason"),
+    [
+        (applicant("m2", "twin"), THREE, {1, 2, 3}, "still connected"),
+        (applicant("m2", "m2"), THREE, {1}, "only 1 of 3 voters"),
+        (applicant("m10", "m10"), THREE, {1, 2, 3}, "surplus"),
+        (applicant("m2", "m1"), THREE, {1, 2}, "m1 has this member's peer URL"),
+        (applicant("m2", "m2", size=5), WITH_LEARNER, {1, 2, 4}, "one at a time"),
+    ],
+)
+def test_refused(asking: Applicant, listed: Any, connected: set[int], reason: str) -> None:
+    assert reason in refusal_of(asking, listed, connected)
+
+
+@pytest.mark.parametrize(
+    ("is_trusted", "body", "status"),
+    [
+        (False, b'{"name": "m", "peerURLs": ["http://m:2380"], "clusterID": 9, "size": 3}', 403),
+        (True, b'{"name": "m", "peerURLs": ["m"], "clusterID": 9, "size": 3}', 400),
+        (True, b'{"name": "m", "peerURLs": [1], "clusterID": 9, "size": 3}', 400),
+        (True, b"[]", 400),
+    ],
+)
+async def test_untrusted_and_malformed_requests_never_reach_the_log(is_trusted: bool, body: bytes, status: int) -> None:
+    unusable: Any = None
+    assert (await Admissions(unusable, unusable, is_trusted).handle(unusable, body))[0] == status

@@ -1,0 +1,50 @@
+"""The scrub finds damage that no request reads."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+
+import pytest
+import trio
+
+from dualmode.member.maintenance.scrub import Scrubber
+from dualmode.storage.backend import Backend
+from dualmode.storage.failures import CORRUPTION_MARKER
+from dualmode.storage.mvcc import rows
+from dualmode.storage.mvcc.store import Store
+
+
+def write_store(directory: Path, prefix: bytes, value_bytes: int, suffix: str, is_damaged: bool) -> None:
+    """Write 1 MB of rows, and flip a bit in the largest file with `suffix` if it `is_damaged`."""
+    dice, backend = random.Random(0), Backend.open(directory)
+    batch = backend.new_batch()
+    for number in range(1_000_000 // value_bytes):
+        batch.put(prefix + b"%017d" % number, dice.randbytes(value_bytes))
+    batch.put(rows.STATE, rows.State().encode())
+    backend.write(batch)
+    backend.flush()
+    backend.close()
+    file = max(directory.glob(f"*.{suffix}"), key=lambda path: path.stat().st_size)
+    content = bytearray(file.read_bytes())
+    content[len(content) * 3 // 4] ^= is_damaged
+    file.write_bytes(content)
+
+
+@pytest.mark.parametrize(
+    ("prefix", "value_bytes", "suffix"), [(b"H", 500, "sst"), (b"R", 500, "sst"), (b"R", 20_000, "blob")]
+)
+@pytest.mark.parametrize("is_damaged", [False, True])
+async def test_a_pass_reads_every_file(
+    tmp_path: Path, autojump_clock: object, prefix: bytes, value_bytes: int, suffix: str, is_damaged: bool
+) -> None:
+    write_store(tmp_path, prefix, value_bytes, suffix, is_damaged)
+    backend = Backend.open(tmp_path)
+    try:
+        scrubber = Scrubber(Store(backend), 60.0, lambda: 1234.0)
+        with trio.move_on_after(59):
+            await scrubber.run()
+    finally:
+        backend.close()
+    assert (tmp_path / CORRUPTION_MARKER).exists() is is_damaged
+    assert scrubber.completed_at == (0 if is_damaged else 1234.0)

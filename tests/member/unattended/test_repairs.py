@@ -1,0 +1,45 @@
+"""Moving data aside, the delay between repairs, and the files that outlive a repair."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dualmode.errors import InUseError
+from dualmode.member.unattended import progress_record, repairs
+from dualmode.storage.directory_lock import lock_if_exists
+
+
+@pytest.mark.parametrize(
+    ("ages", "expected"), [((), 0), ((4,), 6), ((4, 100), 36), ((0,) * 999, 3600), ((90_000, 20), 0), ((-500,), 0)]
+)
+def test_repairs_back_off(ages: tuple[float, ...], expected: float) -> None:
+    assert repairs.delay_seconds([1e6 - age for age in ages], 1e6) == expected
+
+
+@pytest.mark.parametrize("wal", ["member/wal", "elsewhere"])
+def test_only_the_last_copy_is_kept(tmp_path: Path, wal: str) -> None:
+    for name in ("first", "second"):
+        for directory in (tmp_path / "member" / "store", tmp_path / wal):
+            directory.mkdir(parents=True, exist_ok=True)
+            (directory / name).write_text(name)
+        repairs.move_aside(tmp_path / "member", tmp_path / wal)
+    files = sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file())
+    assert files == ["member.old/store/second", "member.old/wal/second"]
+
+
+def test_data_in_use_is_not_moved(tmp_path: Path) -> None:
+    (tmp_path / "member").mkdir()
+    with lock_if_exists(tmp_path / "member"), pytest.raises(InUseError):
+        repairs.move_aside(tmp_path / "member", tmp_path / "member" / "wal")
+
+
+@pytest.mark.parametrize("damage", [b"", b"[]", b'{"reached": 1, "repairedAt": [[]]}', b"\xff", b"[" * 100_000])
+def test_damaged_records_are_ignored(tmp_path: Path, damage: bytes) -> None:
+    repairs.write_repairs(tmp_path, [1.5])
+    progress_record.write_progress(tmp_path, {2**63: 7})
+    assert (repairs.read_repairs(tmp_path), progress_record.read_progress(tmp_path)) == ([1.5], {2**63: 7})
+    for path in tmp_path.iterdir():
+        path.write_bytes(damage)
+    assert (repairs.read_repairs(tmp_path), progress_record.read_progress(tmp_path)) == ([], {})

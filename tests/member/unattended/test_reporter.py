@@ -1,0 +1,21 @@
+"""The report of a member that has opened its data."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+from dualmode.member.replica.open_member import Bootstrap, open_member
+from dualmode.member.state.cluster.membership import Membership
+from dualmode.member.unattended.reporter import starting_report
+from dualmode.member.unattended.reports import LogEnd
+from tests.member.unattended.reports import empty, members
+
+
+def test_it_includes_committed_changes_that_the_store_lacks(tmp_path: Path) -> None:
+    bootstrap = Bootstrap("m0", {member.name: member.peer_urls for member in members(3)}, "token")
+    with closing(open_member(tmp_path, tmp_path / "wal", bootstrap, segment_bytes=65536)) as opened:
+        report = starting_report(empty(0), opened, {}, max_learners=1)
+        assert Membership(opened.store).members() == []
+    assert sorted(member.name for member in report.members) == ["m0", "m1", "m2"]
+    assert (report.applied_index, report.log_end) == (3, LogEnd(1, 3))

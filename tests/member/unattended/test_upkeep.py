@@ -1,0 +1,52 @@
+"""The changes that the leader of an unattended cluster makes, and those it avoids."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from dualmode.member.cluster.autopilot import Removal
+from dualmode.member.unattended.reports import Survey
+from dualmode.member.unattended.upkeep import Move, next_change
+from tests.member.unattended.reports import members, running
+
+
+@pytest.mark.parametrize(
+    ("sizes", "absent_seconds", "expected"),
+    [
+        ((3, 3, 3, 5, 5), 0, None),
+        ((5, 5, 5, 5, 3), 0, Removal(5)),
+        ((3, 3, 3, 3, 3), 0, Removal(5)),
+        ((5, 5, 5, None, None), 99, None),
+        ((5, 5, 3, None, None), 1, None),
+        ((5, 5, 3, None, None), 9, Removal(5)),
+        ((3, 3, 3, 0, 0), 0, None),
+        ((2, None, 2), 99, None),
+        ((1, 1), 0, Removal(2)),
+    ],
+)
+def test_surplus_members(sizes: tuple[int | None, ...], absent_seconds: float, expected: Removal | None) -> None:
+    """A size of None is an absent member, and 0 one that does not run unattended."""
+    own, *others = (running(number, len(sizes), size=size) for number, size in enumerate(sizes) if size is not None)
+    absent = {number + 1: absent_seconds for number, size in enumerate(sizes) if size is None}
+    assert next_change(own, Survey(tuple(others)), absent) == expected
+
+
+@pytest.mark.parametrize(("absent_seconds", "expected"), [(10, None), (60, Removal(3))])
+def test_an_absent_learner_makes_way(absent_seconds: float, expected: Removal | None) -> None:
+    *voters, last = members(3)
+    own = running(0, members=(*voters, replace(last, is_learner=True)))
+    assert next_change(own, Survey((running(1),)), {3: absent_seconds}) == expected
+
+
+def test_members_that_swapped_addresses_are_updated_without_sharing_one() -> None:
+    listed = {member.id: member for member in members(3)}
+    wanted = {1: listed[2].peer_urls, 2: listed[3].peer_urls, 3: listed[1].peer_urls}
+    survey = Survey((running(1, peer_urls=wanted[2]), running(2, peer_urls=wanted[3])))
+    for _ in range(4):
+        change = next_change(running(0, peer_urls=wanted[1], members=tuple(listed.values())), survey, {})
+        assert isinstance(change, Move)
+        assert change.peer_urls not in [member.peer_urls for member in listed.values()]
+        listed[change.member_id] = replace(listed[change.member_id], peer_urls=change.peer_urls)
+    assert {member.id: member.peer_urls for member in listed.values()} == wanted
