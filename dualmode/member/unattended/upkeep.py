@@ -32,32 +32,42 @@ class Move:
 
 def next_change(own: Report, survey: Survey, absent_seconds: Mapping[int, float]) -> Removal | Move | None:
     """Return the change that the leader makes now, if any. `absent_seconds` has the members that are not connected."""
-    running = {report.member_id: report for report in (*survey.peers_of(own), own) if report.state is State.RUNNING}
-    return _move(own.members, running) or _removal(own, survey, running.values(), absent_seconds)
+    running = [report for report in (own, *survey.peers_of(own)) if report.state is State.RUNNING and report.size]
+    return (
+        _move(own.members, running)
+        or _vacate(own.members, (own, *survey.reports), absent_seconds)
+        or _removal(own, survey, running, absent_seconds)
+    )
 
 
-def _move(members: Collection[Member], running: Mapping[int, Report]) -> Move | None:
-    moved = {
-        member.id: running[member.id].peer_urls
-        for member in members
-        if member.id in running and running[member.id].size and set(running[member.id].peer_urls) != {*member.peer_urls}
-    }
-    owners = {url: member.id for member in members for url in member.peer_urls}
-    blocking: set[int] = set()
-    for member_id, urls in moved.items():
-        holders = {owners.get(url, member_id) for url in urls} - {member_id}
-        if not holders:
-            return Move(member_id, urls)
-        blocking |= holders
-    # Two members cannot have the same URL, so members that have swapped addresses need a free one in between.
-    parked = min(blocking.intersection(moved), default=None)
-    return None if parked is None else Move(parked, (f"http://{parked:x}.invalid:2380",))
+def _move(members: Collection[Member], running: Collection[Report]) -> Move | None:
+    """Return the change for a running member whose new URLs no other member has."""
+    listed = {member.id: set(member.peer_urls) for member in members}
+    for report in running:
+        urls = set(report.peer_urls)
+        is_free = all(urls.isdisjoint(taken) for member_id, taken in listed.items() if member_id != report.member_id)
+        if is_free and listed.get(report.member_id, urls) != urls:
+            return Move(report.member_id, report.peer_urls)
+    return None
+
+
+def _vacate(members: Collection[Member], reports: Collection[Report], absent: Collection[int]) -> Move | None:
+    """Return the change that gives a placeholder to a member whose URL now belongs to another one.
+
+    Two members cannot have the same URL, so members that swapped addresses could otherwise neither move nor join.
+    """
+    for member in members:
+        at_its_urls = [report for report in reports if not set(report.peer_urls).isdisjoint(member.peer_urls)]
+        is_taken = at_its_urls and all(report.size and not report.is_from(member) for report in at_its_urls)
+        if is_taken and (member.id in absent or any(report.is_from(member) for report in reports)):
+            return Move(member.id, (f"http://{member.id:x}.invalid:2380",))
+    return None
 
 
 def _removal(
     own: Report, survey: Survey, running: Collection[Report], absent_seconds: Mapping[int, float]
 ) -> Removal | None:
-    smallest_size = min(report.size for report in running if report.size)
+    smallest_size = min(report.size for report in running)
     named = [member for member in own.members if member.name]
     names = [member.name for member in named]
     for member in sorted(named, key=lambda member: name_order(member.name), reverse=True):

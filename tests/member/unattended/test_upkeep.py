@@ -9,7 +9,7 @@ import pytest
 from dualmode.member.cluster.autopilot import Removal
 from dualmode.member.unattended.reports import Survey
 from dualmode.member.unattended.upkeep import Move, next_change
-from tests.member.unattended.reports import members, running
+from tests.member.unattended.reports import empty, members, running
 
 
 @pytest.mark.parametrize(
@@ -50,3 +50,8 @@ def test_members_that_swapped_addresses_are_updated_without_sharing_one() -> Non
         assert change.peer_urls not in [member.peer_urls for member in listed.values()]
         listed[change.member_id] = replace(listed[change.member_id], peer_urls=change.peer_urls)
     assert {member.id: member.peer_urls for member in listed.values()} == wanted
+
+
+def test_an_absent_member_gives_up_an_address_that_another_has_taken() -> None:
+    survey = Survey((running(1, 5), running(2, 5), empty(3, peer_urls=("http://m4:2380",), size=5)))
+    assert next_change(running(0, 5), survey, {4: 0.0, 5: 0.0}) == Move(5, ("http://5.invalid:2380",))
