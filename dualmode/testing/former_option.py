@@ -6,7 +6,7 @@ it, without defining it.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import pytest
 
@@ -14,6 +14,16 @@ OPTION: Final = "--etcd-endpoints"
 #: The attribute of `config.option` for `--dualmode-endpoints`.
 DESTINATION: Final = "dualmode_endpoints"
 _FORMER_DESTINATION: Final = "etcd_endpoints"
+
+
+def is_defined(parser: pytest.Parser) -> bool:
+    """Return whether a plugin or a conftest.py has defined `--etcd-endpoints`."""
+    return any(OPTION in option.names() for option in _options(parser))
+
+
+def _options(parser: pytest.Parser) -> list[Any]:
+    """Return the options defined so far. Parsing a trial command line would fail if the project requires one."""
+    return [option for group in (parser._anonymous, *parser._groups) for option in group.options]
 
 
 class FormerOption:
@@ -36,7 +46,7 @@ class FormerOption:
     def pytest_plugin_registered(self, plugin: object) -> None:
         """Give the name up to a conftest.py that is found during collection and defines the option."""
         if self._values is not None and hasattr(plugin, "pytest_addoption"):
-            defaults = vars(self._parser.parse_known_args([]))
+            defaults = {option.dest: getattr(option, "default", None) for option in _options(self._parser)}
             if _FORMER_DESTINATION in defaults:
                 self._values[_FORMER_DESTINATION] = defaults[_FORMER_DESTINATION]
                 self._values = None

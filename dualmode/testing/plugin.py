@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import pytest
 
-from dualmode.testing.former_option import DESTINATION, OPTION, FormerOption
+from dualmode.testing.former_option import DESTINATION, OPTION, FormerOption, is_defined
 
 if TYPE_CHECKING:
     from dualmode import AsyncClient, Client, Cluster, Member
@@ -39,10 +39,8 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
 def pytest_load_initial_conftests(parser: pytest.Parser, args: list[str]) -> Generator[None, object, None]:
     """Add `--etcd-endpoints` if it is used and the project has not defined an option of that name itself."""
     yield
-    if any(argument.partition("=")[0] == OPTION for argument in args):
-        _, unknown = parser.parse_known_and_unknown_args([f"{OPTION}=x"])
-        if unknown:
-            _add_option(parser, OPTION)
+    if any(argument.partition("=")[0] == OPTION for argument in args) and not is_defined(parser):
+        _add_option(parser, OPTION)
 
 
 def _add_option(parser: pytest.Parser, name: str) -> None:

@@ -323,3 +323,14 @@ def test_a_project_that_does_not_use_the_plugin_is_unaffected(
     (tmp_path / "conftest.py").write_text(conftest)
     said = _run(UNRELATED, tmp_path, *options)
     assert "2 passed, 1 skipped" in said, said
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [(), ("--etcd-endpoints=a:1",)])
+def test_a_project_may_have_a_required_option(options: tuple[str, ...], tmp_path: Path) -> None:
+    conftest = "def pytest_addoption(parser):\n    parser.addoption({})\n"
+    (tmp_path / "conftest.py").write_text(conftest.format("'--stage', required=True"))
+    (tmp_path / "sub").mkdir()
+    (tmp_path / "sub" / "conftest.py").write_text(conftest.format("'--other'"))
+    output = _run(READS_OPTION.format("a:1" if options else None), tmp_path, "--stage=test", *options)
+    assert "1 passed" in output, output
