@@ -10,7 +10,7 @@ import ipaddress
 import re
 import ssl
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Any, Final, cast
 
 _LABEL: Final = r"[a-z0-9_][a-z0-9_-]*"
 _HOST_NAME: Final = re.compile(rf"{_LABEL}(\.{_LABEL})*", re.ASCII | re.IGNORECASE)
@@ -53,7 +53,7 @@ def _matches(pattern: str, host: str) -> bool:
 
 def alternative_names(certificate: Mapping[str, Any], kind: str) -> list[str]:
     """Return the "DNS" or "IP Address" names of a certificate in the form of `getpeercert()`."""
-    return [value.strip() for found, value in certificate.get("subjectAltName", ()) if found == kind]
+    return [value for found, value in certificate.get("subjectAltName", ()) if found == kind]
 
 
 def check_host(certificate: Mapping[str, Any], host: str) -> None:
@@ -78,15 +78,18 @@ def check_host(certificate: Mapping[str, Any], host: str) -> None:
     raise error
 
 
-def _check_server(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
+def _check_server(connection: ssl.SSLObject | ssl.SSLSocket, suffix: str = "") -> None:
     if connection.context.verify_mode != ssl.CERT_NONE:
-        check_host(connection.getpeercert() or {}, connection.server_hostname or "")
+        check_host(connection.getpeercert() or {}, (connection.server_hostname or "") + suffix)
 
 
 class _CheckedObject(ssl.SSLObject):
+    #: The dialled name's trailing dot, if any, which `server_hostname` lacks.
+    suffix = ""
+
     def do_handshake(self) -> None:
         super().do_handshake()
-        _check_server(self)
+        _check_server(self, self.suffix)
 
 
 class _CheckedSocket(ssl.SSLSocket):
@@ -114,4 +117,7 @@ class ClientContext(ssl.SSLContext):
     ) -> ssl.SSLObject:
         """Create a connection. A trailing dot is left out of the server name, because Go's servers refuse it."""
         name = server_hostname.decode("ascii") if isinstance(server_hostname, bytes) else server_hostname
-        return super().wrap_bio(incoming, outgoing, server_side, name and name.removesuffix("."), session)
+        connection = super().wrap_bio(incoming, outgoing, server_side, name and name.removesuffix("."), session)
+        if name and name.endswith("."):
+            cast(_CheckedObject, connection).suffix = "."
+        return connection

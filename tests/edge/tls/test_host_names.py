@@ -2,6 +2,7 @@
 
 import socket
 import ssl
+from contextlib import nullcontext
 
 import pytest
 import trustme
@@ -9,6 +10,8 @@ import trustme
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.edge.tls.host_names import check_host
 from dualmode.edge.tls.peer_address import names_in_hosts_file
+from dualmode.edge.tls.session import TlsSession
+from dualmode.errors import PeerError
 
 
 def certificate(*names, common_name="unrelated"):
@@ -45,6 +48,8 @@ def test_matching_hosts_are_accepted(name, host):
         ("10.0.0.1", "10.0.0.1"),
         ("ip 10.0.0.1", "10.0.0.2"),
         ("good.test\0.evil.test", "good.test"),
+        ("good.test\n", "good.test"),
+        (" *.test", "good.test"),
         ("\N{KELVIN SIGN}.test", "k.test"),
         ("", ""),
     ],
@@ -81,6 +86,30 @@ def test_a_context_that_wraps_a_socket_checks_the_host_too(tmp_path, host, is_va
         else:
             with pytest.raises(ssl.SSLCertVerificationError):
                 client.do_handshake()
+
+
+@pytest.mark.parametrize(
+    ("name", "host", "is_valid"),
+    [
+        ("m1.test.", "m1.test.", True),
+        ("m1.test", "m1.test.", True),
+        ("m2.test.", "m1.test.", False),
+        ("10.0.0.1", "10.0.0.1.", False),
+    ],
+)
+def test_a_trailing_dot_is_checked_but_not_sent(tmp_path, name, host, is_valid):
+    ca, server_context, sent = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
+    ca.issue_cert(name).configure_cert(server_context)
+    server_context.sni_callback = lambda _connection, server_name, _context: sent.append(server_name)
+    ca.cert_pem.write_to_path(tmp_path / "ca.pem")
+    client = ClientTls(ClientTlsOptions(trusted_ca_file=str(tmp_path / "ca.pem"))).session(0, host)
+    server = TlsSession(server_context, server_side=True)
+    client.start()
+    server.receive(client.take_output())
+    with nullcontext() if is_valid else pytest.raises(PeerError, match="mismatch"):
+        client.receive(server.take_output())
+    assert client.is_established is is_valid
+    assert not is_valid or sent == ["m1.test"]
 
 
 def test_every_line_of_a_hosts_file_counts():
