@@ -30,12 +30,3 @@ def check_operations(request: etcdserverpb.TxnRequest, limit_bytes: int) -> None
         if left < 0:
             raise errors.TOO_MANY_OPERATIONS
         unvisited += [one.request_txn for one in (*txn.success, *txn.failure) if one.HasField("request_txn")]
-
-
-def check_json_operations(body: bytes, limit_bytes: int) -> None:
-    """Raise TOO_MANY_OPERATIONS if a JSON request has more objects than the limit allows, without parsing it.
-
-    An operation consists of two objects. Keys and values are base64, so they contain no braces.
-    """
-    if body.count(b"{") > 2 * most_operations(limit_bytes) + 1:
-        raise errors.TOO_MANY_OPERATIONS

@@ -19,8 +19,8 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Route, Sink
 from dualmode.proxy.forwarding.buffered_body import parsed_body, pass_on
-from dualmode.proxy.forwarding.operation_limit import check_json_operations, check_operations
-from dualmode.rpc.gateway.json_decode import decode
+from dualmode.proxy.forwarding.operation_limit import check_operations, most_operations
+from dualmode.rpc.gateway.json_decode import check_value_count, decode
 from dualmode.rpc.gateway.json_encode import encode
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES, is_reading_post
 from dualmode.rpc.gateway.responses import refusal_of_size, refuse
@@ -148,7 +148,7 @@ class _InspectingJsonRoute:
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         try:
-            check_json_operations(body, self._limit_bytes)
+            check_value_count(self._inspection.request_class, body, most_operations(self._limit_bytes))
             request = decode(self._inspection.request_class, body)
             only_reads = self._inspection.only_reads(request, self._limit_bytes)
         except RpcError as error:

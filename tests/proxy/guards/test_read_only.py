@@ -246,9 +246,11 @@ def test_the_operations_of_nested_transactions_are_limited_together(count: int, 
     assert is_forwarded or answer.grpc_status == (3, "etcdserver: too many operations in txn request")
 
 
-def test_a_json_transaction_with_too_many_operations_is_refused_before_it_is_parsed() -> None:
-    truncated = b'{"success": [' + b'{"requestRange": {}},' * 20_000
-    assert b"too many operations" in inspected(http("POST", "/v3/kv/txn"), truncated)[1].body
+@pytest.mark.parametrize("path", ["/v3/kv/txn", "/v3/maintenance/alarm"])
+@pytest.mark.parametrize("value", [b'{"requestRange": {}},', b"[],", b"1.0,"])
+def test_json_with_too_many_values_is_refused_before_it_is_parsed(path: str, value: bytes) -> None:
+    truncated = b'{"success": [' + value * 140_000
+    assert b"too many" in inspected(http("POST", path), truncated)[1].body
 
 
 def test_refusal_responses() -> None:

@@ -352,7 +352,7 @@ async def test_a_transaction_with_too_many_operations_is_refused_before_it_is_re
     async with case() as proxy:
         answer = await proxy.grpc("/etcdserverpb.KV/Txn", pb.TxnRequest(success=[pb.RequestOp()] * 10_000))
         assert (answer.grpc_status, proxy.upstreams.asked) == ((3, errors.TOO_MANY_OPERATIONS.message), [])
-        answer = await proxy.json("/v3/kv/txn", {"success": [{"requestRange": {"key": "not base64"}}] * 10_000})
+        answer = await proxy.json("/v3/kv/txn", {"success": [{"requestRange": {"key": "not base64"}}] * 15_000})
         assert json.loads(answer.body)["message"] == errors.TOO_MANY_OPERATIONS.message
 
 
