@@ -63,17 +63,23 @@ def describe_grpc_body(
 
 def describe_json_body(message_class: Any, body: bytes, outcome: Outcome) -> Record:
     """Describe the request in a JSON body, which may be incomplete."""
-    if outcome.has_succeeded is None:
-        try:
-            operations = _REFUSED_OPERATIONS if outcome.is_refused else _POSSIBLY_APPLIED_OPERATIONS
-            json_decode.check_value_count(message_class, body, operations)
-        except RpcError as error:
-            error.forget_raising()
-            return {**_first_key(body), "truncated": True}
+    if outcome.has_succeeded is None and (record := describe_costly_json(message_class, body, outcome.is_refused)):
+        return record
     try:
         return _describe(json_decode.decode(message_class, body), outcome)
     except RpcError:
         return {**_first_key(body), "unreadable": True}
+
+
+def describe_costly_json(message_class: Any, text: bytes, is_refused: bool = False) -> Record | None:
+    """Describe JSON that has too many values to decode, or return None if it may be decoded."""
+    try:
+        operations = _REFUSED_OPERATIONS if is_refused else _POSSIBLY_APPLIED_OPERATIONS
+        json_decode.check_value_count(message_class, text, operations)
+    except RpcError as error:
+        error.forget_raising()
+        return {**_first_key(text), "truncated": True}
+    return None
 
 
 def _describe(request: Any, outcome: Outcome) -> Record:

@@ -181,6 +181,9 @@ class _AuditedCall(LinkAround):
         route = self._route
         assert route.rpc is not None
         request = route.rpc.request
+        if not route.is_grpc and (record := bodies.describe_costly_json(request, message)):
+            self._add_request(record)
+            return
         try:
             self._on_request(request.FromString(message) if route.is_grpc else json_decode.decode(request, message))
         except (RpcError, DecodeError):
@@ -191,7 +194,10 @@ class _AuditedCall(LinkAround):
         self._request = {"unreadable": True}
 
     def _on_request(self, request: Any) -> None:
-        self._request = records.describe_request(request)
+        self._add_request(records.describe_request(request))
+
+    def _add_request(self, record: Record) -> None:
+        self._request = record
         self._wants_requests, self._splitter = False, None
 
     # --- Responses -----------------------------------------------------------------------------------------------
@@ -349,9 +355,11 @@ class _AuditedWatch(_AuditedCall):
         self._skipped = 0
 
     def _on_request(self, request: Any) -> None:
-        if not request.HasField("create_request"):
-            return
-        self._pending.append(records.describe_request(request.create_request))
+        if request.HasField("create_request"):
+            self._add_request(records.describe_request(request.create_request))
+
+    def _add_request(self, record: Record) -> None:
+        self._pending.append(record)
         if len(self._pending) > _PENDING_WATCHES:
             self._skipped += 1
             self._write(self._pending.popleft(), {"result": Code.UNKNOWN.name})

@@ -205,3 +205,14 @@ def test_a_refusal_by_host_or_origin_is_recorded(hosts: list[str], fields: Any, 
     link, head = FakeLink(), RequestHead(b"POST", b"http", b"example.org", b"/v3/kv/put", fields)
     guard(head, link.peer, NOT_FOUND).serve(link, 1, head, b'{"key": "aw=="}')
     assert [(record["key"], record["result"]) for record in records] == [("k", result)]
+
+
+def test_a_watch_with_too_many_values_is_recorded_without_being_decoded() -> None:
+    records: list[Any] = []
+    link, head = FakeLink(), RequestHead(b"POST", b"http", b"localhost", b"/v3/watch", ())
+    route = AuditGuard(records.append, lambda call: "", LIMIT_BYTES)(head, link.peer, Responding(None, False, STREAMED))
+    sink = present(route.serve(link, 1, head, b""))
+    sink.on_data(b'{"create_request": {"key": "YQ==", "filters": [%b0]}}' % (b"0," * 100_000), 0)
+    sink.on_data(b'{"create_request": {"key": "Yg=="}}', 0)
+    sink.on_reset(ErrorCode.CANCEL)
+    assert [(record["key"], "truncated" in record) for record in records] == [("a", True), ("b", False)]
