@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+import grpc
 import psutil
 
 from benchmarks.authorised import PASSWORD, AuthorisedClient, ask
@@ -105,7 +106,7 @@ def run(directory: Path, plan: Plan, show: Callable[[str], None]) -> list[str]:
         usages = [Usage(name, server) for name, server in nodes.items()]
         logins = stack.enter_context(AuthorisedClient(leader.target, leader.tls))
         targets = [_target(name, nodes[name]) for name in plan.targets]
-        bad = BadClient(plan.seed, _nameless_context(deployment), targets, lambda: logins.log_in("bad", PASSWORD))
+        bad = BadClient(plan.seed, _nameless_context(deployment), targets, lambda: _fresh_token(logins))
         changes, began = _leader_changes(deployment), time.monotonic()
         with contextlib.ExitStack() as running:
             for client in clients:
@@ -188,6 +189,13 @@ def _logged_in(server: Server, user: str) -> AuthorisedClient:
     client = AuthorisedClient(server.target, server.tls)
     client.log_in(user, PASSWORD)
     return client
+
+
+def _fresh_token(client: AuthorisedClient) -> str:
+    """Log the bad client in, or return its last token if its own misbehaviour has stalled the cluster."""
+    with contextlib.suppress(grpc.RpcError):
+        client.log_in("bad", PASSWORD)
+    return client.token
 
 
 def _nameless_context(deployment: Deployment) -> ssl.SSLContext:
