@@ -100,7 +100,9 @@ async def _run_unattended(
                 starter.abandon(State.DAMAGED, reason_of(errors))
             else:
                 starter.abandon(State.REMOVED, "this member was removed from the cluster")
-            gc.unfreeze()  # The objects of the last run were frozen when it became ready.
+            # A cursor among the last run's garbage would keep RocksDB's lock on the store's path.
+            gc.unfreeze()
+            gc.collect()
 
 
 async def _wait_and_run(settings: MemberSettings, starter: Starter, ready: Callable[[], None]) -> None:

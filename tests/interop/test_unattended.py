@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import random
 import shutil
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -20,7 +22,17 @@ from tests.interop.servers import DUALMODE, make_certificates
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
-until: Callable[[Callable[[], bool]], None] = partial(wait_until, timeout=90, what="not reached")
+POLL_SECONDS = 0.1
+
+
+def until(is_true: Callable[[], bool]) -> None:
+    """Wait until `is_true` returns True without raising. It polls slowly, to leave the processors to the members."""
+
+    def paced() -> bool:
+        time.sleep(POLL_SECONDS)
+        return is_true()
+
+    wait_until(paced, 90, "not reached")
 
 
 class Site:
@@ -29,6 +41,7 @@ class Site:
     def __init__(self, directory: Path, stack: ExitStack) -> None:
         self.directory = directory
         self._stack = stack
+        self._http = stack.enter_context(httpx.Client(trust_env=False, timeout=30))
         self.tls = make_certificates(directory / "certs")
         self.peer_ports, self.client_ports, self.probe_ports = ([free_port() for _ in range(5)] for _ in range(3))
         self.processes: dict[int, ServerProcess] = {}
@@ -47,7 +60,7 @@ class Site:
                 *(f"--listen-client-urls={client}", f"--advertise-client-urls={client}", *tls.server_flags()),
                 *(f"--peer-cert-file={tls.peer_certificate}", f"--peer-key-file={tls.peer_key}"),
                 *(f"--peer-trusted-ca-file={tls.authority}", "--bcrypt-cost=4", "--wal-segment-bytes=4194304"),
-                f"--listen-metrics-urls=http://127.0.0.1:{self.probe_ports[number]}",
+                *(f"--listen-metrics-urls=http://127.0.0.1:{self.probe_ports[number]}", "--unsafe-no-fsync"),
             ]
             process = ServerProcess(f"m{number}", command, self.directory, partial(self.is_ready, number))
             self._stack.callback(process.kill)
@@ -64,7 +77,7 @@ class Site:
         return is_http_ok("127.0.0.1", self.probe_ports[number], "/readyz")
 
     def get(self, number: int, path: str) -> httpx.Response:
-        return httpx.get(f"http://127.0.0.1:{self.probe_ports[number]}{path}", trust_env=False)
+        return self._http.get(f"http://127.0.0.1:{self.probe_ports[number]}{path}", headers={"connection": "close"})
 
     def wait_for_reason(self, number: int, text: str) -> None:
         """Wait until a member is alive but not ready, for a reason that contains `text`."""
@@ -120,7 +133,7 @@ def replaced(before: dict[str, int], after: dict[str, int]) -> list[str]:
 
 
 def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> None:
-    formed = site.form(flags=("--scrub-interval=1s",))
+    formed = site.form()
 
     site.processes[0].kill()
     shutil.rmtree(site.data(0))
@@ -128,12 +141,14 @@ def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> N
     after_loss = site.settled(0, 1, 2)
     assert replaced(formed, after_loss) == ["m0"]
 
+    with site.root(1) as etcd:
+        etcd.put("large", random.Random(0).randbytes(100_000))  # Only the scrub reads it, once the member runs.
     site.stop(1)
-    table = max(site.data(1).glob("member/store*/*.sst"), key=lambda path: path.stat().st_size)
+    [table] = site.data(1).glob("member/store*/*.blob")
     content = bytearray(table.read_bytes())
-    content[20] ^= 1
+    content[50_000] ^= 1
     table.write_bytes(content)
-    site.launch(1, flags=("--scrub-interval=1s",))
+    site.launch(1, flags=("--initial-corrupt-check=false",))
     until(lambda: "\ndualmode_recent_repairs 1" in site.get(1, "/metrics").text)
     after_damage = site.settled(0, 1, 2)
     assert replaced(after_loss, after_damage) == ["m1"]
