@@ -1,9 +1,10 @@
 """The acquisitions of one lock object, and the rules that decide which of them a call refers to.
 
 An acquisition is bound to the thread, task or thread pool job that made it, through a context variable. Tasks and
-`to_thread` calls that the holder starts inherit the binding. Any other caller is unbound: it may be acting for any
-acquisition that has not been released. It is therefore told that the lock is held only if that is true for all of them,
-and its release ends a held acquisition only after all lost ones are accounted for.
+`to_thread` calls that the holder starts inherit the binding and keep it after the release, so that late work cannot
+reach a successor. Any other caller is unbound: it may be acting for any acquisition that has not been released. It is
+therefore told that the lock is held only if that is true for all of them, and its release ends a held acquisition only
+after all lost ones are accounted for.
 """
 
 from __future__ import annotations
@@ -84,6 +85,12 @@ class _Caller:
         except RuntimeError:  # no event loop runs here
             return False
 
+    def is_unfinished_task(self) -> bool:
+        """Return whether this is an asyncio or trio task that has not returned yet."""
+        if (done := getattr(self._runner, "done", None)) is not None:
+            return not done()
+        return getattr(getattr(self._runner, "coro", None), "cr_frame", None) is not None
+
     def is_earlier_job(self) -> bool:
         """Return whether this is a finished job of the present thread."""
         return self.is_pooled and self._thread is threading.current_thread() and self._job is not _pool_job()
@@ -108,7 +115,7 @@ class Binding:
         self.caller = _Caller(link)
         #: Whether the end of a `with` block will release the acquisition.
         self.is_block = is_block
-        #: Whether the binding applies even after the release, so that late work cannot reach a successor.
+        #: Whether the binding applies after the release even to the caller that acquired.
         self.is_lasting = False
         self.is_callback = False
         #: The binding that applied to the caller when it began to acquire.
@@ -117,7 +124,9 @@ class Binding:
     @property
     def applies(self) -> bool:
         """Whether the binding has any effect on the present caller, which has it in its context."""
-        return (self.is_lasting or self in self.holders._open) and not self.caller.is_earlier_job()
+        if self.caller.is_earlier_job():
+            return False
+        return self.is_lasting or self in self.holders._open or not self.caller.is_running()
 
 
 _BINDINGS: Final[ContextVar[tuple[Binding, ...]]] = ContextVar("dualmode acquisitions", default=())
@@ -221,20 +230,21 @@ class Holders:
         with self._mutex:
             binding = (self._open_block() if is_exit else self._bound()) or self._choose(is_exit)
             acquisition = self._last if binding is None else binding.acquisition
+            was_open = binding in self._open
             if binding is not None:
                 acquisition.end()
                 # After an early release, the block or the holder of the lost lease is still running.
                 if is_exit or not (binding.is_callback or (binding.is_block and acquisition.key)):
                     self._close(binding)
-        is_own = binding is not None and binding not in self._open and binding.caller.is_running()
+        is_finished = binding is not None and binding not in self._open and (was_open or binding.caller.is_running())
         try:
             yield acquisition
         except Exception:
-            if binding is not None and is_own and not is_exit:
-                binding.is_lasting, is_own = True, False  # a retry must not release the next holder
+            if binding is not None and is_finished and not is_exit:
+                binding.is_lasting, is_finished = True, False  # a retry must not release the next holder
             raise
         finally:
-            if binding is not None and is_own and not binding.is_callback:
+            if binding is not None and is_finished and not binding.is_callback:
                 _unbind(binding)
 
     @contextmanager
@@ -273,7 +283,11 @@ class Holders:
                 if is_ended:
                     return None
             # The caller may have acquired `other` through `to_thread` or `wait_for`, which discard their context.
-            elif other.origin is binding and not other.is_block and (is_ended or not binding.caller.is_running()):
+            elif (
+                other.origin is binding
+                and not (other.is_block or other.caller.is_unfinished_task())
+                and (is_ended or not binding.caller.is_running())
+            ):
                 return None
         return binding
 

@@ -7,6 +7,7 @@ import os
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import Context
 from multiprocessing.pool import ThreadPool
 from typing import Any
 
@@ -14,7 +15,7 @@ import pytest
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.client.programs import Open, everywhere, together, until
+from tests.client.programs import Open, everywhere, on_asyncio, on_trio, together, until
 
 
 @pytest.fixture
@@ -191,7 +192,10 @@ def test_a_lock_that_on_lost_acquires_again_passes_to_its_holder(client: dualmod
     assert client.count(name) == 0
 
 
-def test_work_that_outlives_its_block_cannot_use_the_next_holder(shared_member: dualmode.Member, name: str) -> None:
+@pytest.mark.parametrize("style", ["block", "release", "shielded release"])
+def test_work_that_outlives_its_holder_cannot_use_the_next(
+    shared_member: dualmode.Member, name: str, style: str
+) -> None:
     async def program() -> None:
         async with shared_member.async_client() as client:
             lock, has_successor = client.lock(name), asyncio.Event()
@@ -203,12 +207,69 @@ def test_work_that_outlives_its_block_cannot_use_the_next_holder(shared_member: 
                 results.append(await client.count(name) == 1)
                 return results
 
-            async with lock:
+            if style == "block":
+                async with lock:
+                    straggler = asyncio.create_task(straggle())
+            else:
+                await lock.acquire()
                 straggler = asyncio.create_task(straggle())
-            await asyncio.create_task(lock.acquire())
+                await (lock.release() if style == "release" else asyncio.shield(lock.release()))
+            await asyncio.create_task(lock.acquire(), context=Context())
             has_successor.set()
             assert await straggler == [False, True]
             await lock.release()
+
+    asyncio.run(program())
+
+
+@pytest.mark.parametrize("run", [on_asyncio, on_trio])
+def test_work_that_a_former_holder_started_cannot_use_the_lock_of_a_sibling(
+    run, shared_member: dualmode.Member, name: str
+) -> None:
+    async def program(open_client: Open) -> None:
+        async with open_client(shared_member.url) as client:
+            lock, steps = client.lock(name), []
+
+            async def succeed() -> None:
+                await lock.acquire()
+                steps.append("acquired")
+                await until(lambda: len(steps) == 2)
+                await lock.release()
+
+            async def straggle() -> None:
+                await until(lambda: steps)
+                steps.append((lock.is_held, bool(await client.transact(lock.condition))))
+
+            await lock.acquire()
+            await together(lock.release, succeed, straggle)
+            assert steps == ["acquired", (False, False)]
+
+    run(program)
+
+
+def test_a_task_that_its_holder_started_may_release_for_later_holders(
+    shared_member: dualmode.Member, name: str
+) -> None:
+    async def program() -> None:
+        async with shared_member.async_client() as client:
+            lock, requests = client.lock(name), asyncio.Queue()
+
+            async def release_on_request() -> None:
+                while await requests.get():
+                    await lock.release()
+                    requests.task_done()
+
+            await lock.acquire()
+            releaser = asyncio.create_task(release_on_request())
+            for _ in range(2):
+                requests.put_nowait(True)
+                await requests.join()
+                assert await asyncio.create_task(lock.acquire(blocking=False), context=Context())
+                assert lock.is_held
+            requests.put_nowait(False)
+            await releaser
+            await lock.release()
+            assert await client.count(name) == 0
 
     asyncio.run(program())
 
