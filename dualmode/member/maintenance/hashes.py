@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import closing
 from typing import Final, Protocol
 
 import trio
@@ -117,8 +118,8 @@ class Hasher:
         if (kept := self._compaction_hashes.get(revision)) is not None:
             return kept._replace(current_revision=self._store.revision)
         async with self._slots:
-            run = self._store.start_hash(revision)
-            self.revision_hash_seconds.observe(await self._complete(run))
+            with closing(self._store.start_hash(revision)) as run:
+                self.revision_hash_seconds.observe(await self._complete(run))
             return run.result()
 
     async def keep_compaction_hash(self, previous: int, revision: int) -> None:
@@ -126,15 +127,14 @@ class Hasher:
 
         etcd computes this hash while it compacts, returns it for HashKV at `revision`, and compares the members by it.
         """
-        view = self._store.backend.view(rows.RECORDS)
-        try:
-            run = HashRun(view, revision, previous, self._store.revision)
-            # Without live keys the result depends on etcd's patch version, and a mismatch would raise a false alarm.
-            if not run.has_live_keys or revision <= 0:
-                return
+        if revision <= 0:
+            return
+        store = self._store
+        with closing(HashRun(store.backend, revision, previous, store.revision, store.state.record_count)) as run:
             await self._complete(run)
-        finally:
-            view.close()
+        # Without live keys the result depends on etcd's patch version, and a mismatch would raise a false alarm.
+        if not run.has_live_keys:
+            return
         self._compaction_hashes[revision] = run.result()
         if len(self._compaction_hashes) > KEPT_COMPACTION_HASHES:
             del self._compaction_hashes[next(iter(self._compaction_hashes))]

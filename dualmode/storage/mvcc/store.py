@@ -45,6 +45,7 @@ EMPTY_STORE_BYTES: Final = 5 * 4 * 1024
 #: The memory for the newest versions of hot keys. A put or get of such a key does not read the backend.
 HEAD_CACHE_BYTES: Final = 32 * 1024 * 1024
 _PROGRESS_ROWS: Final = 1_000_000
+_HASHED_ROWS: Final = 1024
 _RECORD_KEY_BYTES: Final = 17 + rows.RECORD_OVERHEAD_BYTES
 
 
@@ -319,12 +320,13 @@ class Store:
         if revision <= 0:
             revision = self.revision
         self._check_revision(revision)
-        return HashRun(self.backend.view(rows.RECORDS), revision, self.state.compacted, self.revision)
+        return HashRun(self.backend, revision, self.state.compacted, self.revision, self.state.record_count)
 
     def hash_by_revision(self, revision: int = 0) -> StoreHash:
         """Compute HashKV in one call. That takes seconds for a large store; `start_hash` works incrementally."""
         run = self.start_hash(revision)
-        run.step(0)
+        while not run.step(_HASHED_ROWS):
+            pass
         return run.result()
 
     def verify(self, report_progress: Callable[[int], None]) -> None:

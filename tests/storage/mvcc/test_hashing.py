@@ -1,5 +1,6 @@
-"""HashKV compared with values from etcd, and the special cases that random tests do not reach."""
+"""HashKV compared with values from etcd and with its definition, and the work that it takes."""
 
+import random
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,8 +10,11 @@ import pytest
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.storage.backend import Backend
-from dualmode.storage.mvcc import rows
+from dualmode.storage.mvcc import history, rows
+from dualmode.storage.mvcc.hashing import HashRun
 from dualmode.storage.mvcc.store import Store
+from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
+from tests.storage.mvcc.model import Model
 
 
 @pytest.fixture
@@ -101,3 +105,87 @@ def test_compacted_and_future_revisions_have_no_hash(store: Store) -> None:
         store.hash_by_revision(6)
     assert raised.value == errors.FUTURE_REVISION
     assert store.hash_by_revision(4).compact_revision == 4
+
+
+def complete(run: HashRun, budget_rows: int) -> None:
+    while not run.step(budget_rows):
+        pass
+
+
+def write_randomly(store: Store, model: Model, dice: random.Random, keys: list[bytes]) -> None:
+    """Write up to 30 revisions, each of which changes a key at most once."""
+    store.begin_pass()
+    for _ in range(dice.randrange(30)):
+        store.begin_transaction()
+        model.begin()
+        if dice.random() < 0.03:
+            store.delete_range(b"\0", b"\0")
+            model.delete_range(b"\0", b"\0")
+        else:
+            for key in dice.sample(keys, min(len(keys), dice.choice([1, 1, 2, 12]))):
+                if dice.random() < 0.25:
+                    store.delete_range(key)
+                    model.delete_range(key, b"")
+                else:
+                    value = dice.randbytes(LARGE_RECORD_BYTES if dice.random() < 0.03 else dice.randrange(4))
+                    store.put(key, value)
+                    model.put(key, value, 0)
+        store.commit_transaction()
+        model.commit()
+    store.end_pass(1, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(20))
+def test_random_histories_hash_as_the_model_does(store: Store, seed: int) -> None:
+    dice, model = random.Random(seed), Model()
+    keys = sorted({bytes(dice.choices(b"\0\1a\xff", k=dice.randint(1, 4))) for _ in range(dice.choice([2, 10, 150]))})
+    for _ in range(8):
+        write_randomly(store, model, dice, keys)
+        if model.revision > model.compacted and dice.random() < 0.6:
+            model.compact(dice.randint(max(1, model.compacted + 1), model.revision))
+            compact(store, model.compacted)
+        for _ in range(dice.choice([0, 2, 100])):  # not begun, unfinished or finished
+            store.compaction_step(10)
+        if dice.random() < 0.1:
+            store.backend.flush()
+        oldest = max(1, model.compacted)
+        runs = [
+            # A record count of 0 leaves so little memory that many verdicts are lost.
+            (HashRun(store.backend, revision, model.compacted, model.revision, count), model.hash(revision))
+            for revision in (oldest, dice.randint(oldest, model.revision), model.revision)
+            for count in (0, store.state.record_count)
+        ]
+        write_randomly(store, model, dice, keys)  # a run must not see later changes
+        store.compaction_step(dice.randint(1, 10))
+        for run, expected in runs:
+            complete(run, dice.choice([1, 3, 50, 1000]))
+            assert run.result().hash == expected
+
+
+@pytest.mark.plain
+def test_compacted_records_rarely_need_a_seek(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    store.begin_pass()
+    for first in (*range(0, 2000, 20), *range(0, 1000, 20)):
+        store.put_all([(b"%d" % number, b"v") for number in range(first, first + 20)])
+    store.compact(store.revision)
+    store.end_pass(1, 1)
+    seeks: list[tuple[object, ...]] = []
+    version_at = history.version_at
+    monkeypatch.setattr(history, "version_at", lambda *arguments: seeks.append(arguments) or version_at(*arguments))
+    store.hash_by_revision()
+    assert len(seeks) < store.state.record_count / 50
+
+
+def test_the_search_for_a_live_key_is_incremental(store: Store) -> None:
+    store.begin_pass()
+    store.put_all([(b"%d" % number, b"v") for number in range(1000)])
+    store.delete_range(b"\0", b"\0")
+    store.put(b"last", b"v")
+    store.end_pass(1, 1)
+    run = store.start_hash()
+    for _ in range(10):
+        run.step(100)
+    assert not run.has_live_keys
+    complete(run, 100)
+    assert run.has_live_keys
