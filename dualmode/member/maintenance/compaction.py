@@ -25,6 +25,8 @@ COMPACTION_STEP_SECONDS: Final = 0.002
 COMPACTION_MAX_PAUSE_SECONDS: Final = 0.01
 #: The pause after a step, as a multiple of the step's duration.
 COMPACTION_PAUSE_FACTOR: Final = 3
+#: With more than this much work left, pauses shrink in proportion, so that compaction keeps up with sustained writes.
+COMPACTION_BACKLOG_SECONDS: Final = 0.5
 
 _FIRST_ROWS: Final = 100
 _MIN_ROWS: Final = 20
@@ -43,14 +45,37 @@ class CompactionPace:
         self._min_pause_seconds = pause_seconds
         self.rows = min(_FIRST_ROWS, max_rows)
 
-    def pause_seconds(self, step_seconds: float) -> float:
-        """Adapt `rows` to a step that took `step_seconds`, and return how long to pause."""
+    def pause_seconds(self, step_seconds: float, backlog_seconds: float = 0.0) -> float:
+        """Adapt `rows` to a step that took `step_seconds`, and return how long to pause.
+
+        `backlog_seconds` is the work that is left. It shortens the pause, but never lengthens a step.
+        """
         if step_seconds > 2 * COMPACTION_STEP_SECONDS:
             self.rows = max(self.rows // 2, min(_MIN_ROWS, self._max_rows))
         elif step_seconds < COMPACTION_STEP_SECONDS:
             self.rows = min(self.rows + self.rows // 8, self._max_rows)
         pause = min(step_seconds * COMPACTION_PAUSE_FACTOR, COMPACTION_MAX_PAUSE_SECONDS)
+        if backlog_seconds > COMPACTION_BACKLOG_SECONDS:
+            pause *= COMPACTION_BACKLOG_SECONDS / backlog_seconds
         return max(pause, self._min_pause_seconds)
+
+
+class Backlog:
+    """An estimate of the work left in a compaction, from the cost of the revisions that it has walked so far."""
+
+    def __init__(self) -> None:
+        self._worked_seconds = 0.0
+        self._walked_revisions = 0
+
+    def note(self, step_seconds: float, revisions: int) -> None:
+        """Count a step that advanced by `revisions`."""
+        self._worked_seconds += step_seconds
+        self._walked_revisions += max(revisions, 0)
+
+    def seconds(self, revisions_left: int) -> float:
+        """Return the time that the remaining steps will take, without pauses."""
+        # The current revision counts on both sides, because a single one can take any number of steps.
+        return self._worked_seconds * (max(revisions_left, 0) + 1) / (self._walked_revisions + 1)
 
 
 class Compactor:
@@ -120,7 +145,7 @@ class Compactor:
             await self._wake.wait()
 
     async def _delete(self) -> None:
-        is_done = False
+        is_done, backlog = False, Backlog()
         while not is_done:
             await self._until_writable()
             if self.before_deletion is not None and self._is_new_compaction():
@@ -128,12 +153,15 @@ class Compactor:
                 await self._until_writable()
             self._backend, self._target = self._store.backend, self._store.compacted
             started, records = trio.current_time(), self._store.state.record_count
+            position = self._store.compaction.position
             with suppress(NoSpaceError):  # Retried once the store is writable again.
                 is_done = self._store.compaction_step(self._pace.rows)
             step_seconds = trio.current_time() - started
             self.removed += records - self._store.state.record_count
             self.step_milliseconds.observe(step_seconds * 1000)
-            await trio.sleep(self._pace.pause_seconds(step_seconds))
+            reached = self._store.compaction.position
+            backlog.note(step_seconds, reached - position)
+            await trio.sleep(self._pace.pause_seconds(step_seconds, backlog.seconds(self._target - reached)))
             if self._store.compaction.wants_flush:
                 await self._flush()
 

@@ -129,6 +129,12 @@ class Compaction:
         """Whether the memtables hold enough range deletions to slow down reads."""
         return self.ranges_in_memory >= self._bounds.ranges_in_memory
 
+    @property
+    def position(self) -> int:
+        """The revision that the walk has reached, including records whose removals have not been written yet."""
+        walked = self._walked.rows
+        return rows.revision_of(walked[-1])[0] if walked else self._state.compaction_main
+
     def flushed(self) -> None:
         """Note that the backend has been flushed."""
         self.ranges_in_memory = 0

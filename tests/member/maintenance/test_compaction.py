@@ -1,15 +1,21 @@
-"""Physical compactions respond after the deletion, and compaction hashes match etcd's."""
+"""Physical compactions respond after the deletion, a backlog speeds it up, and compaction hashes match etcd's."""
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
+import pytest
 import trio
 import trio.lowlevel
+import trio.testing
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.member.maintenance.compaction import COMPACTION_STEP_SECONDS, CompactionPace, Compactor
 from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc.store import Store
 from tests.member.conftest import ask, running_member
 from tests.rpc.calling import call_unary
 
@@ -49,3 +55,44 @@ async def test_compaction_hashes_match_etcd(tmp_path: Path) -> None:
                 await call_unary(member.kv.compact, request.SerializeToString())
         hashes = [await member.maintenance.hash_by_revision(revision) for revision in (6, 9, 10)]
     assert hashes == [(755366161, -1, 10), (3823519991, 6, 10), (1373776107, 9, 10)]
+
+
+@pytest.mark.plain
+@pytest.mark.parametrize(("steps", "busy_share"), [(100, 0.25), pytest.param(3000, 0.44, marks=pytest.mark.slow)])
+async def test_a_long_compaction_takes_a_larger_share_of_the_time(
+    tmp_path: Path,
+    autojump_clock: trio.testing.MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+    steps: int,
+    busy_share: float,
+) -> None:
+    """Of 6 s of work, the first 4.5 s pause for 4.5 s, the next 1 s for 1.65 s, and the last 0.5 s for 1.5 s."""
+    with closing(Backend.open(tmp_path / "store")) as backend:
+        store = Store(backend)
+        store.begin_pass()
+        for _ in range(steps):
+            store.put(b"k", b"v")
+        store.compact(store.revision)
+        store.end_pass(1, 1)
+        step = store.compaction_step
+
+        def timed_step(budget_rows: int) -> bool:
+            autojump_clock.jump(COMPACTION_STEP_SECONDS)
+            return step(budget_rows)
+
+        monkeypatch.setattr(store, "compaction_step", timed_step)
+        compactor = Compactor(
+            store,
+            CompactionPace(1, COMPACTION_STEP_SECONDS),
+            until_writable=trio.lowlevel.checkpoint,
+            run_blocking=trio.to_thread.run_sync,
+            store_guard=trio.Lock(),
+        )
+        deleted = AwaitableReply()
+        compactor.physical(deleted, store.revision).reply(b"")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(compactor.run)
+            await deleted.result()
+            nursery.cancel_scope.cancel()
+        assert store.state.record_count == 1
+        assert steps * COMPACTION_STEP_SECONDS / trio.current_time() == pytest.approx(busy_share, abs=0.01)

@@ -1,9 +1,13 @@
-"""The size of compaction steps and the pauses between them adapt to their duration."""
+"""The size of compaction steps and the pauses between them adapt to their duration and to the backlog."""
+
+import pytest
 
 from dualmode.member.maintenance.compaction import (
+    COMPACTION_BACKLOG_SECONDS,
     COMPACTION_MAX_PAUSE_SECONDS,
     COMPACTION_PAUSE_FACTOR,
     COMPACTION_STEP_SECONDS,
+    Backlog,
     CompactionPace,
 )
 
@@ -41,3 +45,17 @@ def test_a_configured_batch_size_and_pause_are_respected() -> None:
     assert pace.pause_seconds(1.0) == 0.05
     pace.pause_seconds(0.0)
     assert pace.rows == 5
+
+
+@pytest.mark.parametrize(("backlog", "pause"), [(0, 3), (1, 3), (2, 1.5), (6, 0.5), (1000, 0.25)])
+def test_a_backlog_shortens_pauses_to_the_configured_one_and_leaves_steps_alone(backlog: float, pause: float) -> None:
+    pace = CompactionPace(1000, AIM / 4)
+    assert pace.pause_seconds(AIM, backlog * COMPACTION_BACKLOG_SECONDS) == pytest.approx(pause * AIM)
+    assert pace.rows == 100
+
+
+def test_the_backlog_of_one_large_revision_grows_with_the_work_that_it_has_taken() -> None:
+    backlog = Backlog()
+    for _ in range(1000):
+        backlog.note(0.002, 0)
+    assert backlog.seconds(0) == pytest.approx(2)
