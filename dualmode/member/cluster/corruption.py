@@ -128,13 +128,22 @@ class CorruptionChecks:
     async def check_at_start(self) -> None:
         """Compare this member with the peers that respond.
 
+        A hash costs a peer a read of its whole store, so at first only enough peers for a majority are queried. If they
+        all agree with this member, the others cannot outvote it.
+
         Raises StartError if it differs from the majority, or if the hashes differ and there is no majority.
         """
-        if not self._others():
-            return
-        own = await self._own_hash(0)
-        hashes, _ = await self._peer_hashes(own.revision, own.compact_revision)
         own_id = self._replica.node.id
+        # Each member begins with the IDs after its own, which spreads the work of a rolling restart.
+        peers = sorted(self._others(), key=lambda member: (member.id < own_id, member.id))
+        if not peers:
+            return
+        needed = (len(peers) + 1) // 2
+        own = await self._own_hash(0)
+        hashes, _ = await self._peer_hashes(peers[:needed], own.revision, own.compact_revision)
+        if sum((kv.hash, kv.compact_revision) == (own.hash, own.compact_revision) for kv in hashes.values()) < needed:
+            more, _ = await self._peer_hashes(peers[needed:], own.revision, own.compact_revision)
+            hashes |= more
         corrupt = differing_members(own_id, own, hashes, len(hashes) + 1)
         if own_id in corrupt or UNKNOWN_MEMBER in corrupt:
             raise (DivergedError if own_id in corrupt else StartError)(
@@ -151,7 +160,7 @@ class CorruptionChecks:
         """
         own = await self._own_hash(0)
         await self._check_auth_revisions()  # This also gives lagging followers time to reach the hashed revision.
-        hashes, failures = await self._peer_hashes(own.revision, own.compact_revision)
+        hashes, failures = await self._peer_hashes(self._others(), own.revision, own.compact_revision)
         await self._replica.pending.wait_until_readable()
         store, own_id = self._replica.store, self._replica.node.id
         again = await self._own_hash(own.revision) if store.compacted == own.compact_revision else own
@@ -185,7 +194,7 @@ class CorruptionChecks:
         if compacted <= self._checked_compaction or self._replica.store.revision == compacted:
             return True
         own = await self._own_hash(compacted + 1)
-        hashes, failures = await self._peer_hashes(compacted + 1, compacted)
+        hashes, failures = await self._peer_hashes(self._others(), compacted + 1, compacted)
         for member_id in differing_members(self._replica.node.id, own, hashes, self._member_count):
             await self._raise_alarm(member_id, "the hashes differ after a compaction")
         if not failures and all(response.compact_revision == compacted for response in hashes.values()):
@@ -200,7 +209,7 @@ class CorruptionChecks:
         """
         accounts = self._replica.applier.accounts
         own, index = accounts.revision, self._replica.store.applied_index
-        revisions, failures = await self._query_peers(lambda member: self._auth_revision_of(member, index))
+        revisions, failures = await _query_peers(self._others(), lambda member: self._auth_revision_of(member, index))
         await self._replica.pending.wait_until_readable()
         if accounts.revision != own:
             return  # The peers may have responded before or after the change.
@@ -260,8 +269,10 @@ class CorruptionChecks:
         self._hash_seconds = trio.current_time() - started
         return KvHash(current, checksum, compact_revision)
 
-    async def _peer_hashes(self, revision: int, compacted: int) -> tuple[dict[int, KvHash], dict[int, str]]:
-        """Return the peers' hashes at `revision`, and the errors of the peers that provided none."""
+    async def _peer_hashes(
+        self, peers: list[Member], revision: int, compacted: int
+    ) -> tuple[dict[int, KvHash], dict[int, str]]:
+        """Return the hashes of `peers` at `revision`, and the errors of those that provided none."""
         # Requesting the compacted revision by number would return the hash saved during the compaction.
         requested = 0 if revision == compacted else revision
         extra_seconds = _PEER_HASH_TIME_FACTOR * self._hash_seconds
@@ -276,25 +287,7 @@ class CorruptionChecks:
                 raise PeerError(f"it is at revision {found.revision}, not {revision}")
             return found
 
-        return await self._query_peers(hash_of)
-
-    async def _query_peers(
-        self, request: Callable[[Member], Awaitable[Result]]
-    ) -> tuple[dict[int, Result], dict[int, str]]:
-        """Run `request` for all peers concurrently. Return the results and the errors, by member ID."""
-        results: dict[int, Result] = {}
-        failures: dict[int, str] = {}
-
-        async def query(member: Member) -> None:
-            try:
-                results[member.id] = await request(member)
-            except PeerError as error:
-                failures[member.id] = str(error)
-
-        async with trio.open_nursery() as nursery:
-            for member in self._others():
-                nursery.start_soon(query, member)
-        return results, failures
+        return await _query_peers(peers, hash_of)
 
     async def _raise_alarm(self, member_id: int, reason: str) -> None:
         if self._replica.applier.alarms.has(member_id, CORRUPT):
@@ -309,6 +302,25 @@ class CorruptionChecks:
         reply = AwaitableReply()
         self._replica.pending.propose(requests.ALARM, request.SerializeToString(), request, reply)
         await reply.result()
+
+
+async def _query_peers(
+    peers: list[Member], request: Callable[[Member], Awaitable[Result]]
+) -> tuple[dict[int, Result], dict[int, str]]:
+    """Run `request` for all `peers` concurrently. Return the results and the errors, by member ID."""
+    results: dict[int, Result] = {}
+    failures: dict[int, str] = {}
+
+    async def query(member: Member) -> None:
+        try:
+            results[member.id] = await request(member)
+        except PeerError as error:
+            failures[member.id] = str(error)
+
+    async with trio.open_nursery() as nursery:
+        for member in peers:
+            nursery.start_soon(query, member)
+    return results, failures
 
 
 async def _from_any(urls: tuple[str, ...], request: Callable[[str], Awaitable[Result]]) -> Result:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
@@ -150,6 +152,26 @@ async def test_an_inconsistent_member_does_not_start(cluster: Cluster) -> None:
         await cluster.checks_of(cluster.follower).check_at_start()
     cluster.peers.unreachable = others
     await cluster.checks_of(cluster.follower).check_at_start()
+
+
+async def test_a_starting_member_queries_a_second_peer_only_if_the_first_does_not_confirm_it(cluster: Cluster) -> None:
+    def fail(found: KvHash) -> KvHash:
+        raise PeerError("connection refused")
+
+    responses: dict[str, Callable[[KvHash], KvHash]] = {
+        "same": lambda found: found,
+        "other": other_hash,
+        "incomparable": lambda found: replace(found, compact_revision=1),
+        "fails": fail,
+    }
+    left: list[str] = []
+    cluster.peers.tampered = dict.fromkeys(cluster.group.members.values(), lambda found: responses[left.pop(0)](found))
+    for first, second in product(responses, repeat=2):
+        left[:] = first, second
+        is_refused = "other" in left and "same" not in left
+        with pytest.raises(StartError) if is_refused else nullcontext():
+            await cluster.checks_of(cluster.follower).check_at_start()
+        assert left == ([second] if first == "same" else [])
 
 
 async def test_a_follower_without_a_hash_is_reported(cluster: Cluster) -> None:
