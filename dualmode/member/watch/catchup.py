@@ -67,8 +67,8 @@ class History(Protocol):
     def changes_page(self, revision: int, start: int, count: int) -> Sequence[Change]:
         """Return up to `count` changes of a revision, from position `start`."""
 
-    def select(self, key: bytes, range_end: bytes, revision: int) -> list[bytes]:
-        """Return the records of a range at a revision that has not been compacted."""
+    def record_before(self, key: bytes, revision: int) -> bytes | None:
+        """Return the record of `key` just before `revision`, or None if it did not exist or is compacted."""
 
 
 class CatchUpGroup:
@@ -157,11 +157,11 @@ class CatchUp:
             if covered < group.cursor:
                 self._groups.remove(group)
                 step_changes = self._bounds.long_slice_changes
-                watchers = group.index.release()
-                self._long.append(LargeRevision(self.history, group.cursor, watchers, self._look_back, step_changes))
+                watchers, look_back = group.index.release(), self.history.record_before
+                self._long.append(LargeRevision(self.history, group.cursor, watchers, look_back, step_changes))
                 return
             group.cursor = covered + 1
-            self._delivery.deliver(group.index, commits, covered, self._look_back)
+            self._delivery.deliver(group.index, commits, covered, self.history.record_before)
         if group.cursor > head:
             for watcher in list(islice(group.index.watchers(), self._bounds.slice_watchers)):
                 group.index.remove(watcher)
@@ -201,12 +201,6 @@ class CatchUp:
             for watcher in long.index.release():  # paused watchers have left the index
                 watcher.from_revision = max(watcher.from_revision, long.revision + 1)
                 self.add(watcher)
-
-    def _look_back(self, key: bytes, revision: int) -> bytes | None:
-        if revision <= self.history.compacted:
-            return None
-        found = self.history.select(key, b"", revision - 1)
-        return found[0] if found else None
 
     def _join(self, group: CatchUpGroup, following: CatchUpGroup) -> None:
         """Move a slice of watchers from the smaller to the larger of two groups with the same cursor."""

@@ -104,7 +104,7 @@ class Event:
         if self._look_back is None:
             return change.previous
         # A put that creates its key has no previous record, even if the same transaction deleted the key first.
-        if not change.is_delete and keyvalue.fields(change.kv).create_revision == self.revision:
+        if not change.is_delete and keyvalue.number_of(change.kv, keyvalue.CREATE_REVISION_TAG) == self.revision:
             return None
         return self._look_back(change.key, self.revision)
 

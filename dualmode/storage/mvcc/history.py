@@ -92,7 +92,10 @@ def record_before(reader: Reader, key: bytes, main: int) -> bytes | None:
     version = version_at(reader, key, main - 1)
     if version is None or version[2]:
         return None
-    return reader.get(rows.revision_row(version[0], version[1]))
+    record = reader.get(rows.revision_row(version[0], version[1]))
+    if record is None:
+        raise reader.report_corruption(f"the record at revision {version[0]} is missing")
+    return record
 
 
 def changed_since(

@@ -284,6 +284,12 @@ class Store:
         """
         return changes.read_changes_page(self.backend, revision, start, count)
 
+    def record_before(self, key: bytes, revision: int) -> bytes | None:
+        """Return the KeyValue of `key` just before a written revision, or None if it did not exist or is compacted."""
+        if revision <= self.state.compacted:
+            return None
+        return history.record_before(self.backend, key, revision)
+
     def pending_changes(self, key: bytes, range_end: bytes, revision: int = 0) -> list[tuple[bytes, bytes | None]]:
         """Return what the open batch has changed in the interval up to `revision` (0: so far), in key order.
 

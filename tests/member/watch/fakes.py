@@ -150,14 +150,14 @@ class FakeHistory:
         [commit] = [one for one in self.commits if one.revision == revision]
         return [FakeChange(one.key, one.kv, one.is_delete, None) for one in commit.changes[start : start + count]]
 
-    def select(self, key: bytes, range_end: bytes, revision: int) -> list[bytes]:
-        assert not range_end
-        assert 0 < revision >= self.compacted, "the store refuses to read what is compacted"
-        found: list[bytes] = []
-        for commit in self.commits[: revision - 1]:
+    def record_before(self, key: bytes, revision: int) -> bytes | None:
+        if revision <= self.compacted:
+            return None
+        found = None
+        for commit in self.commits[: revision - 2]:
             for change in commit.changes:
                 if change.key == key:
-                    found = [] if change.is_delete else [change.kv]
+                    found = None if change.is_delete else change.kv
         return found
 
 

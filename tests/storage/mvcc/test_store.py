@@ -339,3 +339,13 @@ def test_a_historical_read_detects_a_missing_record(store: Store) -> None:
     store.backend.write(batch)
     with pytest.raises(StorageError, match="is missing"):
         store.select(b"k", b"l", revision=21)
+
+
+def test_the_lookup_of_a_previous_value_detects_a_missing_record(store: Store) -> None:
+    write_all(store, [(b"a", b"old")])
+    write_all(store, [(b"a", b"new")])
+    batch = store.backend.new_batch()
+    batch.delete(b"R" + (2).to_bytes(8, "big") + b"_" + bytes(8))
+    store.backend.write(batch)
+    with pytest.raises(StorageError, match="is missing"):
+        store.record_before(b"a", 3)

@@ -171,6 +171,14 @@ class StoreMachine(RuleBasedStateMachine):
         assert found == (expected[:limit] if limit else expected)
         assert self.store.count(key, range_end, revision) == len(expected)
 
+    @precondition(lambda self: not self.in_pass)
+    @rule(key=KEYS, back=st.integers(0, 12))
+    def record_before(self, key: bytes, back: int) -> None:
+        revision = self.model.revision - back
+        if revision > 1:
+            expected = self.model.select(key, b"", revision - 1) if revision > self.model.compacted else []
+            assert read(self.store.record_before(key, revision)) == (expected[0] if expected else None)
+
     def _read_error(self, revision: int) -> RpcError | None:
         if revision <= 0:
             return None
