@@ -164,11 +164,11 @@ class LogWriter:
         assert not self._queue, "earlier writes must precede the snapshot"
         metadata = snapshot.metadata
         record = partial(self._wal.save_snapshot, metadata.index, metadata.term, encode_conf_state(metadata.conf_state))
+        self._unsaved = None  # A shutdown must not append it after the snapshot's newer hard state.
         async with self._lock:
             # A snapshot record is valid only once a later hard state has committed its index.
             await self._retry_while_full(record)
             await self._retry_while_full(partial(self._wal.append, ready.entries, ready.hard_state))
-            self._unsaved = None
             await self._retry_while_full(self._wal.sync)
         self._storage.apply_snapshot(Snapshot(b"", metadata))
         self._keep(ready.entries, ready.hard_state)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ import trio
 
 from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.log_writer import LogWrite, LogWriter
-from dualmode.raft import Entry, EntryType, HardState, MemoryStorage, Ready
+from dualmode.raft import ConfState, Entry, EntryType, HardState, MemoryStorage, Ready, Snapshot, SnapshotMetadata
 from dualmode.storage.wal import WriteAheadLog
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage
@@ -47,6 +48,30 @@ async def test_a_writer_stopped_early_does_not_commit_unwritten_entries(tmp_path
         writer.submit(write_of(2, [], 2))
         await trio.testing.wait_all_tasks_blocked()
     assert recovered(tmp_path / "wal") == ([(1, 1), (2, 1)], (1, 0, 1))
+
+
+async def test_a_writer_stopped_during_a_snapshot_does_not_write_an_older_hard_state(tmp_path: Path) -> None:
+    wal, disk_sync = WriteAheadLog.create(tmp_path / "wal", b"metadata", 10_000), DiskSync(lambda _: None)
+    writer, run = LogWriter(wal, MemoryStorage(), disk_sync, fsync=True), disk_sync.run
+
+    async def run_and_stop(function: Callable[[], object]) -> None:
+        await run(function)
+        if committed(tmp_path / "wal") == 9:
+            nursery.cancel_scope.cancel()
+            with trio.CancelScope(shield=True):  # The thread's result arrives after the other tasks have stopped.
+                await trio.testing.wait_all_tasks_blocked()
+
+    with contextlib.closing(disk_sync), contextlib.closing(wal):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(writer.run, lambda: None)
+            writer.submit(write_of(1, [1, 2], 0))
+            writer.submit(write_of(1, [], 1))
+            await writer.drain()
+            disk_sync.run = run_and_stop
+            await writer.install(
+                Ready(hard_state=HardState(2, 0, 9)), Snapshot(b"", SnapshotMetadata(ConfState(), 9, 2))
+            )
+    assert recovered(tmp_path / "wal")[1] == (2, 0, 9)
 
 
 @pytest.mark.parametrize(
