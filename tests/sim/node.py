@@ -26,6 +26,7 @@ from dualmode.member.state import identity
 from dualmode.peer.interface import PeerIdentity
 from dualmode.rpc.local_calls import LocalCall
 from tests.sim.disk import Disk, SimulatedDiskSync, make_run_blocking
+from tests.sim.durability import SyncedLog
 from tests.sim.etcd_behaviour import behave_as_etcd
 from tests.sim.network import Network, SimulatedPeerClient, SimulatedTransport
 from tests.sim.plan import Plan
@@ -116,6 +117,7 @@ class Life:
         self._turn_clocks()
         if node.member_id in node.network.etcd_ids:
             behave_as_etcd(self)
+        self._synced_log = SyncedLog(self)
         self._observe(node.observer)
 
     def _turn_clocks(self) -> None:

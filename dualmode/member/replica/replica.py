@@ -346,7 +346,9 @@ class Replica:
             # etcd's criterion for a leader that is delayed by its disk or its machine.
             if self.is_leader and before and now - before > 2 * self._tick_seconds:
                 self._late_heartbeats.note(now, now - before)
-            self.node.tick()
+            # Messages wait for a new term or vote to be durable, so that time must not count toward the next election.
+            if self._log_writer.is_durable(self.node.term, self.node.vote):
+                self.node.tick()
             self.peer_messages.tick()
         if self.peer_messages.has_arrived:
             self.peer_messages.take_in()
