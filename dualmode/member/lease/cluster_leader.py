@@ -62,8 +62,14 @@ class ClusterLeader:
         return self._replica.may_have_etcd_peers
 
     async def confirm(self) -> None:
+        await self._confirm(self._replica.pending.wait_until_readable)
+
+    async def confirm_term(self) -> None:
+        await self._confirm(self._replica.pending.wait_for_quorum)
+
+    async def _confirm(self, wait: Callable[[], Awaitable[None]]) -> None:
         requested_at, term = self._now(), self._replica.node.term
-        await self._replica.pending.wait_until_readable()
+        await wait()
         if not self._replica.is_leader or self._replica.node.term != term:
             raise errors.LEADER_CHANGED
         # An etcd successor drops its extension of a lease at the first renewal, so it cannot cover a later one here.

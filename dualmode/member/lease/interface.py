@@ -41,6 +41,9 @@ class Leader(Protocol):
         Raises LEADER_CHANGED if this member is not the leader.
         """
 
+    async def confirm_term(self) -> None:
+        """Confirm this member's leadership like `confirm`, but without waiting for its disk to apply entries."""
+
     async def keep_alive(self, lease_ids: list[int]) -> list[int]:
         """Renew leases on the remote leader and return a result for each (see `peer.renewal_batches`)."""
 

@@ -26,7 +26,8 @@ from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
 
-#: How long the leader waits for a quorum and for pending entries before it asks for a retry (etcd: 1 s).
+#: How long the leader waits for a quorum before it asks for a retry (etcd: 1 s). It waits for pending entries until the
+#: request times out, because a slow disk would be just as far behind at the next attempt.
 LEADER_WAIT_SECONDS: Final = 1.0
 #: TTL queries in flight to the leader, each on its own connection.
 CONCURRENT_TTL_QUERIES: Final = 8
@@ -204,11 +205,14 @@ class LeaseService:
         for lease_id in remaining:
             lessor.extend(lease_id, now)  # it must not expire during the wait
         is_current = False
-        with trio.move_on_after(LEADER_WAIT_SECONDS):
+        # An unknown lease may not be applied here yet, or a new leader may have granted it.
+        has_unknown = not all(map(lessor.has, remaining))
+        with trio.move_on_after(self._request_timeout_seconds if has_unknown else LEADER_WAIT_SECONDS):
             try:
-                # An unknown lease may not be applied here yet, or a new leader may have granted it.
-                if not is_confirmed or not all(map(lessor.has, remaining)):
+                if has_unknown:
                     await self._leader.confirm()
+                elif not is_confirmed:
+                    await self._leader.confirm_term()
                 is_current = True
                 await self._clear_checkpoints(remaining)
             except RpcError as error:
@@ -217,8 +221,8 @@ class LeaseService:
         now = self._now()
         for position, lease_id in enumerate(lease_ids):
             if results[position]:
-                continue
-            if not is_current:
+                lessor.extend(lease_id, now)  # its client counts the TTL from this response
+            elif not is_current:
                 results[position] = RETRY
             else:
                 results[position] = (lessor.renew(lease_id, now) or RETRY) if lessor.has(lease_id) else NOT_FOUND
@@ -259,7 +263,7 @@ class LeaseService:
         """
         self._check_primary()
         if self._current_lease(lease_id) is None:
-            with trio.move_on_after(LEADER_WAIT_SECONDS) as scope:
+            with trio.move_on_after(self._request_timeout_seconds) as scope:
                 await self._leader.confirm()
             if scope.cancelled_caught:
                 raise errors.TIMEOUT_WAIT_APPLIED

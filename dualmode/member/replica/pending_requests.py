@@ -24,7 +24,7 @@ from dualmode.member.replica.proposals import (
     ProposedChanges,
     WaitingProposals,
 )
-from dualmode.member.replica.reads import LinearizableReads, Read
+from dualmode.member.replica.reads import LinearizableReads, Read, TermConfirmation
 from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
@@ -173,19 +173,28 @@ class PendingRequests:
         """
         if self.can_read_now:
             respond()
-        elif self._is_stopped:
-            raise errors.STOPPED
-        elif len(self.reads) >= WAITING_READS:
-            raise errors.TOO_MANY_REQUESTS
         else:
-            self.reads.add(Read(respond, reply, self._deadlines.deadline))
-            self._wake()
+            self._add_read(Read(respond, reply, self._deadlines.deadline))
+
+    def _add_read(self, read: Read) -> None:
+        if self._is_stopped:
+            raise errors.STOPPED
+        if len(self.reads) >= WAITING_READS:
+            raise errors.TOO_MANY_REQUESTS
+        self.reads.add(read)
+        self._wake()
 
     async def wait_until_readable(self) -> None:
         """Wait until every write acknowledged before this call is visible on this member."""
         readable = AwaitableReply()
         self.when_readable(lambda: readable.reply(b""), readable)
         await readable.result()
+
+    async def wait_for_quorum(self) -> None:
+        """Wait until a quorum has confirmed the leader after this call. That does not wait for this member's disk."""
+        confirmed = AwaitableReply()
+        self._add_read(TermConfirmation(lambda: confirmed.reply(b""), confirmed, self._deadlines.deadline))
+        await confirmed.result()
 
     @property
     def pending_proposals(self) -> int:

@@ -41,6 +41,12 @@ class Read:
             self.reply.fail(status_of(error, "a read"))
 
 
+class TermConfirmation(Read):
+    """A request that needs only the quorum's confirmation of the leader, and none of the committed entries."""
+
+    __slots__ = ()
+
+
 class LinearizableReads:
     """The linearizable reads in flight. `next_context` returns numbers that are unique in the cluster."""
 
@@ -95,8 +101,12 @@ class LinearizableReads:
     def on_index(self, context: bytes, index: int) -> None:
         """Record the read index of the current round. A response with any other context is ignored."""
         if self._confirming and context in self._contexts:
-            self._applying.append((index, self._confirming))
-            self._confirming = []
+            reads, self._confirming = self._confirming, []
+            confirmed: list[Read] = [read for read in reads if isinstance(read, TermConfirmation)]
+            if confirmed:
+                self._applying.appendleft((0, confirmed))
+                reads = [read for read in reads if not isinstance(read, TermConfirmation)]
+            self._applying.append((index, reads))
 
     def applied(self, index: int) -> list[Read]:
         """Remove and return the reads that can be served now that `index` has been applied."""

@@ -154,6 +154,9 @@ class OtherLeader:
         if self.confirmation is not None:
             raise self.confirmation
 
+    async def confirm_term(self) -> None:
+        await self.confirm()
+
     async def keep_alive(self, lease_ids: list[int]) -> list[int]:
         self.batches.append(lease_ids)
         await trio.sleep(self.delay_seconds)

@@ -144,9 +144,9 @@ async def test_a_replaced_leader_does_not_deny_a_lease_that_its_successor_may_ha
 
 async def test_a_leader_that_is_slow_to_apply_keeps_leases_alive(autojump_clock: Any) -> None:
     scene = Scene()
-    lease = scene.lessor.grant(9, 5, 0.0)
+    lease = scene.lessor.grant(9, 8, 0.0)
     scene.leader.confirm = trio.sleep_forever  # type: ignore[method-assign]
-    assert await scene.service.renew_as_leader([9, 10]) == [5, RETRY]
+    assert await scene.service.renew_as_leader([9, 10]) == [8, RETRY]
     scene.leader.is_confirmed = False
     for _ in range(10):
         assert await scene.service.renew_as_leader([9]) == [RETRY]
