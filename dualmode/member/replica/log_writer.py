@@ -35,6 +35,8 @@ from dualmode.storage.wal import WriteAheadLog
 
 #: Further writes are merged into one until it holds this much entry data. Encoding it occupies the event loop.
 MERGED_WRITE_BYTES: Final = 4 * 1024 * 1024
+#: The entry data that may wait for the disk. A leader's followers can commit entries faster than it writes them.
+BACKLOG_BYTES: Final = 64 * 1024 * 1024
 
 _log = log.get("replica")
 
@@ -42,7 +44,7 @@ _log = log.get("replica")
 class LogWrite:
     """The entries and hard state of one or more Readys, and the `responses` to deliver once they are durable."""
 
-    __slots__ = ("entries", "hard_state", "is_appended", "must_sync", "responses", "trace")
+    __slots__ = ("entries", "hard_state", "is_appended", "must_sync", "queued_bytes", "responses", "trace")
 
     def __init__(
         self, entries: list[Entry], hard_state: HardState | None, must_sync: bool, responses: list[Message]
@@ -53,6 +55,8 @@ class LogWrite:
         self.responses = responses
         #: Whether it is in the log's file, and only its sync remains.
         self.is_appended = False
+        #: The size of its entry data, which is only counted if it has to wait.
+        self.queued_bytes = 0
         self.trace = Trace()
 
     def absorb(self, later: LogWrite) -> None:
@@ -64,6 +68,7 @@ class LogWrite:
         if later.hard_state is not None:
             self.hard_state = later.hard_state
         self.must_sync = self.must_sync or later.must_sync
+        self.queued_bytes += later.queued_bytes
         self.responses += later.responses
 
 
@@ -91,6 +96,7 @@ class LogWriter:
         self._lock = trio.Lock()
         #: The submitted writes that are not durable yet. Only the first can be in progress.
         self._queue: deque[LogWrite] = deque()
+        self._queued_bytes = 0
         #: The completed writes, whose responses the replica has to deliver.
         self.written: list[LogWrite] = []
         #: The number of calls of `tick` during which a write was waiting and none has completed.
@@ -108,6 +114,11 @@ class LogWriter:
     def written_bytes(self) -> int:
         """The number of bytes written to the log since the start."""
         return self._wal.written_bytes
+
+    @property
+    def is_backlog_full(self) -> bool:
+        """Whether so much waits for the disk that a leader must append no further proposals."""
+        return self._queued_bytes >= BACKLOG_BYTES
 
     def is_durable(self, term: int, vote: int) -> bool:
         """Return whether `term` and `vote` are those on disk."""
@@ -131,6 +142,8 @@ class LogWriter:
         if not self._queue and self._write_inline(write):
             self._complete(write)
         else:
+            write.queued_bytes = sum([len(entry.data) for entry in write.entries])
+            self._queued_bytes += write.queued_bytes
             self._queue.append(write)
             self._wake.set()
 
@@ -226,11 +239,8 @@ class LogWriter:
     def _merge_into_first(self) -> None:
         queue = self._queue
         first = queue.popleft()
-        size_bytes = _data_bytes(first.entries)
-        while queue and size_bytes < MERGED_WRITE_BYTES:
-            later = queue.popleft()
-            size_bytes += _data_bytes(later.entries)
-            first.absorb(later)
+        while queue and first.queued_bytes < MERGED_WRITE_BYTES:
+            first.absorb(queue.popleft())
         queue.appendleft(first)
 
     async def _sync(self) -> None:
@@ -254,6 +264,7 @@ class LogWriter:
         elif write.hard_state is not None:
             self._unsaved = write.hard_state
         self._keep(write.entries, write.hard_state)
+        self._queued_bytes -= write.queued_bytes
         self.waiting_ticks = 0
         self.written.append(write)
 
@@ -306,10 +317,6 @@ class LogWriter:
             _log.error(
                 "no disk space for a new write-ahead log segment: continuing with the current one", error=str(error)
             )
-
-
-def _data_bytes(entries: list[Entry]) -> int:
-    return sum([len(entry.data) for entry in entries])
 
 
 def _changes(entries: list[Entry]) -> list[int]:

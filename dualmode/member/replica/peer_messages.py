@@ -42,7 +42,7 @@ _log = log.get("raft")
 
 
 class HeldProposals:
-    """Other members' proposals that were dropped during a leader change. They are retried each tick, for `ticks` ticks.
+    """Other members' proposals that could not be appended or passed on. They are retried for `ticks` ticks.
 
     No log contains them yet, so passing them to the next leader is safe. One that has a term is kept in case a
     leadership transfer is aborted, and Raft discards it in any later term.
@@ -110,6 +110,8 @@ class PeerMessages:
         self._snapshots = snapshots
         #: Requeues this member's own entries, given the term in which they were forwarded in vain.
         self.take_back: Callable[[int, Sequence[Entry]], None] = lambda term, entries: None
+        #: Returns whether this member leads and its disk is too far behind for more proposals, which are then held.
+        self.is_backlog_full: Callable[[], bool] = lambda: False
         self.dropped = 0
         #: The term and index last acknowledged to each member since the last tick.
         self._acknowledged: dict[int, tuple[int, int]] = {}
@@ -119,9 +121,11 @@ class PeerMessages:
     @property
     def has_arrived(self) -> bool:
         """Whether `take_in` has work to do."""
-        return bool(self._arrived or self._reports or self._down) or (
-            self._held.may_be_tried and self._node.leader != 0
-        )
+        return bool(self._arrived or self._reports or self._down) or self._may_retry_held
+
+    @property
+    def _may_retry_held(self) -> bool:
+        return self._held.may_be_tried and self._node.leader != 0 and not self.is_backlog_full()
 
     # --- Called by the transport --------------------------------------------------------------------------------
 
@@ -175,9 +179,12 @@ class PeerMessages:
         arrived, self._arrived = self._arrived, []
         reports, self._reports = self._reports, []
         node = self._node
-        if self._held.may_be_tried and node.leader != 0:
+        if self._may_retry_held:
             arrived = self._held.take_all() + arrived
         for message in arrived:
+            if message.type is _PROPOSAL and self.is_backlog_full():
+                self._hold(message)
+                continue
             try:
                 node.step(message)
                 if message.type is _PROPOSAL:

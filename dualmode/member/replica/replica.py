@@ -188,6 +188,7 @@ class Replica:
             commit_notice_delay_seconds=commit_notice_delay_seconds,
         )
         self.peer_messages.take_back = pending.take_back
+        self.peer_messages.is_backlog_full = self._is_backlog_full
         self.install = install
         self._ticks_due = 0
         self._ticked_at = 0.0
@@ -260,6 +261,9 @@ class Replica:
     @property
     def _is_stalled(self) -> bool:
         return self._log_writer.waiting_ticks > self._stalled_ticks
+
+    def _is_backlog_full(self) -> bool:
+        return self._log_writer.is_backlog_full and self.is_leader
 
     def _process_inline(self) -> None:
         """Process pending work in the calling task, and wake the replica's own task only for what is left."""
@@ -362,9 +366,11 @@ class Replica:
     def _propose_batch(self) -> None:
         """Append waiting proposals to the leader's log, or forward them to the leader.
 
-        Without a leader, or during a leadership transfer, they keep waiting. No other member has seen them, so a later
-        attempt is safe.
+        Without a leader, during a leadership transfer or behind a full backlog, they keep waiting. No other member has
+        seen them, so a later attempt is safe.
         """
+        if self._is_backlog_full():
+            self.leadership.refused()
         if not self.leadership.takes_proposals:
             return
         node, pending = self.node, self.pending

@@ -12,11 +12,14 @@ import trio
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError, StorageError
 from dualmode.member.replica.environment import Environment
+from dualmode.member.replica.log_writer import BACKLOG_BYTES
 from dualmode.member.replica.peers import NoPeers
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
+from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.peer.member import Member
+from dualmode.peer.renewal_batches import NOT_FOUND
 from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.conftest import QUICK_DISK, StartMember, ask, read_round
@@ -222,3 +225,82 @@ async def test_a_follower_waits_for_the_sync_only_to_use_a_new_term_or_new_entri
         await disk.finish_sync()
         assert (peers.sent[-1].type, peers.sent[-1].index) == (MessageType.APPEND_RESPONSE, index + 1)
         assert member.store.applied_index == index + 1
+
+
+async def lead_with_fast_followers(member: MemberServer, peers: Learners) -> Callable[[], None]:
+    """Add two voters, and return a function that makes them respond to all that was sent to them."""
+    node = member.replica.node
+
+    def respond() -> None:
+        sent, peers.sent = peers.sent, []
+        for one in sent:
+            if one.type is MessageType.APPEND:
+                response = Message(MessageType.APPEND_RESPONSE, index=one.index + len(one.entries))
+            else:
+                response = Message(MessageType.HEARTBEAT_RESPONSE, context=one.context)
+            response.sender, response.to, response.term = one.to, node.id, node.term
+            member.replica.peer_messages.receive(response)
+
+    for member_id in (77, 78):
+        change = add_change(member_id, Member(member_id, (f"http://127.0.0.1:{member_id}",)))
+        member.replica.pending.propose_change(change, added := AwaitableReply())
+        while not added.is_over:
+            await trio.testing.wait_all_tasks_blocked()
+            respond()
+    return respond
+
+
+async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
+    tmp_path: Path, start_member: StartMember, mock_clock: trio.testing.MockClock
+) -> None:
+    disk, peers, results = HeldDisk(), Learners(), {}
+
+    async def renew(lease_id: int) -> None:
+        results[lease_id] = await member.lease.renew_as_leader([lease_id])
+
+    async def settle() -> None:
+        for _ in range(4):
+            await trio.testing.wait_all_tasks_blocked()
+            respond()
+
+    async with start_member(tmp_path, environment=disk.environment, peers=peers) as member:
+        await ask(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=1, TTL=60))
+        respond = await lead_with_fast_followers(member, peers)
+        disk.is_holding = True
+        await put_and_settle(member)
+        await settle()
+        assert member.replica.node.committed > member.store.applied_index
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(renew, 1)
+            nursery.start_soon(renew, 2)
+            await settle()
+            mock_clock.jump(1.2)
+            await settle()
+            before_the_sync = dict(results)
+            await disk.finish_sync()
+            await settle()
+    assert (before_the_sync, results) == ({1: [60]}, {1: [60], 2: [NOT_FOUND]})
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+async def test_a_leader_appends_no_proposals_while_its_backlog_is_full(
+    tmp_path: Path, start_member: StartMember, mock_clock: trio.testing.MockClock, is_forwarded: bool
+) -> None:
+    disk, put = HeldDisk(), pb.PutRequest(key=b"a", value=bytes(1 << 20))
+    message, fitting = put.SerializeToString(), BACKLOG_BYTES // len(put.value)
+    forwarded = Entry(data=requests.encode(requests.PUT, message, 1, ANONYMOUS))
+    async with start_member(tmp_path, environment=disk.environment) as member:
+        await ask(member, requests.PUT, PUT)
+        replica, disk.is_holding = member.replica, True
+        node, first_index = replica.node, replica.node.last_index
+        for _ in range(fitting + 2):
+            if is_forwarded:
+                replica.peer_messages.receive(Message(MessageType.PROPOSAL, sender=77, entries=[forwarded]))
+            else:
+                replica.pending.propose(requests.PUT, message, put, AwaitableReply())
+            await trio.testing.wait_all_tasks_blocked()
+        assert node.last_index == first_index + fitting
+        await disk.finish_sync()
+        mock_clock.jump(0.101)
+        await trio.testing.wait_all_tasks_blocked()
+        assert node.last_index == first_index + fitting + 2
