@@ -23,6 +23,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach member {{ $labels.Remote }}, and one more failure would lose quorum. Restart or replace that member"
 
+      - alert: RepeatedRepairs
+        expr: dualmode_recent_repairs >= 2
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has replaced damaged data more than once within 24 hours. Check its disk"
+
       - alert: AlarmRaised
         expr: etcd_debugging_server_alarms > 0
         labels: {severity: critical}

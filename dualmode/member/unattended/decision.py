@@ -141,8 +141,13 @@ def _start(own: Report, survey: Survey, is_overdue: bool) -> Start | Wait:
             "Start the missing members. If they are gone for good and no data was restored from a copy, set "
             f"--cluster-witness-timeout. If a quorum is gone, {_FORCE}"
         )
-    reports = (own, *witnesses)
-    return Start(VoteFloor(max(report.term for report in reports), max(report.log_end for report in reports)))
+    reports = [own, *witnesses]
+    term, voters = max(report.term for report in reports), set(_voter_ids(newest))
+    # A learner cannot be elected, so a floor that only its log reaches would block elections. It may have been promoted
+    # since, but a quorum of four or more voters includes one besides it and this member.
+    if is_overdue or (len(voters) >= 3 and voters <= {report.member_id for report in reports}):
+        reports = [report for report in reports if report is own or report.member_id in voters]
+    return Start(VoteFloor(term, max(report.log_end for report in reports)))
 
 
 def _is_rolled_back(report: Report, others: Sequence[Report]) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -74,6 +75,14 @@ def test_a_member_with_enough_witnesses_starts(own: Report, others: tuple[Report
 def test_the_floor_has_the_latest_term_and_log_of_the_witnesses() -> None:
     survey = Survey((running(1, term=5, log_end=LogEnd(2, 90)), running(2, term=3, log_end=LogEnd(3, 60))))
     assert decide(starting(0), survey) == Start(VoteFloor(5, LogEnd(3, 60)))
+
+
+@pytest.mark.parametrize(("voters", "last_index"), [(2, 60), (3, 50)])
+def test_the_log_of_a_learner_counts_only_if_it_may_have_the_only_copy(voters: int, last_index: int) -> None:
+    listed = (*members(voters), replace(members(voters + 1)[-1], is_learner=True))
+    others = [starting(number, members=listed) for number in range(1, voters)]
+    learner = starting(voters, members=listed, log_end=LogEnd(2, 60))
+    assert decide(starting(0, members=listed), Survey((*others, learner))) == Start(VoteFloor(2, LogEnd(2, last_index)))
 
 
 def test_the_operator_can_limit_the_wait_for_witnesses() -> None:
