@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dualmode.member.cluster.admission import name_order, rank_of
-from dualmode.member.unattended.reports import Report, State, Survey
+from dualmode.member.unattended.reports import LogEnd, Report, State, Survey
 from dualmode.member.unattended.vote_floor import VoteFloor
 from dualmode.peer.member import Member
 from dualmode.urls import Url, parse_url
@@ -147,7 +147,8 @@ def _start(own: Report, survey: Survey, is_overdue: bool) -> Start | Wait:
     # since, but a quorum of four or more voters includes one besides it and this member.
     if is_overdue or (len(voters) >= 3 and voters <= {report.member_id for report in reports}):
         reports = [report for report in reports if report is own or report.member_id in voters]
-    return Start(VoteFloor(term, max(report.log_end for report in reports)))
+    log_end = max((report.log_end for report in reports if not report.is_only_learner), default=LogEnd())
+    return Start(VoteFloor(term, log_end))
 
 
 def _is_rolled_back(report: Report, others: Sequence[Report]) -> bool:

@@ -17,7 +17,7 @@ from dualmode.member.state.cluster.conf_changes import change_members
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.unattended.progress_record import with_acknowledged
 from dualmode.member.unattended.reports import LogEnd, Report, State
-from dualmode.member.unattended.vote_floor import log_end_of
+from dualmode.member.unattended.vote_floor import is_only_learner, log_end_of
 from dualmode.peer.responses import JSON, TEXT
 from dualmode.peer.routes import Endpoint
 from dualmode.raft import ConfChange, EntryType, decode_change
@@ -67,10 +67,13 @@ def starting_report(empty: Report, opened: OpenMember, reached: Mapping[int, int
     for entry in storage.entries(applied_index + 1, committed + 1) if committed > applied_index else ():
         if entry.type != EntryType.NORMAL and isinstance(change := decode_change(entry), ConfChange):
             change_members(membership, change)
+    applied_index = max(committed, applied_index)
+    unapplied = storage.entries(applied_index + 1, last_index + 1) if last_index > applied_index else ()
     return replace(
         _with_store(empty, opened, membership),
         state=State.STARTING,
-        applied_index=max(committed, applied_index),
+        applied_index=applied_index,
+        is_only_learner=is_only_learner(opened.member_id, membership.members(), unapplied),
         term=term,
         log_end=LogEnd(storage.term(last_index), last_index),
         reached=reached,
@@ -79,13 +82,16 @@ def starting_report(empty: Report, opened: OpenMember, reached: Mapping[int, int
 
 def running_report(empty: Report, member: MemberServer, reached: Mapping[int, int]) -> Report:
     """Return the report of a running member."""
-    node = member.replica.node
+    node, next_index = member.replica.node, member.store.applied_index + 1
+    is_installing_snapshot = next_index < node.core.log.first_index()
+    unapplied = node.core.log.scan(next_index, node.last_index + 1)
     return replace(
         _with_store(empty, member.opened, member.membership),
         state=State.RUNNING,
         term=node.term,
         log_end=log_end_of(node),
         is_leader=member.replica.is_leader,
+        is_only_learner=not is_installing_snapshot and is_only_learner(node.id, member.membership.members(), unapplied),
         reached=with_acknowledged(reached, node),
     )
 

@@ -54,6 +54,8 @@ class Report:
     log_end: LogEnd = field(default_factory=LogEnd)
     applied_index: int = 0
     is_leader: bool = False
+    #: Whether no entry of its log makes it a voter, so that it has never counted towards a quorum.
+    is_only_learner: bool = False
     members: tuple[Member, ...] = ()
     removed: frozenset[int] = frozenset()
     #: By member ID, the highest committed index that each other member is known to have stored.
@@ -87,6 +89,7 @@ class Report:
             "logEnd": self.log_end,
             "appliedIndex": self.applied_index,
             "isLeader": self.is_leader,
+            "isOnlyLearner": self.is_only_learner,
             "members": [member.to_json() for member in self.members],
             "removed": sorted(self.removed),
             "reached": sorted(self.reached.items()),
@@ -110,6 +113,7 @@ class Report:
                 log_end=LogEnd(*map(int, fields["logEnd"])),
                 applied_index=int(fields["appliedIndex"]),
                 is_leader=bool(fields["isLeader"]),
+                is_only_learner=bool(fields["isOnlyLearner"]),
                 members=tuple(map(Member.from_json, fields["members"])),
                 removed=frozenset(map(int, fields["removed"])),
                 reached={int(member_id): int(index) for member_id, index in fields["reached"]},

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
 from dualmode.member.unattended.reports import LogEnd
-from dualmode.raft import Message, MessageType, RawNode
+from dualmode.peer.member import Member
+from dualmode.raft import Entry, EntryType, Message, MessageType, RawNode
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +43,15 @@ class VoteFloor:
 
 #: The floor of a member that has no past to forget.
 NO_FLOOR: Final = VoteFloor(0, LogEnd())
+
+
+def is_only_learner(member_id: int, members: Iterable[Member], unapplied: Iterable[Entry]) -> bool:
+    """Return whether a member is no voter among `members`, and none of its `unapplied` entries could make it one.
+
+    An entry before a promotion is committed by the voters of that time, so no commit has depended on such a member.
+    """
+    is_voter = any(member.id == member_id and not member.is_learner for member in members)
+    return not is_voter and all(entry.type == EntryType.NORMAL for entry in unapplied)
 
 
 def log_end_of(node: RawNode) -> LogEnd:

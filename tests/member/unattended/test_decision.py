@@ -85,6 +85,11 @@ def test_the_log_of_a_learner_counts_only_if_it_may_have_the_only_copy(voters: i
     assert decide(starting(0, members=listed), Survey((*others, learner))) == Start(VoteFloor(2, LogEnd(2, last_index)))
 
 
+def test_the_floor_ignores_entries_that_only_a_learner_kept_in_a_power_cut() -> None:
+    survey = Survey((starting(1), starting(2, term=3, log_end=LogEnd(2, 51), is_only_learner=True)))
+    assert decide(starting(0), survey) == Start(VoteFloor(3, LogEnd(2, 50)))
+
+
 def test_the_operator_can_limit_the_wait_for_witnesses() -> None:
     assert isinstance(decide(starting(0), Survey((running(1),)), is_overdue=True), Start)
 

@@ -15,7 +15,7 @@ from dualmode.member.unattended.decision import Abandon, Found, Join, Start, fin
 from dualmode.member.unattended.progress_record import merge_progress, with_acknowledged
 from dualmode.member.unattended.reports import LogEnd, Report, State, Survey
 from dualmode.member.unattended.upkeep import Move, next_change
-from dualmode.member.unattended.vote_floor import NO_FLOOR, VoteFloor, log_end_of
+from dualmode.member.unattended.vote_floor import NO_FLOOR, VoteFloor, is_only_learner, log_end_of
 from dualmode.peer.member import Member
 from dualmode.raft import (
     BrokenInvariant,
@@ -68,7 +68,7 @@ class Process:
         return self._describe(State.RUNNING, node.term, log_end_of(node), reached, node.leader == node.id)
 
     def _describe(self, state: State, term: int, end: LogEnd, reached: dict[int, int], is_leader: bool) -> Report:
-        empty, volume = self.empty, self._volume
+        empty, volume, members = self.empty, self._volume, tuple(self.membership.members())
         return Report(
             *(empty.name, empty.peer_urls, state, empty.run, empty.size),
             cluster_id=volume.cluster_id,
@@ -77,7 +77,8 @@ class Process:
             log_end=end,
             applied_index=volume.applied_index,
             is_leader=is_leader,
-            members=tuple(self.membership.members()),
+            is_only_learner=is_only_learner(volume.member_id, members, volume.entries[volume.applied_index :]),
+            members=members,
             removed=frozenset(self.membership.removed),
             reached=reached,
         )
