@@ -70,6 +70,7 @@ def _removal(
     smallest_size = min(report.size for report in running)
     named = [member for member in own.members if member.name]
     names = [member.name for member in named]
+    working = [member.name for member in named if not member.is_learner and member.id not in absent_seconds]
     for member in sorted(named, key=lambda member: name_order(member.name), reverse=True):
         absent = absent_seconds.get(member.id, 0.0)
         if member.is_learner and absent >= LEARNER_ABSENT_SECONDS:
@@ -77,7 +78,9 @@ def _removal(
         size = next((report.size for report in (own, *survey.reports) if report.is_from(member)), None)
         if size is None and absent >= SURPLUS_ABSENT_SECONDS:
             size = smallest_size
-        if size and rank_of(member.name, names) >= size and _has_quorum_without(member, own.members, absent_seconds):
+        # A connected member makes way only for working voters, never for one that may be gone for good.
+        rank = rank_of(member.name, names if member.id in absent_seconds else working)
+        if size and rank >= size and _has_quorum_without(member, own.members, absent_seconds):
             return Removal(member.id)
     return None
 

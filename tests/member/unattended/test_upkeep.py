@@ -40,6 +40,19 @@ def test_an_absent_learner_makes_way(absent_seconds: float, expected: Removal | 
     assert next_change(own, Survey((running(1),)), {3: absent_seconds}) == expected
 
 
+@pytest.mark.parametrize(
+    ("is_learner", "absent", "expected"), [(False, {2: 999.0}, None), (True, {}, None), (False, {}, Removal(4))]
+)
+def test_a_working_member_makes_way_only_for_working_voters(
+    is_learner: bool, absent: dict[int, float], expected: Removal | None
+) -> None:
+    """m0 has joined m1, m2 and m3, for example because m1 is gone for good."""
+    first, *rest = members(4)
+    listed = (replace(first, is_learner=is_learner), *rest)
+    *others, own = (running(number, members=listed) for number in range(4) if number + 1 not in absent)
+    assert next_change(own, Survey(tuple(others)), absent) == expected
+
+
 def test_members_that_swapped_addresses_are_updated_without_sharing_one() -> None:
     listed = {member.id: member for member in members(3)}
     wanted = {1: listed[2].peer_urls, 2: listed[3].peer_urls, 3: listed[1].peer_urls}
