@@ -16,9 +16,11 @@ import trio
 from dualmode.backups.catalogue import newest_backup
 from dualmode.backups.errors import NoBackupsError
 from dualmode.backups.fetching import fetched
-from dualmode.backups.locations import open_location
+from dualmode.backups.locations import open_location, single_file
+from dualmode.backups.names import ENCRYPTED_SUFFIX
 from dualmode.config.settings import MemberSettings, UnattendedSettings
 from dualmode.datadir import RESTORING, write_durably
+from dualmode.errors import StartError
 from dualmode.member.replica.open_member import Bootstrap
 from dualmode.member.snapshots.restoring import RestorePlan, restore_snapshot
 from dualmode.member.unattended.repairs import move_files
@@ -30,15 +32,31 @@ from dualmode.storage.wal.files import sync_directory
 #: Added to the backup's revision, which is then marked as compacted. No client can have seen a later revision of the
 #: lost cluster, so every watcher has to resynchronise. It is what Kubernetes recommends.
 REVISION_BUMP: Final = 1_000_000_000
+#: Also added for each second of the backup's age, which is more than any cluster writes.
+REVISION_BUMP_PER_SECOND: Final = 100_000
 _PROGRESS_SECONDS: Final = 5.0
 
 _log = log.get("member")
+
+
+def revision_bump(age_seconds: float) -> int:
+    """Return how much to raise the revision of a backup of this age.
+
+    A restored cluster can be lost before its first backup. The next restore must not repeat its revisions.
+    """
+    return REVISION_BUMP + int(max(0.0, age_seconds) * REVISION_BUMP_PER_SECOND)
 
 
 class Restorer:
     """The steps of a restore at bootstrap. Raises `StartError` if the location is invalid."""
 
     def __init__(self, settings: MemberSettings, unattended: UnattendedSettings) -> None:
+        # A bucket would list no backups below the name of one, and the cluster would start empty.
+        if unattended.restore_from.endswith((".db", ENCRYPTED_SUFFIX)) and single_file(unattended.restore_from):
+            raise StartError(
+                "--restore-from names a single backup: specify the directory or prefix that contains it. To restore "
+                "an older backup, copy it to a location of its own"
+            )
         self._settings = settings
         self._location = open_location(unattended.restore_from)
         self._identity = unattended.restore_identity
@@ -64,11 +82,12 @@ class Restorer:
         try:
             backup = await trio.to_thread.run_sync(newest_backup, self._location, abandon_on_cancel=True)
         except NoBackupsError:
-            _log.info("there is no backup to restore, so this is a first installation", location=str(self._location))
+            _log.warning("there is no backup to restore, so this is a first installation", location=str(self._location))
             return False
         _log.info("restoring the newest backup", backup=str(backup), revision=backup.revision)
         name, members, token = bootstrap.name, bootstrap.members, bootstrap.cluster_token
-        plan = RestorePlan(self._staged_member.parent, name, members, token, members[name], bump_revision=REVISION_BUMP)
+        bump = revision_bump(time.time() - backup.taken_at)
+        plan = RestorePlan(self._staged_member.parent, name, members, token, members[name], bump_revision=bump)
 
         def restore() -> None:
             self.discard()

@@ -1,0 +1,38 @@
+"""What a founding member restores from, and the revision at which it continues."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dualmode.config.load import load
+from dualmode.config.option import Mode
+from dualmode.config.settings import MemberSettings
+from dualmode.errors import StartError
+from dualmode.member.unattended.restoring import Restorer, revision_bump
+
+
+def restorer(location: str, data_dir: Path) -> Restorer:
+    flags = ["--cluster-hosts=localhost", "--cluster-size=1", "--cluster-allow-insecure-peers"]
+    settings = load("member", [*flags, f"--data-dir={data_dir}", f"--restore-from={location}"], {}).settings(
+        Mode.MEMBER
+    )
+    assert isinstance(settings, MemberSettings)
+    assert settings.cluster.unattended is not None
+    return Restorer(settings, settings.cluster.unattended)
+
+
+@pytest.mark.parametrize("name", ["20261220T013000Z-r1234.db", "20261220T013000Z-r1234.db.age", "snapshot.db"])
+def test_a_single_backup_is_not_taken_for_a_location_without_backups(name: str, tmp_path: Path) -> None:
+    for location in (f"s3://bucket/etcd/{name}", str(tmp_path / name)):
+        with pytest.raises(StartError, match="names a single backup"):
+            restorer(location, tmp_path / "data")
+    (tmp_path / name).mkdir()
+    restorer(str(tmp_path / name), tmp_path / "data")
+
+
+def test_a_second_restore_of_a_backup_passes_every_revision_since_the_first() -> None:
+    writes = 60 * 50_000
+    assert revision_bump(660.0) > revision_bump(600.0) + writes
+    assert revision_bump(-600.0) == revision_bump(0.0) == 1_000_000_000
