@@ -37,8 +37,8 @@ class DataDirTracker:
         """
         if has_flag and self._record.forced_new_cluster:
             _log.warning(
-                "ignoring --force-new-cluster because it took effect at an earlier start: remove it from the "
-                "configuration. To force a new cluster again, first start once without it"
+                "ignoring --force-new-cluster because it took effect at an earlier start, or was refused there: remove "
+                "it from the configuration. To force a new cluster again, first start once without it"
             )
         return has_flag and not self._record.forced_new_cluster
 

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NoReturn
 
 import trio
 
@@ -20,7 +20,7 @@ from dualmode.errors import CorruptionError, DualmodeError, IncompleteDataError,
 from dualmode.http.routing import Mux
 from dualmode.member.cluster.admission import Applicant, request_admission
 from dualmode.member.cluster.opening import Opened
-from dualmode.member.replica.data_dir_record import read_record
+from dualmode.member.replica.data_dir_record import new_record, read_record, write_record
 from dualmode.member.replica.open_member import Bootstrap
 from dualmode.member.replica.start_checks import check_has_never_run
 from dualmode.member.unattended import repairs
@@ -130,6 +130,11 @@ class Starter:
         is_late = trio.current_time() - self._waiting_since >= _LATE_AFTER_SECONDS
         await trio.sleep(LATE_SURVEY_SECONDS if is_late else SURVEY_SECONDS)
 
+    async def _wait_forever(self, reason: str) -> NoReturn:
+        while True:
+            self.waiting.note(reason)
+            await self._pause()
+
     async def _decide(self, surveyor: Surveyor, is_overdue: bool = False) -> Decision:
         own = self.own
         assert own is not None
@@ -150,7 +155,7 @@ class Starter:
             return None
         try:
             datadir.identify(datadir.read_listing(settings.data_dir, settings.wal_dir))
-            await self._until_forcing_is_safe(surveyor)
+            await self._refuse_needless_forcing(surveyor)
             data = await open_data(Bootstrap("", {}, ""))
         except (CorruptionError, IncompleteDataError) as error:
             self.abandon(State.DAMAGED, str(error))
@@ -170,14 +175,22 @@ class Starter:
             data.member.close()
         return None
 
-    async def _until_forcing_is_safe(self, surveyor: Surveyor) -> None:
-        """Wait while --force-new-cluster would split a cluster that has a leader."""
-        record = read_record(self._settings.member_dir)
-        if not self._settings.cluster.force_new_cluster or (record is not None and record.forced_new_cluster):
+    async def _refuse_needless_forcing(self, surveyor: Surveyor) -> None:
+        """Wait forever if --force-new-cluster would split a cluster that has a leader.
+
+        The flag is also recorded as used. It would otherwise take effect whenever the leader is next missing, and the
+        other members would give up their newer data for this member's.
+        """
+        member_dir = self._settings.member_dir
+        record = read_record(member_dir) or new_record(None)
+        if not self._settings.cluster.force_new_cluster or record.forced_new_cluster:
             return
-        while leaders := [one.name for one in (await surveyor.survey(self.empty, ())).reports if one.is_leader]:
-            self.waiting.note(f"{leaders[0]} leads a working cluster: start this member without --force-new-cluster")
-            await self._pause()
+        leaders = [one.name for one in (await surveyor.survey(self.empty, ())).reports if one.is_leader]
+        if leaders:
+            write_record(member_dir, replace(record, forced_new_cluster=True))
+            await self._wait_forever(
+                f"{leaders[0]} led a working cluster: start this member without --force-new-cluster"
+            )
 
     async def _await_witnesses(self, surveyor: Surveyor) -> Start | Abandon:
         assert self.own is not None
@@ -197,9 +210,8 @@ class Starter:
     async def _find_place(self, surveyor: Surveyor, client: PeerClient) -> Bootstrap:
         """Wait until this member has founded a cluster or has been admitted to one."""
         if is_beyond_size(self.empty, self.unattended.hosts):
-            while True:
-                self.waiting.note(f"this member is surplus: its ordinal is not below --cluster-size {self.empty.size}")
-                await self._pause()
+            size = self.empty.size
+            await self._wait_forever(f"this member is surplus: its ordinal is not below --cluster-size {size}")
         previous: Decision | None = None
         while True:
             decision, bootstrap = await self._decide(surveyor), None
