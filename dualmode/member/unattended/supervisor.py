@@ -79,6 +79,7 @@ class Supervisor:
             while True:
                 urls = [url for peer in self._peering.transport.peers.values() for url in peer.peer_urls]
                 survey = await self._surveyor.survey(self.report(), urls, with_hosts=not is_settled)
+                await self._until_applied()
                 own = self._starter.own = self.report()
                 await self._check_own_data(own, survey)
                 self._learn(own, survey)
@@ -91,6 +92,12 @@ class Supervisor:
         finally:
             with trio.CancelScope(shield=True):
                 await self._save()
+
+    async def _until_applied(self) -> None:
+        """Wait for the entries committed so far. A store that is still replaying them looks like an older copy."""
+        committed = self._member.replica.node.committed
+        while self._member.store.applied_index < committed:  # noqa: ASYNC110 - installing a snapshot sets no event
+            await trio.sleep(_POLL_SECONDS)
 
     async def _save(self) -> None:
         reached = dict(self.report().reached)
