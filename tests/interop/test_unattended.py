@@ -132,6 +132,14 @@ def replaced(before: dict[str, int], after: dict[str, int]) -> list[str]:
     return sorted(name for name in before if before[name] != after[name])
 
 
+def test_the_founder_renews_and_expires_leases(site: Site) -> None:
+    site.form()
+    with site.root(1) as etcd:
+        assert etcd.refresh_lease(etcd.get("leased").lease) == 3600
+        etcd.put("brief", "value", lease=etcd.lease(2, keep_alive=False).grant())
+        until(lambda: etcd.get("brief") is None)
+
+
 def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> None:
     formed = site.form()
 

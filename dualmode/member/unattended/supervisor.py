@@ -65,11 +65,13 @@ class Supervisor:
         if len(replica.conf_state.voters) > 1 or self._empty.size == 1 or self._settings.cluster.force_new_cluster:
             waiting.reason = ""
             return
+        term = replica.node.term
         expiry.on_leadership(False)  # Clients cannot renew their leases yet.
         while len(replica.conf_state.voters) < 2:
             waiting.note("clients are served once a second member has joined and caught up")
             await trio.sleep(_POLL_SECONDS)
-        expiry.on_leadership(replica.is_leader)
+        if replica.is_leader and replica.node.term == term:  # A later term starts the expiry itself.
+            expiry.on_term_begun()
         waiting.reason = ""
 
     async def run(self) -> None:
