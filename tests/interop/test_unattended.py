@@ -262,7 +262,11 @@ def test_a_listed_cluster_replaces_a_lost_member_and_becomes_unattended(site: Si
     until(lambda: site.is_ready(0))
     site.launch(1, flags=("--force-new-cluster",))
     site.wait_for_reason(1, "without --force-new-cluster")
+    site.stop(0, 1, 2)
+    site.launch(1, flags=("--force-new-cluster",))  # The refused flag stays without effect now that no member leads.
+    site.wait_for_reason(1, "no response from")
     site.stop(1)
+    site.launch(0, 2)
     (site.data(1) / "member" / "dualmode.json").write_text("damaged")
     site.launch(1)
     assert replaced(repaired, site.settled(0, 1, 2)) == ["m1"]
