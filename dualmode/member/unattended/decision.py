@@ -120,6 +120,15 @@ def is_outvoted(own: Report, alarmed: Collection[int]) -> bool:
     return own.member_id in alarmed and sum(voter not in alarmed for voter in voters) > len(voters) // 2
 
 
+def has_quorum(survey: Survey) -> bool:
+    """Return whether the other members have a leader, or enough running voters to elect one."""
+    running = {report.member_id: report for report in survey.reports if report.state is State.RUNNING}
+    return any(
+        report.is_leader or 2 * len(running.keys() & _voter_ids(report)) > len(_voter_ids(report))
+        for report in running.values()
+    )
+
+
 def is_beyond_size(own: Report, hosts: Collection[Url]) -> bool:
     """Return whether this is a pod of a StatefulSet whose ordinal is not below the size.
 

@@ -24,7 +24,17 @@ from dualmode.member.replica.data_dir_record import new_record, read_record, wri
 from dualmode.member.replica.open_member import Bootstrap
 from dualmode.member.replica.start_checks import check_has_never_run
 from dualmode.member.unattended import repairs
-from dualmode.member.unattended.decision import Abandon, Decision, Found, Join, Start, Wait, decide, is_beyond_size
+from dualmode.member.unattended.decision import (
+    Abandon,
+    Decision,
+    Found,
+    Join,
+    Start,
+    Wait,
+    decide,
+    has_quorum,
+    is_beyond_size,
+)
 from dualmode.member.unattended.progress_record import read_progress
 from dualmode.member.unattended.reporter import empty_report, report_route, starting_report
 from dualmode.member.unattended.reports import REPORT_PATH, Report, State
@@ -176,7 +186,7 @@ class Starter:
         return None
 
     async def _refuse_needless_forcing(self, surveyor: Surveyor) -> None:
-        """Wait forever if --force-new-cluster would split a cluster that has a leader.
+        """Wait forever if --force-new-cluster would split a cluster that works without this member.
 
         The flag is also recorded as used. It would otherwise take effect whenever the leader is next missing, and the
         other members would give up their newer data for this member's.
@@ -185,12 +195,9 @@ class Starter:
         record = read_record(member_dir) or new_record(None)
         if not self._settings.cluster.force_new_cluster or record.forced_new_cluster:
             return
-        leaders = [one.name for one in (await surveyor.survey(self.empty, ())).reports if one.is_leader]
-        if leaders:
+        if has_quorum(await surveyor.survey(self.empty, ())):
             write_record(member_dir, replace(record, forced_new_cluster=True))
-            await self._wait_forever(
-                f"{leaders[0]} led a working cluster: start this member without --force-new-cluster"
-            )
+            await self._wait_forever("the other members had a quorum: start this member without --force-new-cluster")
 
     async def _await_witnesses(self, surveyor: Surveyor) -> Start | Abandon:
         assert self.own is not None

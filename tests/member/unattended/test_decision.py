@@ -7,7 +7,17 @@ from dataclasses import replace
 
 import pytest
 
-from dualmode.member.unattended.decision import Abandon, Found, Join, Start, Wait, decide, is_beyond_size, is_outvoted
+from dualmode.member.unattended.decision import (
+    Abandon,
+    Found,
+    Join,
+    Start,
+    Wait,
+    decide,
+    has_quorum,
+    is_beyond_size,
+    is_outvoted,
+)
 from dualmode.member.unattended.reports import LogEnd, Report, State, Survey
 from dualmode.member.unattended.vote_floor import VoteFloor
 from dualmode.urls import Url
@@ -122,6 +132,20 @@ def test_only_a_minority_is_replaced_after_a_corruption_alarm(alarmed: list[int]
 def test_only_the_ordinals_of_pods_are_compared_with_the_size(name: str, host: str, expected: bool) -> None:
     own = empty(0, name=name, peer_urls=(f"https://{host}:2380",))
     assert is_beyond_size(own, [Url("https", "etcd.ns", 2380)]) is expected
+
+
+@pytest.mark.parametrize(
+    ("others", "expected"),
+    [
+        ((LEADER,), True),
+        ((running(1), running(2)), True),
+        ((running(1), empty(2)), False),
+        ((running(1, 5), running(2, 5)), False),
+        ((running(1, members=()),), False),
+    ],
+)
+def test_a_cluster_that_can_elect_a_leader_needs_no_forcing(others: tuple[Report, ...], expected: bool) -> None:
+    assert has_quorum(Survey(others)) is expected
 
 
 def test_a_report_survives_transmission() -> None:
