@@ -20,7 +20,7 @@ from dualmode.storage.rocksdb import options_for
 #: The size after which a new file is started. Compactions rewrite whole files, but smaller ones need more descriptors.
 TABLE_FILE_BYTES: Final = 32 * 1024 * 1024
 #: The number of rows written between two checks of the file's size.
-_CHUNK_ROWS: Final = 1024
+_CHUNK_ROWS: Final = 256
 
 
 class TableFiles:
@@ -34,14 +34,20 @@ class TableFiles:
         #: The files written so far, in row order.
         self.paths: list[Path] = []
 
-    def put_all(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        """Append rows. Raises `NoSpaceError` if the disk is full and `StorageError` for other failures."""
+    def put_all(self, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
+        """Append rows. A value of None deletes a row that the store already has.
+
+        Raises `NoSpaceError` if the disk is full and `StorageError` for other failures.
+        """
         rows = iter(rows)
         try:
             while chunk := list(islice(rows, _CHUNK_ROWS)):
-                put = self._open().__setitem__
+                writer = self._open()
                 for key, value in chunk:
-                    put(key, value)
+                    if value is None:
+                        del writer[key]
+                    else:
+                        writer[key] = value
         except Exception as error:
             raise classify("write a table file in", self._directory, error) from error
 

@@ -35,7 +35,7 @@ from dualmode.runtime.directories import make_private_directory
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.load import Loaded, load
-from dualmode.storage.bbolt.record_tables import RunTables, write_in_parallel
+from dualmode.storage.bbolt.record_tables import RunTables, write_runs
 from dualmode.storage.mvcc.store import Store
 from dualmode.version import ETCD_VERSION
 
@@ -145,7 +145,12 @@ def write_records(mapped: MappedFile, member_dir: Path, stage: str, progress: Pr
     progress(stage, None)
     store_dir = store_directories.current(member_dir)
     store_dir.mkdir(mode=0o700)
-    return write_in_parallel(mapped, store_dir, lambda count: progress(stage, count))
+    runs: list[RunTables] = []
+    for run in write_runs(mapped.bbolt, store_dir):
+        runs.append(run)
+        if len(runs) > 1:  # Progress is pointless for a single run.
+            progress(stage, sum(run.record_count for run in runs))
+    return runs
 
 
 def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], bump_revision: int) -> Loaded:

@@ -18,6 +18,7 @@ from typing import BinaryIO, Final
 
 from dualmode import limits
 from dualmode.errors import StorageError
+from dualmode.storage.bbolt.mapping import BoundedMapping
 from dualmode.storage.bbolt.reader import BboltFile
 
 HASH_BYTES: Final = 32
@@ -27,16 +28,12 @@ _SECTOR_BYTES: Final = 512
 class MappedFile:
     """A memory-mapped bbolt file and its reader."""
 
-    def __init__(self, path: Path, data: mmap.mmap) -> None:
+    def __init__(self, path: Path, data: BoundedMapping) -> None:
         self.path = path
         self.data = data
         self.has_hash = has_hash(len(data))
         size = len(data) - HASH_BYTES if self.has_hash else len(data)
-        self.bbolt = BboltFile(data, size, self.release)
-
-    def release(self) -> None:
-        """Leave the pages read so far to the page cache, or the process would appear to be as large as the file."""
-        self.data.madvise(mmap.MADV_DONTNEED)
+        self.bbolt = BboltFile(data, size)
 
     def check_hash(self) -> None:
         """Raise `StorageError` if the file has no hash or the hash does not match."""
@@ -46,7 +43,6 @@ class MappedFile:
         size = self.bbolt.size
         for start in range(0, size, limits.SNAPSHOT_READ_BYTES):
             digest.update(self.data[start : min(start + limits.SNAPSHOT_READ_BYTES, size)])
-            self.release()
         expected = self.data[size:]
         if digest.digest() != expected:
             raise StorageError(f"expected sha256 {_numbers(expected)}, got {_numbers(digest.digest())}")
@@ -83,7 +79,7 @@ def open_mapped(path: Path, lock: bool = False) -> Iterator[MappedFile]:
         data = _map(file, path)
         try:
             try:
-                mapped = MappedFile(path, data)
+                mapped = MappedFile(path, BoundedMapping(data))
             except StorageError as error:
                 raise StorageError(f"{path}: {error}") from None
             yield mapped

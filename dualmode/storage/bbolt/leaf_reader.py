@@ -6,7 +6,6 @@ to describe an error.
 
 from __future__ import annotations
 
-import mmap
 from collections.abc import Iterator
 from itertools import accumulate, chain, islice, repeat
 from operator import add, lt
@@ -15,9 +14,10 @@ from typing import NamedTuple
 
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt import pages
+from dualmode.storage.bbolt.mapping import BoundedMapping
 from dualmode.storage.bbolt.pages import ELEMENT_BYTES
 
-Data = bytes | mmap.mmap
+Data = bytes | BoundedMapping
 Element = tuple[int, bytes, int, int]  # Flags, key, file offset of the value, size of the value.
 
 

@@ -91,7 +91,6 @@ def load(
     newest, has_leases = 0, False
     for run in write_runs(file, backend.directory) if records is None else records:
         backend.ingest(run.records, run.others)
-        writer.delete_all(run.deleted_heads)
         newest = run.newest
         has_leases = has_leases or run.has_leases
         state.record_count += run.record_count
@@ -160,13 +159,6 @@ class _BatchWriter:
         """Add a row, and write the batch if it is full."""
         self._batch.put(key, value)
         if self._batch.size_in_bytes() >= RESTORE_BATCH_BYTES:
-            self.flush()
-
-    def delete_all(self, keys: list[bytes]) -> None:
-        """Delete the rows `keys` and write the batch immediately."""
-        for key in keys:
-            self._batch.delete(key)
-        if keys:
             self.flush()
 
     def flush(self) -> None:

@@ -9,7 +9,7 @@ The file is given as bytes or as a memory map. Pages are read in place; keys and
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from dualmode.errors import StorageError
@@ -19,19 +19,13 @@ from dualmode.storage.bbolt.pages import ELEMENT_BYTES, HEADER_BYTES, Meta
 
 #: The maximum depth of a tree. With two children per branch, it allows more leaves than a file can have pages.
 BBOLT_TREE_DEPTH: Final = 64
-#: The bytes of leaves that a traversal passes between two calls of `release`.
-_RELEASE_BYTES: Final = 4 << 20
 
 
 class BboltFile:
     """A bbolt database. Creating one raises `StorageError` if it has no valid meta page or is truncated."""
 
-    def __init__(self, data: Data, size: int | None = None, release: Callable[[], None] = lambda: None) -> None:
-        """Read the meta pages. `size` is the database's length in bytes if other data, such as a hash, follows it.
-
-        Long traversals call `release` periodically, so that the pages they have read can be dropped from memory.
-        """
-        self._release = release
+    def __init__(self, data: Data, size: int | None = None) -> None:
+        """Read the meta pages. `size` is the database's length in bytes if other data, such as a hash, follows it."""
         self.data = data
         self.size = len(data) if size is None else size
         self.meta = find_meta(data[: min(self.size, _META_SEARCH_BYTES)])
@@ -106,14 +100,10 @@ class BboltFile:
             seen = bytearray(self.meta.high_water)
         # The pages still to visit: page ID, depth, and the lower and upper bounds of its keys.
         stack: list[tuple[int, int, bytes, bytes | None]] = [(root, 0, b"", None)]
-        passed_bytes = 0
         while stack:
             page, depth, low, high = stack.pop()
             flags, count, begin, end = self.open_page(page, seen)
             if flags == pages.LEAF:
-                if (passed_bytes := passed_bytes + end - begin) > _RELEASE_BYTES:
-                    self._release()
-                    passed_bytes = 0
                 if count:
                     yield LeafLocation(page, count, begin, end, low, high)
                 elif page != root:

@@ -1,27 +1,19 @@
 """Convert etcd's records into RocksDB table files, one run of records at a time.
 
-The conversion is CPU-bound Python code and runs are independent, so several processes can convert them in parallel. The
-store ingests the runs in order.
+The store ingests the runs in order. One process converts them all, because each further one would add about 80 MB of
+memory.
 """
 
 from __future__ import annotations
 
-import multiprocessing
-import signal
-import threading
 from array import array
-from collections import deque
-from collections.abc import Callable, Iterator
-from concurrent.futures import Executor, Future, ProcessPoolExecutor
-from concurrent.futures.process import BrokenProcessPool
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from dualmode.errors import StorageError
-from dualmode.runtime import platform
 from dualmode.runtime.varints import varint
-from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.leaf_reader import Data, LeafLocation, read_leaf
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.summary import are_puts, revision_of
@@ -36,11 +28,8 @@ _DELETED: Final = -1
 
 #: Records per run. Each needs about 300 bytes of memory until the run ends, and each run adds merge work.
 RESTORE_RUN_RECORDS: Final = 128 * 1024
-#: Records per run in offline commands, which do not share memory with a running member.
-RESTORE_LONG_RUN_RECORDS: Final = 512 * 1024
-#: The maximum number of processes, beyond which the disk is the limit, and the fewest records that justify one.
-RESTORE_PROCESSES: Final = 4
-RESTORE_PROCESS_RECORDS: Final = 32 * 1024
+#: The head rows that are read from the file in one pass.
+_HEAD_BATCH_BYTES: Final = 4 << 20
 
 
 class RecordRows:
@@ -58,8 +47,8 @@ class RecordRows:
         #: The file offsets of each record by record number, and the number of each key's latest record.
         self._begins, self._ends = array("Q"), array("Q")
         self._heads: dict[bytes, int] = {}
-        #: The bucket keys of large records, by record number.
-        self._names: dict[int, bytes] = {}
+        #: The head rows of large records, by record number.
+        self._references: dict[int, bytes] = {}
         self.record_count = 0
         #: Counted like `rows.State.record_bytes`.
         self.record_bytes = 0
@@ -104,7 +93,7 @@ class RecordRows:
                 raise _revision_mismatch(name, record)
             heads[key] = number
             if len(record) >= LARGE_RECORD_BYTES:
-                self._names[number] = name
+                self._references[number] = large_records.head_of(record, *revision_of(name)[:2], key)
             if lease:
                 self.has_leases = True
         self.record_count += len(names)
@@ -116,22 +105,31 @@ class RecordRows:
         for row in self._history:
             yield row, rows.TOMBSTONE_MARK if row in deletions else b""
 
-    def heads(self) -> Iterator[Row]:
-        """Yield the head rows of the live keys in order."""
-        data, heads, begins, ends = self._data, self._heads, self._begins, self._ends
+    def heads(self, with_deletions: bool) -> Iterator[tuple[bytes, bytes | None]]:
+        """Yield the head rows in order. `with_deletions` adds None for deleted keys, which an earlier run may have."""
+        heads, references, begins, ends = self._heads, self._references, self._begins, self._ends
+        keys: list[bytes] = []
+        size_bytes = 0
         for key in sorted(heads):
             number = heads[key]
-            if number == _DELETED:
-                continue
-            head = data[begins[number] : ends[number]]
-            if number in self._names:
-                main, sub, _ = revision_of(self._names[number])
-                head = large_records.head_of(head, main, sub, key)
-            yield rows.HEAD + key, head
+            if number != _DELETED or with_deletions:
+                keys.append(key)
+            if number != _DELETED and number not in references:
+                size_bytes += ends[number] - begins[number]
+                if size_bytes >= _HEAD_BATCH_BYTES:
+                    yield from self._heads_of(keys)
+                    keys, size_bytes = [], 0
+        yield from self._heads_of(keys)
 
-    def deleted_heads(self) -> list[bytes]:
-        """Return the head row keys of the deleted keys, which an earlier run may have written."""
-        return [rows.HEAD + key for key, number in self._heads.items() if number == _DELETED]
+    def _heads_of(self, keys: list[bytes]) -> Iterator[tuple[bytes, bytes | None]]:
+        """Return the head rows of `keys`. They are read in file order, because little of the file stays mapped."""
+        data, references, begins, ends = self._data, self._references, self._begins, self._ends
+        numbers = [self._heads[key] for key in keys]
+        found = {
+            number: references.get(number) or data[begins[number] : ends[number]]
+            for number in sorted(set(numbers) - {_DELETED}, key=begins.__getitem__)
+        }
+        return zip(map(rows.HEAD.__add__, keys), map(found.get, numbers), strict=True)
 
 
 def _revision_mismatch(name: bytes, record: bytes) -> StorageError:
@@ -145,8 +143,6 @@ class RunTables:
 
     records: list[Path]
     others: list[Path]
-    #: Head rows from earlier runs that must be deleted.
-    deleted_heads: list[bytes]
     record_count: int
     record_bytes: int
     newest: int  # The main revision of the last record.
@@ -159,74 +155,18 @@ def write_runs(file: BboltFile, directory: Path, max_records: int = RESTORE_RUN_
         yield _write_run(file.data, locations, directory, number)
 
 
-def write_in_parallel(
-    mapped: MappedFile,
-    directory: Path,
-    progress: Callable[[int], None] = lambda records: None,
-    records_for_process: int = RESTORE_PROCESS_RECORDS,
-) -> list[RunTables]:
-    """Convert all runs, in several processes if each would get at least `records_for_process` records.
-
-    The processes are forked, so the main thread must be the only one; any other thread converts the runs itself.
-    `progress` is called with the number of records converted. Raises `StorageError`.
-    """
-    record_count = sum(location.element_count for location in mapped.bbolt.leaf_locations(b"key"))
-    processes = min(platform.usable_cpu_count(), RESTORE_PROCESSES, record_count // records_for_process)
-    if processes < 2 or threading.current_thread() is not threading.main_thread():
-        return _collect(write_runs(mapped.bbolt, directory, RESTORE_LONG_RUN_RECORDS), progress)
-    runs = _runs(mapped.bbolt, min(RESTORE_LONG_RUN_RECORDS, record_count // processes + 1))
-    try:
-        with ProcessPoolExecutor(processes, multiprocessing.get_context("fork"), _ignore_interrupts) as pool:
-            return _collect(_in_order(pool, processes, mapped.path, directory, runs), progress)
-    except BrokenProcessPool:
-        raise StorageError(
-            "a worker process was killed while converting records, probably for lack of memory"
-        ) from None
-
-
-def _collect(runs: Iterator[RunTables], progress: Callable[[int], None]) -> list[RunTables]:
-    done: list[RunTables] = []
-    for run in runs:
-        done.append(run)
-        if len(done) > 1:  # Progress is pointless for a single run.
-            progress(sum(run.record_count for run in done))
-    return done
-
-
-def _in_order(
-    pool: Executor, processes: int, path: Path, directory: Path, runs: Iterator[list[LeafLocation]]
-) -> Iterator[RunTables]:
-    """Yield the converted runs in order, with one run per process in flight and one more queued."""
-    pending: deque[Future[RunTables]] = deque()
-    for number, locations in enumerate(runs):
-        pending.append(pool.submit(_write_run_of, path, locations, directory, number))
-        if len(pending) > processes:
-            yield pending.popleft().result()
-    while pending:
-        yield pending.popleft().result()
-
-
-def _ignore_interrupts() -> None:
-    """Ignore Ctrl-C in a worker. It reaches the whole process group, and the parent stops the workers."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-
-
 def _runs(file: BboltFile, max_records: int) -> Iterator[list[LeafLocation]]:
     run: list[LeafLocation] = []
     record_count = 0
     for location in file.leaf_locations(b"key"):
-        if run and record_count + location.element_count > max_records:
+        # A location needs as much memory as a record, which matters if records are large.
+        if run and record_count + location.element_count + len(run) > max_records:
             yield run
             run, record_count = [], 0
         run.append(location)
         record_count += location.element_count
     if run:
         yield run
-
-
-def _write_run_of(path: Path, locations: list[LeafLocation], directory: Path, number: int) -> RunTables:
-    with open_mapped(path) as mapped:
-        return _write_run(mapped.data, locations, directory, number)
 
 
 def _write_run(data: Data, locations: list[LeafLocation], directory: Path, number: int) -> RunTables:
@@ -239,12 +179,11 @@ def _write_run(data: Data, locations: list[LeafLocation], directory: Path, numbe
     revisions.finish()
     history.put_all(records.history())
     history.finish()
-    heads.put_all(records.heads())
+    heads.put_all(records.heads(with_deletions=number > 0))
     heads.finish()
     return RunTables(
         revisions.paths,
         [*history.paths, *heads.paths],
-        records.deleted_heads() if number else [],
         records.record_count,
         records.record_bytes,
         records.newest,

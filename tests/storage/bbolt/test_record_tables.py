@@ -1,20 +1,18 @@
-"""The restored store does not depend on how records are split into runs and processes."""
+"""The restored store does not depend on how records are split into runs."""
 
 from __future__ import annotations
 
-import os
-import signal
+import re
+import sys
 from pathlib import Path
 from random import Random
 
 import pytest
 
-from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
-from dualmode.storage.bbolt import record_tables
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.load import load
-from dualmode.storage.bbolt.record_tables import RunTables, write_in_parallel, write_runs
+from dualmode.storage.bbolt.record_tables import RunTables, write_runs
 from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.store import Store
 from tests.storage.bbolt.test_dump_load import contents, dumped
@@ -63,43 +61,28 @@ def test_any_run_length_restores_the_same_store(tmp_path: Path, max_records: int
     store.backend.close()
 
 
-@pytest.mark.parametrize("cores", [1, 3])
-def test_any_number_of_cores_restores_the_same_store(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cores: int
-) -> None:
-    monkeypatch.setattr("os.sched_getaffinity", lambda _: set(range(cores)))
-    store = lived_in(tmp_path / "store", Random(1))
+def mapped_bytes(file: Path) -> int:
+    """Return how much of `file` is resident in this process."""
+    sizes = re.findall(rf"{re.escape(str(file))}\n(?:.*\n)*?Rss: +(\d+) kB", Path("/proc/self/smaps").read_text())
+    assert sizes
+    return 1024 * sum(map(int, sizes))
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_converting_keeps_little_of_the_file_resident(tmp_path: Path) -> None:
+    dice = Random(1)
+    records = {
+        rows.revision_row(main, 0)[1:]: keyvalue.encode(dice.randbytes(8), main, main, 1, dice.randbytes(8000), 0)
+        for main in range(2, 3000)
+    }
     file, folder = tmp_path / "snapshot", tmp_path / "copy"
-    file.write_bytes(dumped(store))
-    folder.mkdir()
-    told: list[int] = []
-    with open_mapped(file) as mapped:
-        runs = write_in_parallel(mapped, folder, told.append, records_for_process=100)
-    assert len(runs) >= cores
-    assert sum(run.record_count for run in runs) == store.state.record_count
-    assert told[-1:] == [store.state.record_count] * (cores > 1)
-    copy = filled(folder, file, runs)
-    assert contents(copy) == contents(store)
-    copy.backend.close()
-    store.backend.close()
-
-
-def test_a_worker_process_error_is_raised_in_the_parent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("os.sched_getaffinity", lambda _: {0, 1})
-    records = {rows.revision_row(main, 0)[1:]: keyvalue.encode(b"k", 2, main, 1, b"v" * 99, 0) for main in range(2, 99)}
-    records[rows.revision_row(98, 0)[1:]] = keyvalue.encode(b"k", 2, 5, 1, b"", 0)
-    file = tmp_path / "snapshot"
     file.write_bytes(written({b"key": dict(records)}))
-    with open_mapped(file) as mapped, pytest.raises(StorageError, match="at revision 98 has mod_revision 5"):
-        write_in_parallel(mapped, tmp_path, records_for_process=10)
-
-
-def test_a_killed_worker_process_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("os.sched_getaffinity", lambda _: {0, 1})
-    monkeypatch.setattr(record_tables, "_write_run", lambda *_: os.kill(os.getpid(), signal.SIGKILL))
-    store = lived_in(tmp_path / "store", Random(1))
-    file = tmp_path / "snapshot"
-    file.write_bytes(dumped(store))
-    with open_mapped(file) as mapped, pytest.raises(StorageError, match="was killed"):
-        write_in_parallel(mapped, tmp_path, records_for_process=100)
-    store.backend.close()
+    folder.mkdir()
+    with open_mapped(file) as mapped:
+        runs = list(write_runs(mapped.bbolt, folder))
+        assert mapped_bytes(file) < 8 << 20
+    copy = filled(folder, file, runs)
+    heads = [head for _, head in copy.backend.scan(rows.HEAD, rows.HEAD_END)]
+    assert heads == sorted(records.values(), key=keyvalue.key_of)
+    copy.backend.close()
