@@ -8,6 +8,7 @@ may not delete still work, and so do backups that another tool has copied into t
 
 from __future__ import annotations
 
+import os
 import re
 import tempfile
 from collections.abc import Iterator
@@ -19,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 from obstore.exceptions import BaseError
 from obstore.store import AzureStore, GCSStore, S3Store
 
-from dualmode.backups.bucket_errors import explain
+from dualmode.backups.bucket_errors import check_variables, explain
 from dualmode.backups.errors import LocationError
 from dualmode.backups.interface import ABANDONED_SECONDS, Progress
 from dualmode.backups.names import parse_name
@@ -57,6 +58,8 @@ class Bucket:
         self.path: Path | None = None
         self._scheme = scheme
         self._url = f"{scheme}://{bucket}/{prefix}".removesuffix("/")
+        if problem := check_variables(scheme, os.environ):
+            raise StartError(f"cannot use {self}: {problem}")
         try:
             self._store, self._upload_store = (
                 _STORES[scheme](bucket, prefix=prefix or None, config=timeouts, retry_config=_RETRIES)
@@ -144,4 +147,9 @@ class Bucket:
         try:
             yield
         except (BaseError, OSError, ValueError) as error:
+            raise LocationError(f"cannot {operation}: {explain(self._scheme, str(error))}") from None
+        except BaseException as error:
+            # obstore does not export the class of a Rust panic, which is not an Exception.
+            if type(error).__name__ != "PanicException":
+                raise
             raise LocationError(f"cannot {operation}: {explain(self._scheme, str(error))}") from None

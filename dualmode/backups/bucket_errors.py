@@ -6,6 +6,7 @@ obstore raises the same exception for most failures, so they are recognised by t
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 
@@ -41,6 +42,7 @@ _EXPLANATIONS: Final = (
         "/latest/api/token|/computeMetadata/|/metadata/identity/|Account must be specified",
         "no credentials were found; set {credentials}",
     ),
+    ("InvalidUri|InvalidHeaderValue", "a setting has an invalid character; check {credentials}, and {endpoint}"),
     ("InvalidCertificate", "the server's certificate is not trusted; set SSL_CERT_FILE to its CA certificate"),
     ("ConnectionRefused", "the server refused the connection; check that it is running, and {endpoint}"),
     ("dns error", "the server's name cannot be resolved; check {endpoint}"),
@@ -48,6 +50,24 @@ _EXPLANATIONS: Final = (
     ("HttpError", "the connection to the server failed; check that it is running, and {endpoint}"),
 )
 _MAX_CHARACTERS: Final = 400
+#: The variables whose values become part of a request. obstore panics if they are malformed.
+_REQUEST_VARIABLES: Final = {
+    "s3": re.compile(r"AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION|ENDPOINT(_URL(_S3)?)?)"),
+    "az": re.compile(r"AZURE_STORAGE_(ACCOUNT_NAME|ACCOUNT_KEY|ENDPOINT)"),
+}
+
+
+def check_variables(scheme: str, environ: Mapping[str, str]) -> str:
+    """Return one line about a malformed variable for a URL with `scheme`, or "". It never includes the value."""
+    names = _REQUEST_VARIABLES.get(scheme)
+    for name, value in sorted(environ.items()):
+        if names is None or not names.fullmatch(name):
+            continue
+        if not value.isprintable():
+            return f"{name} contains a line break or another control character; remove it"
+        if "ENDPOINT" in name and value and not re.fullmatch(r"(?i)https?://\S+", value):
+            return f"{name} is not a URL; set it to https://HOST or https://HOST:PORT"
+    return ""
 
 
 def explain(scheme: str, message: str) -> str:

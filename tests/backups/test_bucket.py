@@ -92,6 +92,22 @@ def test_a_misconfiguration_gets_one_line(s3, member, monkeypatch, capsys, url, 
         assert expected in line
 
 
+@pytest.mark.parametrize(
+    ("name", "malformed", "expected"),
+    [
+        ("AWS_ACCESS_KEY_ID", lambda value: f"{value}\n", "AWS_ACCESS_KEY_ID contains a line break"),
+        ("AWS_SECRET_ACCESS_KEY", lambda value: f"{value}\n", "AWS_SECRET_ACCESS_KEY contains a line break"),
+        ("AWS_ENDPOINT_URL", lambda value: value.removeprefix("http://"), "AWS_ENDPOINT_URL is not a URL"),
+        ("AWS_ENDPOINT_URL", lambda value: f"{value}/<bucket>", "a setting has an invalid character"),
+    ],
+)
+def test_a_malformed_variable_gets_one_line(s3, monkeypatch, capsys, name, malformed, expected):
+    monkeypatch.setenv(name, malformed(s3.environment[name]))
+    assert backup("list", s3.url) != 0
+    (line,) = capsys.readouterr().err.splitlines()
+    assert expected in line
+
+
 def test_a_file_of_several_parts_survives_under_an_unusual_prefix(s3, tmp_path):
     data = random.Random(1).randbytes((17 << 20) + 1)
     (tmp_path / "source").write_bytes(data)
