@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Generator
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
 from dualmode.api import mvccpb
 from dualmode.api.key_range import TO_THE_END
-from dualmode.backups.catalogue import newest_backup
+from dualmode.backups.catalogue import Backup, newest_backup
 from dualmode.backups.fetching import plaintext
+from dualmode.backups.interface import Location
 from dualmode.backups.locations import open_location, single_file
 from dualmode.backups.names import ENCRYPTED_SUFFIX
 from dualmode.backups.verification import check_name, newest_revision_in
@@ -32,21 +33,36 @@ def require_identity(name: str, identity: Path | None) -> None:
         raise bad_arguments(f"{name} is encrypted: specify the secret key file with --identity")
 
 
+class Source(NamedTuple):
+    """A backup file. `str()` returns its path or URL."""
+
+    location: Location
+    name: str
+    #: Its entry in the location, if it was selected as the newest.
+    newest: Backup | None = None
+
+    def __str__(self) -> str:
+        return self.location.address_of(self.name)
+
+
+def select_source(text: str) -> Source:
+    """Return the file that `text` names, or the newest backup in the location that it names. Raises DualmodeError."""
+    if file := single_file(text):
+        return Source(*file)
+    newest = newest_backup(open_location(text))
+    return Source(newest.location, newest.name, newest)
+
+
 def backup_records(
-    source: str, identity: Path | None, key: bytes, range_end: bytes
+    source: Source, identity: Path | None, key: bytes, range_end: bytes
 ) -> Generator[tuple[mvccpb.KeyValue, bool], None, None]:
     """Yield (record, whether it is a deletion) for each version in a range of a backup, oldest first.
 
     The backup's hash is verified first. Close the iterator to remove its temporary files. Raises DualmodeError.
     """
-    newest = None
-    if file := single_file(source):
-        location, name = file
-    else:
-        newest = newest_backup(open_location(source))
-        location, name = newest.location, newest.name
+    location, name, newest = source
     require_identity(name, identity)
-    print_status(f"reading {location.address_of(name)}")
+    print_status(f"reading {source}")
     progress = Progress()
     end = None if range_end == TO_THE_END else range_end or key + b"\0"
     with ExitStack() as stack:
@@ -64,4 +80,4 @@ def backup_records(
                 if record.key >= key and (end is None or record.key < end):
                     yield record, revision_of(revision)[2]
         except (StorageError, DecodeError) as error:
-            raise StorageError(f"{location.address_of(name)} is damaged: {error}; use another backup") from None
+            raise StorageError(f"{source} is damaged: {error}; use another backup") from None

@@ -70,7 +70,11 @@ class Write:
         """Interpret the response to `operation`."""
         if response.succeeded:
             return Outcome.DONE
-        found = [(kv.value, kv.lease) for kv in response.responses[0].response_range.kvs]
+        return self.outcome_if_changed(response.responses[0].response_range.kvs)
+
+    def outcome_if_changed(self, kvs: Sequence[mvccpb.KeyValue]) -> Outcome:
+        """Return the outcome if the key has changed to `kvs`, which is empty if it was deleted."""
+        found = [(kv.value, kv.lease) for kv in kvs]
         wanted = [] if self.value is None else [(self.value, self.lease)]
         return Outcome.ALREADY_DONE if found == wanted else Outcome.CONFLICT
 
@@ -95,6 +99,20 @@ def _write_for(current: mvccpb.KeyValue, value: bytes | None, lease: int) -> Wri
     if (current.value, current.lease) == (value, lease):
         return None
     return Write(current.key, value, lease, current.mod_revision)
+
+
+async def check_later_changes(history: History, revision: int, writes: Sequence[Write]) -> None:
+    """Record the outcome of each planned write whose key has changed after `revision`.
+
+    A transaction cannot tell that a missing key was created and deleted again, and a preview makes no transactions.
+    """
+    planned = {write.key: write for write in writes if write.outcome is Outcome.PLANNED}
+    if not planned:
+        return
+    async for events in history.events(revision, await history.current_revision()):
+        for event in events:
+            if write := planned.get(event.kv.key):
+                write.outcome = write.outcome_if_changed([] if event.type else [event.kv])
 
 
 async def check_leases(cluster: Cluster, writes: Sequence[Write], without_expired_leases: bool) -> None:

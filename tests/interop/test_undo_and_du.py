@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import random
+import shlex
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -144,6 +145,33 @@ def test_an_interrupted_undo_resumes_and_never_overwrites_a_concurrent_change(cl
     assert contents(client) == before | concurrent
 
 
+def test_a_later_deletion_is_kept_and_the_preview_shows_what_is_skipped(client, ctl):
+    revision = put_all(client, [(b"app/a", b"old"), (b"app/b", b"old"), (b"app/c", b"old")])
+    until = client.DeleteRange(key=b"app/", range_end=b"app0").header.revision
+    put_all(client, [(b"app/a", b"new"), (b"app/b", b"new")])
+    client.DeleteRange(key=b"app/a")
+    words = ("undo", "--prefix", "app/", "--rev", revision, "--until-rev", until)
+    expected = ["skip   app/a (changed meanwhile)", "skip   app/b (changed meanwhile)", "create app/c"]
+    assert ctl(*words)[0].splitlines()[:3] == expected
+    assert "Nothing was written" in ctl(*words, "-w", "table")[1]
+    ctl(*words, "--apply", status=1)
+    assert contents(client) == {b"app/b": b"new", b"app/c": b"old"}
+    client.DeleteRange(key=b"app/c")
+    ctl(*words, "--apply", status=1)
+    assert contents(client) == {b"app/b": b"new"}
+
+
+def test_the_printed_flags_apply_the_preview_although_a_newer_backup_exists(client, ctl, tmp_path):
+    client.Put(key=b"app/a", value=b"old")
+    ctl("backup", "take", tmp_path / "my backups")
+    client.DeleteRange(key=b"app/a")
+    words = ("undo", "--prefix", "app/", "--backup", tmp_path / "my backups")
+    flags = shlex.split(ctl(*words)[0].partition("To write, add:")[2])
+    ctl("backup", "take", tmp_path / "my backups")
+    ctl(*words, *flags)
+    assert contents(client) == {b"app/a": b"old"}
+
+
 def test_a_key_keeps_its_lease_and_becomes_permanent_only_on_request(client, ctl, monkeypatch):
     leases = {key: client.LeaseGrant(TTL=600).ID for key in (b"app/alive", b"app/expired", b"app/expiring")}
     for key, lease in leases.items():
@@ -198,6 +226,8 @@ def test_changes_are_grouped_by_revision(client, ctl):
         (("--rev", first + 1), expected[1:]),
     ):
         assert ctl("changes", "--prefix", "app/", *flags)[0].splitlines()[:-1] == lines
+    assert json.loads(ctl("changes", "--prefix", "app/", "--limit", 1, "-w", "json")[0])["count"] == 3
+    assert "--limit shows the last 1" in ctl("changes", "--prefix", "app/", "--limit", 1, "-w", "table")[1]
 
 
 def test_du_agrees_with_an_independent_count(client, ctl, tmp_path):

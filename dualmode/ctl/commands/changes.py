@@ -15,7 +15,7 @@ from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
 from dualmode.ctl.errors import bad_arguments
 from dualmode.ctl.history import History, with_remedies
 from dualmode.ctl.output.report import check_form, counted, key_text, render_report
-from dualmode.ctl.progress import Progress
+from dualmode.ctl.progress import Progress, print_status
 from dualmode.ctl.session import BLOCKING_LINK, Session, command
 
 #: The number of revisions searched by default. etcd needs quadratic time to send a long history.
@@ -92,7 +92,10 @@ async def changes(
         summary += ". Earlier changes are compacted"
     simple = "\n".join([*(found.describe() for found in shown), f"{summary}."])
     lists = {"changes": [found._asdict() for found in shown]}
-    session.write(render_report(session.options.form, simple, lists, after_revision=after, revision=newest))
+    form = session.options.form
+    session.write(render_report(form, simple, lists, after_revision=after, revision=newest, count=matches))
+    if form == "table":
+        print_status(f"{summary}.")
 
 
 CHANGES: Final = Command(

@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from dualmode.ctl.backup_source import IDENTITY, backup_records
+from dualmode.ctl.backup_source import IDENTITY, backup_records, select_source
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import as_bytes, interval
@@ -44,7 +44,8 @@ async def disk_usage(
     key, range_end = interval([prefix], prefix=True, from_key=False)
     usage = Usage(as_bytes(prefix))
     if backup:
-        with clean_up_on_signal(), closing(backup_records(backup, identity, key, range_end)) as records:
+        source = select_source(backup)
+        with clean_up_on_signal(), closing(backup_records(source, identity, key, range_end)) as records:
             for kv, is_deletion in records:
                 usage.add(kv.key, len(kv.value), 0 if is_deletion else kv.version)
     else:

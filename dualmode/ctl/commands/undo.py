@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from dualmode.ctl.backup_source import IDENTITY, backup_records
+from dualmode.ctl.backup_source import IDENTITY, Source, backup_records, select_source
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.key_ranges import RANGE_FLAGS, interval
@@ -18,7 +19,7 @@ from dualmode.ctl.output.report import Record, check_form, counted, key_text, re
 from dualmode.ctl.progress import Progress, print_status
 from dualmode.ctl.session import BLOCKING_LINK, Session, command
 from dualmode.ctl.termination import clean_up_on_signal
-from dualmode.ctl.undoing import Outcome, State, Write, check_leases, execute, plan
+from dualmode.ctl.undoing import Outcome, State, Write, check_later_changes, check_leases, execute, plan
 
 #: The outcomes that leave a key as it is, and what the user can do about each.
 _REMEDIES: Final = {
@@ -58,20 +59,28 @@ async def undo(
     # Everything is read before the first write, so that a compaction cannot leave the range half restored.
     with with_remedies("read the current keys", "read", "choose a later --until-rev, or leave it out"):
         until_rev = until_rev or await history.current_revision()
+        same_plan = f"--until-rev {until_rev}"
         if backup:
-            earlier = _state_in_backup(backup, identity, key, range_end)
+            source = select_source(backup)
+            if source.newest:  # By the next run, the newest backup may be one that contains the unwanted change.
+                same_plan += f" --backup {shlex.quote(str(source))}"
+            earlier = _state_in_backup(source, identity, key, range_end)
         else:
             with with_remedies(f"read revision {rev}", "read", "use --backup with a backup from before the change"):
                 earlier = await _state_at(history, rev, progress)
         writes = await plan(history, until_rev, earlier, only_deleted)
         await check_leases(cluster, writes, without_expired_leases)
+        await check_later_changes(history, until_rev, writes)
     if apply and writes:
-        print_status(f"writing; if this is interrupted, run it again with --until-rev {until_rev}")
+        print_status(f"writing; if this is interrupted, run it again with {same_plan}")
         with with_remedies("write the keys", "readwrite", ""):
             await execute(cluster, writes, lambda count: progress(f"keys written, of {len(writes)}", count))
     records: list[Record] = [{"action": it.action, "outcome": it.outcome.value, "key": it.key} for it in writes]
-    simple = "\n".join([*map(_describe, writes), *_summary(writes, apply, until_rev)])
+    summary = "\n".join(_summary(writes, apply, same_plan))
+    simple = "\n".join([*map(_describe, writes), summary])
     session.write(render_report(session.options.form, simple, {"keys": records}, until_revision=until_rev))
+    if session.options.form == "table":
+        print_status(summary)
     if apply and (skipped := _skipped(writes)):
         raise CommandError(f"not everything was undone. {' '.join(skipped)}")
 
@@ -84,7 +93,7 @@ async def _state_at(history: History, revision: int, progress: Progress) -> Stat
     return state
 
 
-def _state_in_backup(source: str, identity: Path | None, key: bytes, range_end: bytes) -> State:
+def _state_in_backup(source: Source, identity: Path | None, key: bytes, range_end: bytes) -> State:
     state: State = {}
     with clean_up_on_signal(), closing(backup_records(source, identity, key, range_end)) as records:
         for kv, is_deletion in records:
@@ -101,7 +110,7 @@ def _describe(write: Write) -> str:
     return f"skip   {key_text(write.key)} ({write.outcome})"
 
 
-def _summary(writes: Sequence[Write], is_applied: bool, until_revision: int) -> list[str]:
+def _summary(writes: Sequence[Write], is_applied: bool, same_plan: str) -> list[str]:
     if not writes:
         return ["There is nothing to undo."]
     counts = Counter(write.action for write in writes if write.outcome in (Outcome.PLANNED, Outcome.DONE))
@@ -111,7 +120,7 @@ def _summary(writes: Sequence[Write], is_applied: bool, until_revision: int) -> 
     return [
         f"This would create {created}, change {changed} and delete {deleted}.",
         *_skipped(writes),
-        f"Nothing was written. To write, add: --apply --until-rev {until_revision}",
+        f"Nothing was written. To write, add: --apply {same_plan}",
     ]
 
 
