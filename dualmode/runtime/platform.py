@@ -125,11 +125,6 @@ def lock_file(descriptor: int) -> None:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
-def usable_cpu_count() -> int:
-    """Return the number of CPUs that this process may run on."""
-    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-
-
 def open_descriptor_count() -> int:
     """Return the number of file descriptors that this process has open."""
     return len(os.listdir("/dev/fd"))
