@@ -270,6 +270,8 @@ class Connection(FlusherMember):
     def _read(self) -> None:
         """Read once and respond to every request that can be served immediately. Never raises."""
         try:
+            if self._http1 is not None and self._http1.has_more:
+                self._resume_requests()  # The peer may have made room for their responses since they were held back.
             if self._http1 is not None and not self._wants_input and not self.is_ending:
                 self._wait_in_task(self._pause)  # earlier requests come before new input and before end of file
                 return
