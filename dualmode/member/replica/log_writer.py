@@ -106,7 +106,7 @@ class LogWriter:
         #: A hard state that only advances the commit index over durable entries, and awaits the next write.
         self._unsaved: HardState | None = None
         #: Whether the last write failed for lack of disk space.
-        self._is_disk_full = False
+        self.is_disk_full = False
         #: The indexes of the submitted membership changes that no submitted commit index covers.
         self._changes = _uncommitted_changes(storage)
 
@@ -254,7 +254,7 @@ class LogWriter:
                 self._log_disk_space(error)
                 await trio.sleep(self._full_retry_seconds)
             else:
-                if self._is_disk_full:
+                if self.is_disk_full:
                     self._log_disk_space(None)
                 return
 
@@ -286,7 +286,7 @@ class LogWriter:
         except NoSpaceError as error:
             self._log_disk_space(error)
             return False
-        if self._is_disk_full:
+        if self.is_disk_full:
             self._log_disk_space(None)
         self._unsaved, write.is_appended = None, True
         return True
@@ -294,9 +294,9 @@ class LogWriter:
     def _log_disk_space(self, error: NoSpaceError | None) -> None:
         if error is None:
             _log.info("disk space for the write-ahead log is available again")
-        elif not self._is_disk_full:
+        elif not self.is_disk_full:
             _log.error("no disk space for the write-ahead log: writes wait until space is freed", error=str(error))
-        self._is_disk_full = error is not None
+        self.is_disk_full = error is not None
 
     async def _retry_while_full(self, write: Callable[[], object]) -> None:
         while True:

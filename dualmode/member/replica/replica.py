@@ -260,7 +260,8 @@ class Replica:
 
     @property
     def _is_stalled(self) -> bool:
-        return self._log_writer.waiting_ticks > self._stalled_ticks
+        # On a full disk, further writes stay out of the log, so that their clients can still withdraw them.
+        return self._log_writer.is_disk_full or self._log_writer.waiting_ticks > self._stalled_ticks
 
     def _is_backlog_full(self) -> bool:
         return self._log_writer.is_backlog_full and self.is_leader
