@@ -19,6 +19,10 @@ storage:
   size: 8Gi
   className: ""
 
+# While one of three members is down, a second one that restarts waits for it, because it cannot otherwise tell whether its
+# volume is an older copy. A duration such as 5m limits that wait; use it only if volumes are never restored from copies.
+witnessTimeout: ""
+
 # Further flags for the members, such as --auto-compaction-retention=1h.
 extraArgs: []
 

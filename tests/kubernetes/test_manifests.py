@@ -16,6 +16,7 @@ pytestmark = needs("helm")
 
 EVERYTHING = {
     "replicas": 5,
+    "witnessTimeout": "5m",
     "antiAffinity": "preferred",
     "tls": {"certManager": {"enabled": True}},
     "storage": {"className": "fast"},

@@ -56,6 +56,9 @@ spec:
             - --peer-client-cert-auth
             - {{ printf "--peer-cert-allowed-cn=%s" .Values.tls.peerCommonName | quote }}
             - --drain-delay=5s
+            {{- with .Values.witnessTimeout }}
+            - {{ printf "--cluster-witness-timeout=%s" . | quote }}
+            {{- end }}
             {{- if $restore.enabled }}
             - {{ required "restore.enabled needs backup.location" .Values.backup.location | printf "--restore-from=%s" | quote }}
             {{- end }}
