@@ -113,13 +113,13 @@ def _check_member(listing: Listing) -> None:
             raise StartError(
                 f"{listing.path} was written by etcd, which uses a different storage format. Convert it with "
                 f"`dualmode snapshot import{log} {listing.path} NEW-DATA-DIR`, "
-                "or join its cluster with an empty data dir"
+                "or remove the member from its cluster and add it again with an empty data dir"
             )
         if listing.member_names:
             raise IncompleteDataError(
                 f"{listing.path}/member is not empty and has no {MARKER}: the file was deleted, a restore was "
-                "interrupted, or another program wrote the directory. Restore the file from a copy, or start with an "
-                "empty data dir"
+                "interrupted, or another program wrote the directory. Restore the file from a copy. Otherwise use an "
+                "empty data dir, and if this member belongs to a cluster, remove it and add it again first"
             )
         return
     version = _format(listing)
