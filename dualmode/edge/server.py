@@ -224,7 +224,7 @@ class Server:
             sock.close()
             return
         self.connections[connection] = host
-        self._turns[connection] = self.accepted % TICKS_PER_ROUND
+        self._turns[connection] = (self.accepted - 1) % TICKS_PER_ROUND
         self.options.admission.enter(host)
         connection.begin()
 

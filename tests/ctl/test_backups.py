@@ -289,7 +289,9 @@ def test_check_detects_a_truncated_encrypted_backup(member, tmp_path, capsys):
     assert backup("check", tmp_path) == 0
     (taken,) = listed(tmp_path)
     whole = path_of(taken).read_bytes()
-    for size in (len(whole) - 1, 70_000, 4096, 300, 100):
+    # age gives its header a random length, and 1 in 512 payload lengths looks complete without the key.
+    header_bytes = whole.index(b"\n--- ")
+    for size in (len(whole) - 1, *(header_bytes + more for more in (70_000, 4096, 200, -50))):
         path_of(taken).write_bytes(whole[:size])
         capsys.readouterr()
         assert backup("check", tmp_path) == 1, size

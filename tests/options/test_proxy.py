@@ -77,7 +77,8 @@ async def test_proxy_write_timeout(autojump_clock: MockClock, tmp_path: Path) ->
         began = trio.current_time()
         with pytest.raises(CallError, match="accepted no data"):
             await etcd.put(b"k", bytes(200_000))  # more than the flow-control window
-        assert trio.current_time() - began == pytest.approx(1, abs=0.5)
+        # An upload that has to wait gets a connection of its own, whose probe also takes 3 s to time out.
+        assert trio.current_time() - began == pytest.approx(3 + 1, abs=0.5)
 
 
 async def test_proxy_read_timeout(autojump_clock: MockClock, tmp_path: Path) -> None:

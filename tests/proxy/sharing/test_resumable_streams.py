@@ -13,7 +13,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from dualmode import limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import v3electionpb
-from dualmode.http.interface import Pairs
+from dualmode.http.interface import ErrorCode, Pairs
 from dualmode.http.routing import Sink
 from dualmode.proxy.limits import QUEUED_REQUESTS
 from dualmode.proxy.sharing import watch_service
@@ -531,7 +531,7 @@ async def test_a_bug_in_one_stream_does_not_stop_the_others(monkeypatch: pytest.
             await wait_all_tasks_blocked()
         other.send(kept(1)[0])
         await wait_all_tasks_blocked()
-        assert (answers[0].grpc_status[0], answers[1].messages) == (14, kept(1))
+        assert (answers[0].reset_code, answers[1].messages) == (ErrorCode.INTERNAL_ERROR, kept(1))
 
 
 async def test_an_idle_stream_survives_any_number_of_outages(autojump_clock: MockClock) -> None:
