@@ -111,8 +111,12 @@ class Site:
         return ids
 
     def form(self, flags: tuple[str, ...] = (), listed: bool = False) -> dict[str, int]:
-        """Start three members, store a key with a lease, enable authentication, and return the members' IDs."""
+        """Start three members and `fill` them."""
         self.launch(0, 1, 2, flags=flags, listed=listed)
+        return self.fill()
+
+    def fill(self) -> dict[str, int]:
+        """Wait for three members, store a key with a lease, enable authentication, and return the members' IDs."""
         until(lambda: all(map(self.is_ready, range(3))))
         with self.client(0) as etcd:
             etcd.put("leased", "value", lease=etcd.lease(3600, keep_alive=False).grant())
@@ -138,6 +142,24 @@ def test_the_founder_renews_and_expires_leases(site: Site) -> None:
         assert etcd.refresh_lease(etcd.get("leased").lease) == 3600
         etcd.put("brief", "value", lease=etcd.lease(2, keep_alive=False).grant())
         until(lambda: etcd.get("brief") is None)
+
+
+def test_a_former_sole_voter_keeps_its_identity_while_it_replays_its_log(site: Site) -> None:
+    site.launch(0, size=1)
+    until(lambda: site.is_ready(0))
+    site.stop(0)  # The store now lists one voter, and is not flushed again.
+    site.launch(0, size=1)
+    until(lambda: site.is_ready(0))
+    with site.client(0) as etcd:
+        for batch in range(400):
+            puts = [{"request_put": {"key": b"old/%d/%d" % (batch, number)}} for number in range(128)]
+            etcd.call("/etcdserverpb.KV/Txn", etcdserverpb.TxnRequest(success=puts), etcdserverpb.TxnResponse)
+        etcd.delete_prefix("old/")  # Replaying a large deletion takes many turns of the event loop.
+    site.launch(1, 2)
+    formed = site.fill()
+    site.processes[0].kill()
+    site.launch(0)
+    assert site.settled(0, 1, 2) == formed
 
 
 def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> None:
