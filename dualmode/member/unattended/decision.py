@@ -143,6 +143,9 @@ def is_beyond_size(own: Report, hosts: Collection[Url]) -> bool:
 def _start(own: Report, survey: Survey, is_overdue: bool) -> Start | Wait:
     peers = survey.peers_of(own)
     newest = max((own, *peers), key=lambda report: report.applied_index)
+    leaders = [report for report in survey.reports if report.is_leader and report.cluster_id != own.cluster_id]
+    if leaders and 2 * (1 + len(peers)) <= len(_voter_ids(newest)):
+        return _in_other_cluster(own, leaders[0])
     witnesses = [report for report in peers if not _is_rolled_back(report, (own, *peers))]
     if not is_overdue and (missing := _missing_witnesses(own, newest.members, survey, witnesses)):
         return Wait(
@@ -196,11 +199,15 @@ def _join(own: Report, leaders: Sequence[Report]) -> Join | Wait:
         names = " and ".join(sorted(report.name for report in leaders))
         return Wait(f"{names} lead different clusters: correct --cluster-hosts, or stop one of the clusters")
     if own.log_end.last_index and own.cluster_id != leader.cluster_id:
-        return Wait(
-            f"this member's data belongs to cluster {own.cluster_id:x}, but {leader.name} leads cluster "
-            f"{leader.cluster_id:x}. To join that cluster, delete this member's data directory"
-        )
+        return _in_other_cluster(own, leader)
     return Join(leader)
+
+
+def _in_other_cluster(own: Report, leader: Report) -> Wait:
+    return Wait(
+        f"this member's data belongs to cluster {own.cluster_id:x}, but {leader.name} leads cluster "
+        f"{leader.cluster_id:x}. To join that cluster, delete this member's data directory"
+    )
 
 
 def _describe_no_leader(own: Report, survey: Survey) -> str:

@@ -52,6 +52,7 @@ def test_a_member_without_usable_data_joins_the_latest_leader(state: State) -> N
         (empty(0), Survey((running(0, run="twin"), LEADER)), "also named m0"),
         (empty(0), Survey((LEADER, running(2, is_leader=True, cluster_id=8))), "different clusters"),
         (running(0, state=State.DAMAGED, cluster_id=8), Survey((LEADER,)), "belongs to cluster 8"),
+        (starting(0, cluster_id=8), Survey((LEADER, running(2))), "belongs to cluster 8"),
         (starting(0), Survey((running(1),)), "no response from m2"),
         (starting(0), Survey((empty(1),)), "no response from m2"),
         (starting(0, 5), Survey((running(1, 5), running(2, 5), empty(3))), "no response from m4"),
