@@ -53,6 +53,8 @@ class HeldProposals:
         self._limit = limit
         #: The messages with the tick at which each expires, oldest first.
         self._held: list[tuple[int, Message]] = []
+        #: Those that are being retried, by the identity of their entries. They keep their expiry if held again.
+        self._retried: dict[int, tuple[int, Message]] = {}
         self._now = 0
         self._was_tried = False
 
@@ -69,11 +71,13 @@ class HeldProposals:
         self._was_tried = True
         if len(self._held) >= self._limit:
             return False
-        self._held.append((self._now + self._ticks, message))
+        earlier = self._retried.pop(id(message.entries), None)
+        self._held.append((self._now + self._ticks if earlier is None else earlier[0], message))
         return True
 
     def tick(self) -> None:
         """Drop the expired proposals and allow another attempt."""
+        self._retried.clear()
         if self._held:
             self._now += 1
             self._was_tried = False
@@ -82,6 +86,7 @@ class HeldProposals:
     def take_all(self) -> list[Message]:
         """Remove and return all proposals, oldest first."""
         held, self._held = self._held, []
+        self._retried = {id(one[1].entries): one for one in held}
         return [message for _, message in held]
 
 

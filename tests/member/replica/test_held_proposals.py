@@ -1,5 +1,7 @@
 """Proposals of other members that wait for a leader."""
 
+from dataclasses import replace
+
 from dualmode.member.replica.peer_messages import HeldProposals
 from dualmode.raft import Entry, Message, MessageType
 
@@ -25,3 +27,13 @@ def test_held_proposals_expire_individually() -> None:
     held.hold(proposal(b"b"))
     held.tick()
     assert [one.entries[0].data for one in held.take_all()] == [b"b"]
+
+
+def test_a_proposal_that_is_refused_again_keeps_its_expiry() -> None:
+    held = HeldProposals(ticks=3)
+    held.hold(Message(MessageType.PROPOSAL, entries=[Entry(data=b"late")]))
+    for _ in range(3):
+        [message] = held.take_all()
+        held.hold(replace(message, sender=1))
+        held.tick()
+    assert len(held) == 0
