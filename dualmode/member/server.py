@@ -332,6 +332,7 @@ class MemberServer:
             self.store.leases,
             trusts_certificates=settings.auth.trusts_certificates,
         )
+        replica.pending.party_of = self.access.party_of
         self.prechecks = PrecheckingProposer(replica.pending, replica.applier)
         self.leader_streams = LeaderStreams()
         #: Schedules incremental work fairly, one step per event-loop iteration.

@@ -25,13 +25,14 @@ from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.rpc.reserve import Reserve
 
 #: How long the leader waits for a quorum before it asks for a retry (etcd: 1 s). It waits for pending entries until the
 #: request times out, because a slow disk would be just as far behind at the next attempt.
 LEADER_WAIT_SECONDS: Final = 1.0
 #: TTL queries in flight to the leader, each on its own connection.
 CONCURRENT_TTL_QUERIES: Final = 8
-#: TTL queries that may wait for the leader. Further ones fail with "too many requests".
+#: TTL queries that may wait for the leader. Further ones need a place in the `Reserve`.
 WAITING_TTL_QUERIES: Final = 10_000
 
 _SERVICE: Final = "etcdserverpb.Lease"
@@ -83,6 +84,7 @@ class LeaseService:
         self._max_stream_renewals = max_stream_renewals
         self._ttl_slots = trio.Semaphore(CONCURRENT_TTL_QUERIES)
         self._ttl_capacity = max_ttl_queries
+        self._ttl_reserve = Reserve(max_ttl_queries)
 
     def methods(self) -> list[Method]:
         """Return the service's entries for the method table."""
@@ -295,7 +297,8 @@ class LeaseService:
 
     async def _query_leader(self, call: UnaryCall, request: etcdserverpb.LeaseTimeToLiveRequest) -> None:
         if self._ttl_capacity <= 0:
-            raise errors.TOO_MANY_REQUESTS
+            client = self._guard.check_user(call).username or call.peer.address.rpartition(":")[0]
+            self._ttl_reserve.take(client, -self._ttl_capacity)
         # The leader's keys are at least as new as this header. A revision in the leader's response overrides it.
         header_field = self._header_field()
         response: etcdserverpb.LeaseTimeToLiveResponse | None = None

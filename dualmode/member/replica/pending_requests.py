@@ -16,6 +16,7 @@ import trio
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.member.replica.free_space import FreeSpace
+from dualmode.member.replica.large_writes import LargeWrites
 from dualmode.member.replica.leadership import Leadership
 from dualmode.member.replica.proposals import (
     IncomingProposals,
@@ -29,13 +30,17 @@ from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.raft import ConfChange, Entry
-from dualmode.rpc.calls import Reply
+from dualmode.rpc.calls import ClientCall, Reply
+from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.rpc.reserve import Reserve, call_of
 
-#: Maximum number of proposals waiting for a batch. Further ones fail with "too many requests".
+#: Maximum number of proposals waiting for a batch. Further ones need a place in the `Reserve`.
 WAITING_PROPOSALS: Final = 50_000
-#: Maximum number of waiting linearizable reads. Further ones fail with "too many requests".
+#: Maximum number of waiting linearizable reads. Further ones need a place in the `Reserve`.
 WAITING_READS: Final = 50_000
+#: Smaller writes are limited only by their number, so that they need no accounting.
+LARGE_WRITE_BYTES: Final = 16 * 1024
 
 _Waiting = Proposal | Read | ProposedChange
 
@@ -96,6 +101,11 @@ class PendingRequests:
         self.waiting = WaitingProposals()
         self.changes = ProposedChanges()
         self.reads = LinearizableReads(next_request_id)
+        #: Identifies a call's client when a queue is full. It is set once the member's access checks exist.
+        self.party_of: Callable[[ClientCall], Party] | None = None
+        self.large_writes = LargeWrites()
+        self._proposal_reserve = Reserve(WAITING_PROPOSALS)
+        self._read_reserve = Reserve(WAITING_READS)
         #: Whether linearizable reads need no ReadIndex, because this member is the leader and the only voter.
         self.can_read_now = False
         #: The time of the last tick, which is precise enough for timeouts of seconds.
@@ -114,15 +124,23 @@ class PendingRequests:
         if self._is_stopped:
             raise errors.STOPPED
         if len(self.incoming.proposals) >= WAITING_PROPOSALS:
-            raise errors.TOO_MANY_REQUESTS
+            excess = len(self.incoming.proposals) - WAITING_PROPOSALS
+            self._proposal_reserve.take(caller.username or self._client_of(reply), excess)
         request_id = self._next_request_id()
         data = requests.encode(kind, message, request_id, caller)
         if len(data) > self._max_request_bytes:
             raise errors.REQUEST_TOO_LARGE
+        origin = reply
         if kind in requests.NEEDS_SPACE:
             if not self._free_space.has_space:
                 raise errors.NO_SPACE
             reply = self._admit(kind, request, reply)
+        if len(data) >= LARGE_WRITE_BYTES:
+            charged = self.large_writes.charge(origin, reply, len(data))
+            if charged is None:
+                reply.fail(errors.TOO_MANY_REQUESTS)  # Unlike raising, this releases what `admit` has reserved.
+                return
+            reply = charged
         self._enter(data, request_id, kind, request, reply, caller)
 
     def propose_encoded(self, data: bytes, request_id: int, kind: int, request: Any, reply: Reply) -> None:
@@ -180,9 +198,14 @@ class PendingRequests:
         if self._is_stopped:
             raise errors.STOPPED
         if len(self.reads) >= WAITING_READS:
-            raise errors.TOO_MANY_REQUESTS
+            self._read_reserve.take(self._client_of(read.reply), len(self.reads) - WAITING_READS)
         self.reads.add(read)
         self._wake()
+
+    def _client_of(self, reply: Reply) -> str:
+        """Return the user or the host that waits for `reply`, or "" if that is unknown."""
+        call, party_of = call_of(reply), self.party_of
+        return "" if call is None or party_of is None else party_of(call).user
 
     async def wait_until_readable(self) -> None:
         """Wait until every write acknowledged before this call is visible on this member."""

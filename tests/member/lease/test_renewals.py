@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code
+from dualmode.http.routing import PeerIdentity
 from dualmode.member.lease.renewals import CONCURRENT_BATCHES
 from dualmode.member.lease.service import CONCURRENT_TTL_QUERIES
 from dualmode.peer.renewal_batches import MAX_LEASES, NOT_FOUND, RETRY
@@ -154,7 +157,9 @@ async def test_a_leader_that_is_slow_to_apply_keeps_leases_alive(autojump_clock:
 
 
 async def test_ttl_queries_are_limited(autojump_clock: Any) -> None:
-    scene, calls = Scene(is_primary=False, max_ttl_queries=80), [FakeCall() for _ in range(100)]
+    scene, calls = Scene(is_primary=False, max_ttl_queries=80), [FakeCall() for _ in range(101)]
+    for call in calls:
+        call.peer = PeerIdentity("10.0.0.2:1" if call is calls[-1] else "10.0.0.1:1", is_tls=False)
 
     async def query(lease_id: int, with_keys: bool) -> pb.LeaseTimeToLiveResponse:
         await trio.sleep(0.1)
@@ -165,5 +170,7 @@ async def test_ttl_queries_are_limited(autojump_clock: Any) -> None:
         for call in calls:
             scene.service.time_to_live(call, pb.LeaseTimeToLiveRequest(ID=9).SerializeToString())
             nursery.start_soon(call.run_spawned)
-    assert [call.error for call in calls if call.message is None] == [errors.TOO_MANY_REQUESTS] * 20
-    assert trio.current_time() == pytest.approx(80 / CONCURRENT_TTL_QUERIES * 0.1)
+            await trio.testing.wait_all_tasks_blocked()
+    assert calls[-1].message is not None, "another client still has its share"
+    assert [call.error for call in calls if call.message is None] == [errors.TOO_MANY_REQUESTS] * 19
+    assert trio.current_time() == pytest.approx(math.ceil(82 / CONCURRENT_TTL_QUERIES) * 0.1)

@@ -1,0 +1,69 @@
+"""The limits on waiting requests, and what they leave for other clients."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dualmode import errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import RpcError
+from dualmode.http.routing import PeerIdentity
+from dualmode.member.replica.large_writes import LargeWrites
+from dualmode.member.replica.pending_requests import WAITING_PROPOSALS, WAITING_READS
+from dualmode.rpc.local_calls import LocalCall
+from tests.member.cluster.group import outcome, running
+
+PUT = pb.PutRequest(key=b"a").SerializeToString()
+RANGE = pb.RangeRequest(key=b"a").SerializeToString()
+TXN = pb.TxnRequest(success=[{"request_put": {"key": b"a"}}], failure=[{"request_range": {"key": b"a"}}])
+
+
+def call_from(address: str) -> LocalCall:
+    return LocalCall(peer=PeerIdentity(address, is_tls=False))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("method", "message", "limit"),
+    [
+        ("put", PUT, WAITING_PROPOSALS),
+        ("txn", TXN.SerializeToString(), WAITING_PROPOSALS),
+        ("range", RANGE, WAITING_READS),
+    ],
+    ids=["put", "txn", "range"],
+)
+async def test_a_client_that_fills_a_queue_leaves_room_for_another(
+    tmp_path: Path, method: str, message: bytes, limit: int
+) -> None:
+    async with running(tmp_path) as group:
+        serve = getattr((await group.follower()).kv, method)
+        flood = call_from("10.0.0.1:1")
+        for _ in range(limit):
+            serve(flood, message)
+        for port in range(limit // 64):  # All connections of an address have one share.
+            serve(call_from(f"10.0.0.1:{port}"), message)
+        with pytest.raises(RpcError) as caught:
+            serve(flood, message)
+        assert caught.value == errors.TOO_MANY_REQUESTS
+        flood.is_awaited = False
+        for _ in range(100):
+            serve(call_from("10.0.0.2:1"), message)
+
+
+@pytest.mark.slow
+async def test_the_bytes_of_a_connections_waiting_writes_are_limited(tmp_path: Path) -> None:
+    message = pb.PutRequest(key=b"a", value=bytes(100_000)).SerializeToString()
+    async with running(tmp_path) as group:
+        member = await group.leader()
+        member.replica.pending.large_writes = LargeWrites(limit_bytes=250_000)
+        for _ in range(2):  # Completed writes are refunded.
+            calls = [call_from(f"10.0.0.1:{port}") for port in (1, 1, 1, 2)]
+            for call in calls:
+                member.kv.put(call, message)
+            small = call_from("10.0.0.1:1")
+            member.kv.put(small, PUT)
+            outcomes = [await outcome(call) for call in (*calls, small)]
+            assert [isinstance(found, bytes) for found in outcomes] == [True, True, False, True, True]
+            assert outcomes[2] == errors.TOO_MANY_REQUESTS
