@@ -191,3 +191,26 @@ def test_long_blocks_and_lists_are_not_cached() -> None:
     decoder.remember(bytes(HTTP2_REMEMBERED_BLOCK_BYTES + 1), 7, ())
     decoder.remember(b"1", 7, ((b"a", b"b"),) * (HTTP2_REMEMBERED_FIELDS + 1))
     assert decoder.memory == {}
+
+
+@pytest.mark.parametrize(
+    "encoded",
+    [
+        b"\x00\x01a\xff\x81\xff\x0f" + bytes(262_143) + b"\x1f",
+        b"\x00\xff\x81\xff\x0f" + bytes(262_143) + b"\x1f\x00",
+        (b"\x0f\x10\xe4" + bytes(100)) * 2000,
+        b"\x20" + b"\x01\x00" * 20_000,
+    ],
+    ids=["value", "name", "short values", "many fields"],
+)
+def test_a_block_that_would_take_long_to_decode_is_refused(encoded: bytes) -> None:
+    with pytest.raises(Http2ConnectionError, match="too large") as caught:
+        HeaderDecoder(65_536).decode(encoded)
+    assert caught.value.code == ErrorCode.ENHANCE_YOUR_CALM
+
+
+@pytest.mark.parametrize(("fields", "value_bytes"), [(1, 8000), (1, 65_000), (1000, 28)])
+@pytest.mark.parametrize("huffman", [False, True])
+def test_large_lists_within_the_limit_are_decoded(fields: int, value_bytes: int, huffman: bool) -> None:
+    pairs = tuple((b"token", (b"%d.eyJ-Z_" % number * value_bytes)[:value_bytes]) for number in range(fields))
+    assert HeaderDecoder(65_536).decode(hpack.Encoder().encode(pairs, huffman=huffman))[0] == pairs

@@ -31,6 +31,7 @@ from dualmode import limits
 from dualmode.http.interface import ErrorCode, Fields, Pairs
 from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError
 from dualmode.http.native.frames import END_HEADERS, END_STREAM, HEADERS, frame_start
+from dualmode.http.native.header_cost import CHEAP_BLOCK_BYTES, check_cost
 from dualmode.http.options import HTTP2_DROPPED_HEADER_LISTS
 
 #: The largest block that is cached. With the number of cached blocks, it bounds the memory per connection.
@@ -156,6 +157,8 @@ class HeaderDecoder(Generic[Meaning]):
         """
         if _IS_SIZE_UPDATE[block[0] if block else 0]:
             _check_size_updates(block)
+        if len(block) > CHEAP_BLOCK_BYTES:
+            check_cost(block)
         table = self._table
         changes = table.changes
         if not changes:
