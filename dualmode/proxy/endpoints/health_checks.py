@@ -5,13 +5,14 @@ is unresponsive, leaderless, draining or a learner if a healthy one exists. It i
 another cluster or leads back to this proxy.
 
 If there is no other endpoint, a short silence is tolerated. A long one closes the connection and fails its calls, so
-that no request hangs.
+that no request hangs. A connection that is still delivering data is slow rather than silent, so its calls may finish.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
+from typing import Final
 
 import trio
 
@@ -19,8 +20,11 @@ from dualmode.client.allowed_addresses import EndpointInfo
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.limits import PROXY_HEALTH_SECONDS, SILENCE_SECONDS
+from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS, PROXY_HEALTH_SECONDS, SILENCE_SECONDS
 from dualmode.status.responses import TEXT, HttpResponse
+
+#: Data counts as recent for this long. An endpoint that froze as a probe began must still count as silent.
+_RECENT_SECONDS: Final = CALL_TIMEOUT_SECONDS / 2
 
 #: Probes a connection. Raises PeerError if the endpoint must not be used.
 Probe = Callable[[UpstreamConnection], Awaitable[EndpointInfo]]
@@ -55,11 +59,15 @@ class HealthChecker:
         upstreams = self._upstreams
         # A connection without a free stream is probed through another connection to the same endpoint.
         probed = connection if connection.can_open_stream else upstreams.with_capacity(connection)
+        received_at = connection.received_at
         try:
             info = await (upstreams.probe(connection.target) if probed is None else self._probe_connection(probed))
         except PeerError:
             upstreams.leave(connection, is_silent=True)
             return
+        is_recent = trio.current_time() - connection.received_at < _RECENT_SECONDS
+        if connection.is_open and connection.received_at > received_at and is_recent:
+            info = info._replace(is_silent=False)
         problem = info.problem
         if upstreams.balancer is not None:
             upstreams.balancer.judge(connection, problem, info.is_leader)

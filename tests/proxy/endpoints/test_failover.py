@@ -124,6 +124,23 @@ async def test_a_recently_failed_endpoint_is_tried_last(
         assert world.used.target == used
 
 
+@pytest.mark.parametrize(("quiet_seconds", "is_aborted"), [(0.5, False), (2.9, True)])
+async def test_a_probe_that_times_out_aborts_no_calls_while_data_arrives(
+    quiet_seconds: float, is_aborted: bool, autojump_clock: MockClock
+) -> None:
+    async with running() as world:
+        left = world.used
+
+        async def time_out(connection: Any) -> EndpointInfo:
+            await trio.sleep(3)
+            connection.received_at = trio.current_time() - quiet_seconds
+            return EndpointInfo(problem="no response", is_silent=True)
+
+        await HealthChecker(world.upstreams, time_out)._check(left)
+        await wait_all_tasks_blocked()
+        assert (left.is_cut, world.used.target) == (is_aborted, B)
+
+
 async def test_an_endpoint_without_a_leader_is_drained() -> None:
     async with running() as world:
         left = world.used
