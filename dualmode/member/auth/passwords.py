@@ -68,10 +68,10 @@ class Passwords:
         async with self._queue.slot(client):
             return await trio.to_thread.run_sync(hash_now, password, self._cost)
 
-    async def matches(self, password: str, hashed: bytes, client: str = "") -> bool:
-        """Return whether a password that `client` sent matches a stored hash. Raises TOO_MANY_REQUESTS."""
+    async def matches(self, password: str, hashed: bytes, client: str = "", user_name: str = "") -> bool:
+        """Return whether a password that `client` sent matches a user's stored hash. Raises TOO_MANY_REQUESTS."""
         significant = _significant(password)
-        async with self._queue.slot(client):
+        async with self._queue.slot(client, user_name):
             await trio.lowlevel.checkpoint_if_cancelled()  # A cancelled miss would not start its thread.
             if self._verified.knows(significant, hashed):
                 return True

@@ -203,7 +203,7 @@ class AuthService:
             raise errors.AUTH_FAILED
         if user.options.no_password:
             raise errors.NO_PASSWORD_USER
-        if not await self._passwords.matches(password, user.password, host):
+        if not await self._passwords.matches(password, user.password, host, name):
             raise errors.AUTH_FAILED
 
     async def _token_for(self, name: str, auth_revision: int) -> bytes:

@@ -127,21 +127,21 @@ class Guessing:
         with trio.CancelScope(shield=True):
             await self._may_end.acquire()
 
-    async def start(self, password: str, count: int = 1, client: str = "a") -> trio.CancelScope:
+    async def start(self, password: str, count: int = 1, client: str = "a", user: str = "") -> trio.CancelScope:
         """Start logins, and return a scope that cancels them."""
-        scope = await self._nursery.start(self._run, password, count, client)
+        scope = await self._nursery.start(self._run, password, count, client, user)
         await trio.testing.wait_all_tasks_blocked()
         return scope
 
-    async def _run(self, password: str, count: int, client: str, task_status: trio.TaskStatus) -> None:
+    async def _run(self, password: str, count: int, client: str, user: str, task_status: trio.TaskStatus) -> None:
         async with trio.open_nursery() as nursery:
             for _ in range(count):
-                nursery.start_soon(self._log_in, password, client)
+                nursery.start_soon(self._log_in, password, client, user)
             task_status.started(nursery.cancel_scope)
 
-    async def _log_in(self, password: str, client: str) -> None:
+    async def _log_in(self, password: str, client: str, user: str) -> None:
         try:
-            self.results.append((password, await self._passwords.matches(password, b"hash", client)))
+            self.results.append((password, await self._passwords.matches(password, b"hash", client, user)))
         except RpcError as error:
             self.results.append((password, error))
 
@@ -184,6 +184,25 @@ async def test_a_client_that_fills_its_queue_delays_another_by_one_check() -> No
         logins.finish(1)
         await until(lambda: len(logins.results) == 2)
         assert logins.results == [("wrong", False), ("right", True)]
+
+
+async def test_guesses_for_one_user_delay_another_at_the_same_address_by_one_check() -> None:
+    async with guessing(per_client=32) as logins:
+        await logins.start("wrong", BCRYPT_THREADS + 32, user="alice")
+        await logins.start("right", user="alice")
+        await logins.start("right", user="bob")
+        assert logins.results == [("right", errors.TOO_MANY_REQUESTS)], "a cached password still waits for a thread"
+        logins.finish(1)
+        await until(lambda: len(logins.results) == 3)
+        assert logins.results[1:] == [("wrong", False), ("right", True)]
+
+
+async def test_many_user_names_do_not_let_one_address_fill_the_queue() -> None:
+    async with guessing(per_client=32, in_all=64) as logins:
+        for number in range(70):
+            await logins.start("wrong", user=str(number))
+        await logins.start("right", client="b")
+        assert logins.results == [("wrong", errors.TOO_MANY_REQUESTS)] * (70 - BCRYPT_THREADS - 48)
 
 
 async def test_a_burst_of_cached_logins_is_not_refused() -> None:

@@ -159,7 +159,7 @@ async def test_a_login_is_rechecked_if_the_password_changes_during_verification(
     ask = service._passwords.matches
     asked = []
 
-    async def change_meanwhile(password: str, hashed: bytes, client: str) -> bool:
+    async def change_meanwhile(password: str, hashed: bytes, client: str, user: str) -> bool:
         asked.append(hashed)
         is_right = await ask(password, hashed)
         if len(asked) == 1:
