@@ -19,7 +19,6 @@ from dualmode.edge.admission import host_of
 from dualmode.edge.connection import Connection
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.listener import Listener
-from dualmode.edge.log_limiter import LogLimiter
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ServerTls
@@ -27,6 +26,7 @@ from dualmode.edge.work_queue import WorkQueue
 from dualmode.errors import StartError
 from dualmode.http.routing import Mux
 from dualmode.runtime import log
+from dualmode.runtime.log_limiter import LogLimiter
 from dualmode.runtime.task_owner import TaskOwner
 from dualmode.runtime.waking import Signal
 

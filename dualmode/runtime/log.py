@@ -18,6 +18,7 @@ import sys
 import time
 import traceback
 from collections.abc import Callable, MutableMapping, Sequence
+from functools import partial
 from types import FrameType
 from typing import Any, Final, TextIO, cast
 
@@ -26,6 +27,7 @@ from structlog.typing import FilteringBoundLogger
 
 from dualmode.errors import StartError
 from dualmode.runtime import log_text, reloading
+from dualmode.runtime.log_limiter import LogLimiter
 
 #: etcd's (zap's) level names. Logging never panics in dualmode, so "panic" and "fatal" are only thresholds.
 LEVELS: Final = {
@@ -65,11 +67,25 @@ def configure(level: str = "info", form: str = "json", outputs: Sequence[str] = 
     elif form == "console":
         render = _console(has_colours=all(stream.isatty() for stream in streams))
     structlog.configure(
-        processors=[_bound_fields, render],
+        processors=[partial(_limit_tracebacks, LogLimiter()), _bound_fields, render],
         wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
         logger_factory=lambda name="": _Lines(streams, name),
         cache_logger_on_first_use=True,
     )
+
+
+def _limit_tracebacks(
+    limiter: LogLimiter, logger: Any, method: str, event: MutableMapping[str, Any]
+) -> MutableMapping[str, Any]:
+    """Drop excess lines with tracebacks, since a client can trigger a bug repeatedly. Fatal errors always pass."""
+    failure = _failure(event.get("exc_info"))
+    if failure is not None and method != "critical":
+        suppressed = limiter.take(time.monotonic(), f"{type(failure).__name__} {event.get('event')}")
+        if suppressed is None:
+            raise structlog.DropEvent
+        if suppressed:
+            event["untold"] = suppressed
+    return event
 
 
 def _bound_fields(logger: Any, method: str, event: MutableMapping[str, Any]) -> dict[str, Any]:

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Final
 
-from dualmode.edge.log_limiter import LogLimiter
 from dualmode.runtime import log
+from dualmode.runtime.log_limiter import LogLimiter
 
 #: The maximum number of clients with a count of suppressed lines. The least recently refused is evicted first.
 _MAX_CLIENTS: Final = 1000

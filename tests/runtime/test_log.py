@@ -192,3 +192,17 @@ def test_a_file_that_cannot_be_reopened_stays_in_use(tmp_path: Path) -> None:
     log.get("test").info("after")
     assert _lines(rotated.read_text())[-1]["msg"] == "after"
     assert {"path": str(file), "error": "Is a directory"}.items() <= _lines(rotated.read_text())[-2].items()
+
+
+def test_repeated_tracebacks_are_limited_without_hiding_other_lines(capsys: pytest.CaptureFixture[str]) -> None:
+    log.configure()
+    logger = log.get("test")
+    for number in range(100):
+        logger.error("failed", exc_info=ValueError(number))
+    logger.error("failed", exc_info=KeyError(0))
+    for _ in range(20):
+        logger.error("no traceback")
+        logger.critical("stopped", exc_info=ValueError(0))
+    lines = _lines(capsys.readouterr().err)
+    assert [line["msg"] for line in lines] == ["failed"] * 4 + ["no traceback", "stopped"] * 20
+    assert (lines[3]["error"], lines[3]["untold"]) == ("KeyError: 0", 97)

@@ -7,13 +7,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dualmode.edge.log_limiter import LogLimiter
 from dualmode.edge.tls.ciphers import OBSOLETE_NAMES, openssl_ciphers, tls_version
 from dualmode.edge.tls.peer_chain import PeerChain
 from dualmode.edge.tls.reloaded_files import ReloadedFiles, read_file
 from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError, StartError
 from dualmode.runtime.lazy_imports import lazily
+from dualmode.runtime.log_limiter import LogLimiter
 
 if TYPE_CHECKING:
     import ssl

@@ -16,7 +16,6 @@ from google.protobuf.message import Message
 
 from dualmode import errors
 from dualmode.api import authpb, etcdserverpb
-from dualmode.edge.log_limiter import LogLimiter
 from dualmode.errors import RpcError
 from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.passwords import BCRYPT_PASSWORD_BYTES, Passwords
@@ -31,6 +30,7 @@ from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
+from dualmode.runtime.log_limiter import LogLimiter
 from dualmode.runtime.log_text import FIELD_CHARACTERS
 from dualmode.storage.mvcc.interval import FROM_KEY
 

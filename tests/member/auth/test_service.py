@@ -22,7 +22,6 @@ from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.methods import METHODS, Caller
 from dualmode.config.settings import AuthSettings
-from dualmode.edge.log_limiter import LINES_PER_PERIOD
 from dualmode.errors import Code, RpcError
 from dualmode.member.auth.method_rules import caller_of, guarded
 from dualmode.member.server import MemberServer
@@ -32,6 +31,7 @@ from dualmode.rpc.calls import Kind, Method
 from dualmode.rpc.local_calls import LOCAL, LocalCall
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.runtime import log
+from dualmode.runtime.log_limiter import LINES_PER_PERIOD
 from tests.member.auth.town import READ, READWRITE, WRITE, permission
 from tests.member.conftest import running_member
 from tests.member.watch.fakes import FakeStream

@@ -1,6 +1,6 @@
 """The rate limit for log lines, and its count of suppressed lines."""
 
-from dualmode.edge.log_limiter import LogLimiter
+from dualmode.runtime.log_limiter import LogLimiter
 
 
 def test_lines_are_limited_per_period() -> None:

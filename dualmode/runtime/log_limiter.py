@@ -1,4 +1,4 @@
-"""A rate limit for log lines about refusals, so that a port scanner or misconfigured fleet cannot fill the log."""
+"""A rate limit for log lines, so that a port scanner, a misconfigured fleet or a repeated bug cannot fill the log."""
 
 from __future__ import annotations
 
