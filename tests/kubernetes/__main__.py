@@ -76,13 +76,14 @@ class Clients:
             time.sleep(1)
 
     def check(self, names: list[str]) -> None:
-        """Check that each named member has all acknowledged writes and all leases."""
+        """Check that each named member has all acknowledged writes and all leases, and renews them."""
         written = self.ledger.written()
         for name in names:
             with connect(f"{name}.{PEERS}", timeout=30) as client:
                 present = {one.key.decode() for one in client.get_prefix("written/", keys_only=True)}
                 self.ledger.check(written, present)
                 assert len(client.get_prefix("leased/")) == LEASES, f"{name} has lost a lease"
+                assert client.refresh_lease(self._leases[0]) == LEASE_TTL_SECONDS
 
 
 class Scenarios:
