@@ -63,7 +63,7 @@ class LargeDeletions:
         if not self._applier.prepare(decoded.kind, decoded.request, decoded.caller):
             return True
         self._prepared_index, self.is_preparing = entry.index, True
-        self._waiting.keep(entry.index, decoded.request_id)
+        self._waiting.keep(entry.index, entry.term, decoded.request_id)
         return False
 
     def step(self) -> bool:

@@ -151,9 +151,9 @@ class WaitingProposals:
     def __len__(self) -> int:
         return len(self._by_index) + len(self._forwarded) + (self._kept is not None)
 
-    def keep(self, index: int, request_id: int) -> None:
-        """Exempt the proposal of the entry at `index` from its timeout while the entry is being prepared."""
-        proposal = self._by_index.pop(index, None) or self._forwarded.pop(request_id, None)
+    def keep(self, index: int, term: int, request_id: int) -> None:
+        """Exempt the proposal of the entry at `index` and `term` from its timeout while it is being prepared."""
+        proposal = self.take(index, term) or self.take_forwarded(request_id)
         if proposal is not None:
             self._kept = index, proposal
 
@@ -209,10 +209,8 @@ class WaitingProposals:
     def take(self, index: int, term: int) -> Proposal | None:
         """Remove and return the proposal whose entry has this index and term, if there is one."""
         proposal = self._by_index.get(index)
-        if proposal is None:
+        if proposal is None or proposal.term != term:
             return self._take_kept(index)
-        if proposal.term != term:
-            return None
         del self._by_index[index]
         return proposal
 

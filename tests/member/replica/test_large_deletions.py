@@ -9,13 +9,14 @@ import trio
 import trio.lowlevel
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.errors import RpcError
 from dualmode.member.concurrency.local_client import LocalWatch
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.applier import LONG_REQUEST_KEYS
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.cluster.group import running, until
+from tests.member.cluster.group import outcome, running, until
 from tests.member.conftest import StartMember, ask
 
 COUNT = LONG_REQUEST_KEYS + 500
@@ -186,3 +187,21 @@ async def test_a_leader_snapshot_cancels_a_deletion_being_prepared(tmp_path: Pat
         await ask(leader, requests.PUT, pb.PutRequest(key=b"after", value=b"v"))
         await group.check_equal()
         assert not long.is_preparing
+
+
+@pytest.mark.slow
+async def test_a_former_leader_applies_the_deletion_that_replaced_its_own_entry(tmp_path: Path) -> None:
+    async with running(tmp_path) as group:
+        former = await group.leader()
+        await fill(former)
+        await group.check_equal()
+        group.cut(former)
+        lost = [propose(former, requests.PUT, pb.PutRequest(key=b"lost", value=b"v")) for _ in range(10)]
+        await ask(
+            await group.leader(but=former), requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l")
+        )
+        group.heal()
+        outcomes = [await outcome(reply) for reply in lost]
+        await group.check_equal()
+        assert (count(former), former.store.get(b"lost")) == (0, None)
+        assert all(isinstance(one, RpcError) for one in outcomes)

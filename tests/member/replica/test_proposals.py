@@ -32,6 +32,15 @@ def test_an_entry_of_another_term_displaces_a_proposal() -> None:
     assert waiting.displaced(7) is None
 
 
+def test_only_the_proposal_of_a_prepared_entry_is_kept_for_it() -> None:
+    waiting, replaced, forwarded = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
+    waiting.enter(7, 3, [replaced])
+    waiting.enter_forwarded(4, [forwarded])
+    waiting.keep(7, 4, 2)
+    assert waiting.take(7, 4) is forwarded
+    assert waiting.all() == [replaced]
+
+
 def test_only_overdue_proposals_expire_oldest_first() -> None:
     waiting, early, late = WaitingProposals(), proposal(1.0), proposal(2.0)
     waiting.enter(1, 1, [early, late])
@@ -64,7 +73,7 @@ def test_a_forwarded_proposal_is_lost_once_a_later_term_is_applied() -> None:
 def test_a_proposal_that_a_snapshot_may_include_is_not_repeated() -> None:
     waiting, forwarded, prepared = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
     waiting.enter_forwarded(2, [forwarded, prepared])
-    waiting.keep(9, 2)
+    waiting.keep(9, 2, 2)
     waiting.note_snapshot()
     assert waiting.take_lost(3) == []
     assert waiting.take_abandoned(3) == [forwarded, prepared]
