@@ -47,16 +47,12 @@ def translate(data: bytes) -> tuple[Any | None, int]:
     return _meaning(request), request.ID
 
 
-def _is_text(value: object) -> bool:
-    """Return whether a string field is valid UTF-8. The library returns `bytes` for a proto2 string that is not."""
-    return isinstance(value, str)
-
-
-def _meaning(request: etcdserverpb.Request) -> Any | None:
-    if request.Method != "PUT" or not _is_text(request.Path):
+def _meaning(request: Any) -> Any | None:
+    # Despite its annotations, the library returns `bytes` for a proto2 string that is not valid UTF-8.
+    if request.Method != "PUT" or isinstance(request.Path, bytes):
         return None
     if request.Path == _VERSION:
-        if not _is_text(request.Val):
+        if isinstance(request.Val, bytes):
             raise DecodeError("malformed cluster version in a v2 request")
         return membershippb.ClusterVersionSetRequest(ver=request.Val)
     if not (request.Path.startswith(_MEMBERS) and request.Path.endswith(_ATTRIBUTES)):

@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb
 from dualmode.member.state import requests
-from dualmode.member.state.legacy_requests import is_legacy
+from dualmode.member.state.legacy_requests import is_legacy, translate
 
 
 def legacy(**fields: Any) -> bytes:
@@ -55,6 +55,13 @@ def test_other_v2_requests_are_no_ops(fields: dict[str, Any]) -> None:
 def test_malformed_attributes_raise_a_decode_error(path: str, value: str) -> None:
     with pytest.raises(DecodeError):
         requests.decode(legacy(ID=7, Method="PUT", Path=path, Val=value))
+
+
+def test_strings_that_are_not_utf8_are_ignored_or_raise_a_decode_error() -> None:
+    assert translate(legacy(Method="PUT", Path="/0/???", Val="3.5.0").replace(b"???", b"\xff" * 3))[0] is None
+    for path in ("/0/version", "/0/members/1/attributes"):
+        with pytest.raises(DecodeError):
+            translate(legacy(Method="PUT", Path=path, Val="???").replace(b"???", b"\xff" * 3))
 
 
 def test_v3_requests_are_not_mistaken_for_v2_requests() -> None:
