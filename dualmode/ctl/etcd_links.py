@@ -30,7 +30,7 @@ def _link(words: Sequence[str], dir: str, shadow: bool, remove: bool) -> None:  
     program = _installed_program()
     directory = Path(dir).absolute() if dir else program.parent
     links = [directory / name for name in NAMES]
-    existing = [link for link in links if link.is_symlink() and link.resolve() == program]
+    existing = [link for link in links if link.is_symlink() and os.path.realpath(link) == str(program)]
     if remove:
         for link in existing:
             link.unlink()

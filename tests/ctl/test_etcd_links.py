@@ -56,3 +56,9 @@ def test_another_file_is_never_replaced_or_removed(directory, flag, code):
     (directory / "etcdctl").write_text("real")
     assert (link(directory, flag), names_in(directory)) == (code, ["etcdctl"])
     assert (directory / "etcdctl").read_text() == "real"
+
+
+@pytest.mark.parametrize(("flag", "code"), [("--shadow", 1), ("--remove", 0)])
+def test_a_link_to_itself_counts_as_another_file(directory, flag, code):
+    (directory / "etcd").symlink_to("etcd")
+    assert (link(directory, flag), names_in(directory)) == (code, ["etcd"])
