@@ -44,6 +44,8 @@ ALLOWED_GROWTH: Final = {"resident_mib": 0.05, "descriptors": 0.2}
 SAMPLES: Final = 120
 #: The part of the run in which a member is frozen. It is long enough for the member to need a snapshot.
 FROZEN_SAMPLES: Final = range(12, 24)
+#: The snapshot has given that member a new store with empty caches by then, and the warm-up is not over yet.
+_REFILL_SAMPLE: Final = 27
 _SAMPLES_PER_LINE: Final = 4
 #: How long the clients have to recover after the last sample. Only a very short run needs any of it.
 _RECOVERY_SECONDS: Final = 60.0
@@ -115,6 +117,9 @@ def run(directory: Path, seconds: float, show: Callable[[str], None], *, fills_c
                 elif number == FROZEN_SAMPLES.stop:
                     show("resuming it")
                     freeze.close()
+                elif number == _REFILL_SAMPLE and fills_caches:
+                    show("filling the caches again")
+                    _fill_caches(deployment)
                 time.sleep(max(began + seconds * (number + 1) / SAMPLES - time.monotonic(), 0))
                 row = [Usage.of(server) for server in servers]
                 for samples, sample in zip(result.usage.values(), row, strict=True):
