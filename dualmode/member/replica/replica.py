@@ -343,6 +343,8 @@ class Replica:
     def _process(self) -> None:
         """Feed Raft the ticks, messages and requests that have gathered, and handle the result as far as possible."""
         if self._is_stalled:
+            if self._log_writer.written:  # The write before the one that found the disk full is durable.
+                self._handle_readies()
             return
         if self._ticks_due:
             self._ticks_due -= 1

@@ -172,6 +172,19 @@ async def test_writes_that_arrive_during_a_sync_share_the_next_one(tmp_path: Pat
         assert all(reply.is_over for reply in replies)
 
 
+async def test_a_write_is_applied_although_the_next_one_finds_the_disk_full(
+    tmp_path: Path, start_member: StartMember
+) -> None:
+    held, disk = HeldDisk(), TestedDisk()
+    async with start_member(tmp_path, disk=disk.calls, environment=held.environment) as member:
+        held.is_holding = True
+        replies = [await put_and_settle(member) for _ in range(2)]
+        disk.faults["write"] = no_room
+        with trio.fail_after(20):
+            await held.finish_sync()
+        assert [reply.is_over for reply in replies] == [True, False]
+
+
 async def test_heartbeats_continue_during_a_sync_until_the_disk_counts_as_hung(
     tmp_path: Path, start_member: StartMember, mock_clock: trio.testing.MockClock
 ) -> None:
