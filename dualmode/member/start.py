@@ -6,7 +6,6 @@ that calls in flight can finish, then the replica, then the store.
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
@@ -46,6 +45,7 @@ from dualmode.peer.routes import Endpoint
 from dualmode.peer.tls import peer_client_tls
 from dualmode.peer.transport import PeerTransport
 from dualmode.runtime import log
+from dualmode.runtime.garbage_collection import collect_all_garbage
 from dualmode.serving import Serving, until_cancelled
 from dualmode.storage.directory_lock import lock_if_exists
 from dualmode.storage.wal.files import list_segments
@@ -100,9 +100,7 @@ async def _run_unattended(
                 starter.abandon(State.DAMAGED, reason_of(errors))
             else:
                 starter.abandon(State.REMOVED, "this member was removed from the cluster")
-            # A cursor among the last run's garbage would keep RocksDB's lock on the store's path.
-            gc.unfreeze()
-            gc.collect()
+            collect_all_garbage()  # A cursor of the last run would keep RocksDB's lock on the store's path.
 
 
 async def _wait_and_run(settings: MemberSettings, starter: Starter, ready: Callable[[], None]) -> None:

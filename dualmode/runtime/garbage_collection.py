@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from dualmode.errors import RpcError
+
 #: Allocations between collections of the youngest generation. The request path creates no reference cycles.
 COLLECTOR_THRESHOLD: Final = 50_000
 
@@ -38,3 +40,12 @@ def freeze_memory() -> None:
     """
     gc.freeze()
     gc.set_threshold(COLLECTOR_THRESHOLD, 20, 50)
+
+
+def collect_all_garbage() -> None:
+    """Free everything that is no longer used, even if it was frozen or only a shared error's traceback refers to it."""
+    gc.unfreeze()
+    for one in gc.get_objects():
+        if issubclass(type(one), RpcError):  # isinstance would evaluate lazy modules
+            one.forget_raising()
+    gc.collect()

@@ -34,7 +34,8 @@ def client(server):
         client.Put(key=b"k")
         client.DeleteRange(key=b"k")
         # A compaction keeps a deletion at its own revision, so this one is made at a later revision.
-        client.Compact(revision=client.Put(key=b"outside").header.revision, physical=True)
+        compaction = pb.CompactionRequest(revision=client.Put(key=b"outside").header.revision, physical=True)
+        client.call("Compact", compaction, timeout_seconds=120)
         yield client
 
 
@@ -249,7 +250,8 @@ def test_du_agrees_with_an_independent_count(client, ctl, tmp_path):
             client.Put(key=key, value=bytes(live[key]))
             stored.append((key, live[key]))
         if step == 100:
-            client.Compact(revision=client.Put(key=b"outside").header.revision, physical=True)
+            compaction = pb.CompactionRequest(revision=client.Put(key=b"outside").header.revision, physical=True)
+            client.call("Compact", compaction, timeout_seconds=120)
             stored = list(live.items())
     client.Put(key=b"outside")  # The last revision has no event for the prefix.
     writes.update(key for key, _ in stored)

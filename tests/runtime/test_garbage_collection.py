@@ -1,8 +1,10 @@
 """The collector is paused during imports and does not scan their objects afterwards."""
 
 import gc
+import weakref
 
-from dualmode.runtime.garbage_collection import collector_paused
+from dualmode import errors
+from dualmode.runtime.garbage_collection import collect_all_garbage, collector_paused
 
 
 def test_the_collector_is_enabled_again_afterwards():
@@ -18,3 +20,20 @@ def test_the_collector_does_not_scan_imported_objects() -> None:
     young = set(map(id, gc.get_objects(generation=0)))
     assert not young.intersection(map(id, kept))
     assert gc.get_freeze_count() == 0
+
+
+def test_a_shared_error_keeps_nothing_alive_after_a_full_collection():
+    class Cursor:
+        pass
+
+    def fail(cursor):
+        try:
+            raise errors.STOPPED
+        except errors.RpcError:
+            return weakref.ref(cursor)
+
+    reference = fail(Cursor())
+    gc.collect()
+    assert reference() is not None
+    collect_all_garbage()
+    assert reference() is None
