@@ -70,6 +70,13 @@ def _asks_first(operation: Operation, older: Outcome, newer: Outcome) -> bool:
     return is_one and older.text == "etcdserver: given member URLs are invalid" and newer.text in _REFUSALS
 
 
+def _identity_before_validation(operation: Operation, older: Outcome, newer: Outcome) -> bool:
+    # JSON's field names make a transaction several times larger.
+    is_large = operation.method in ("Put", "Txn") and operation.request.ByteSize() > 512
+    is_invalid = older.code == errors.Code.INVALID_ARGUMENT
+    return is_large and is_invalid and newer.text in (errors.USER_EMPTY.message, errors.INVALID_AUTH_TOKEN.message)
+
+
 def _opened_later(operation: Operation, older: Outcome, newer: Outcome) -> bool:
     return operation.method == "AuthStatus" and older.text in _REFUSALS and newer.response is not None
 
@@ -112,6 +119,11 @@ def _forgotten_promotion(operation: Operation, older: Outcome, newer: Outcome) -
 
 
 KNOWN: Final = (
+    Known(
+        "identity before validation",
+        "dualmode identifies the caller before it converts a JSON request of over 4 KiB, which etcd validates first",
+        _identity_before_validation,
+    ),
     Known(
         "unanswered promotion",
         "etcd never responds to a membership change that arrives before the previous one is applied",
