@@ -117,8 +117,13 @@ def make_run_blocking(disk: Disk) -> Any:
 
     async def run_blocking(function: Callable[..., Any], /, *arguments: Any) -> Any:
         await disk.wait()
-        outcome = function(*arguments)
-        await disk.wait()
+        files, outcome = disk.files, function(*arguments)
+        try:
+            await disk.wait()
+        except trio.Cancelled:
+            # A graceful shutdown still gets a thread's result, and is cancelled again at its next checkpoint.
+            if files.is_gone:
+                raise
         return outcome
 
     return run_blocking
