@@ -113,6 +113,14 @@ class StreamedCall:
         else:
             chosen.at_flush(self._try_to_open)
 
+    def _resume(self) -> None:
+        """Continue after a wait. Choosing an endpoint again would make a rotating policy skip some."""
+        chosen = self._chosen
+        if chosen is not None and chosen.is_open:
+            chosen.at_flush(self._try_to_open)
+        else:
+            self.begin()
+
     def _try_to_open(self) -> None:
         chosen = self._chosen
         assert chosen is not None, "a connection was chosen"
@@ -128,7 +136,7 @@ class StreamedCall:
             return
         connection = self._upstreams.for_client(chosen, self.link.peer, is_unfinished=is_unfinished)
         if connection is None:
-            self._upstreams.when_capacity(chosen, self.begin)
+            self._upstreams.when_capacity(chosen, self._resume)
             return
         self._open(connection)
         if is_unfinished:
@@ -147,7 +155,7 @@ class StreamedCall:
     def _begin_if_awaited(self) -> None:
         if self._awaits_request:
             self._awaits_request = False
-            self.begin()
+            self._resume()
 
     def _on_ready(self, connection: UpstreamConnection | None) -> None:
         if connection is not None:

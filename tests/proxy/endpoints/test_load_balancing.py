@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
+import trio.testing
+
 from dualmode.client.channel import Channel
 from dualmode.http.native import ClientConnection
 from dualmode.proxy.endpoints.failover import Upstreams
@@ -48,6 +50,18 @@ async def test_round_robin_skips_a_lost_member() -> None:
         assert upstreams.balancer is not None
         assert upstreams.balancer.lost == 1
         assert {await ask(channel, PUT) for _ in range(4)} == {one.name for one in members if one is not lost}
+
+
+async def test_round_robin_alternates_when_heads_arrive_before_their_messages() -> None:
+    async with spread_over(2, "round-robin") as (channel, _, _):
+        names = set()
+        for _ in range(2):
+            stream = await channel.stream(PUT)
+            await trio.testing.wait_all_tasks_blocked(0.01)
+            await stream.send(b"")
+            await stream.close_send()
+            names.add([message async for message in stream][-1])
+        assert names == {b"m0", b"m1"}
 
 
 async def test_other_members_serve_immediately_when_the_active_one_is_lost() -> None:
