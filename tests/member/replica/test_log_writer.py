@@ -50,6 +50,7 @@ async def test_a_writer_stopped_early_does_not_commit_unwritten_entries(tmp_path
     assert recovered(tmp_path / "wal") == ([(1, 1), (2, 1)], (1, 0, 1))
 
 
+@pytest.mark.plain
 async def test_a_writer_stopped_during_a_snapshot_does_not_write_an_older_hard_state(tmp_path: Path) -> None:
     wal, disk_sync = WriteAheadLog.create(tmp_path / "wal", b"metadata", 10_000), DiskSync(lambda _: None)
     writer, run = LogWriter(wal, MemoryStorage(), disk_sync, fsync=True), disk_sync.run
