@@ -17,6 +17,7 @@ import pytest
 from dualmode import Client
 from dualmode.api import etcdserverpb
 from dualmode.embed.member import wait_until
+from dualmode.member.unattended.progress_record import read_progress
 from tests.interop.processes import ServerProcess, environment, free_port, is_http_ok
 from tests.interop.servers import DUALMODE, make_certificates
 
@@ -191,6 +192,10 @@ def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> N
     assert site.settled(0, 1, 2) == after_damage
     with site.root(2) as etcd:
         etcd.put("late", "value")
+        request = etcdserverpb.StatusRequest()
+        status = etcd.call("/etcdserverpb.Maintenance/Status", request, etcdserverpb.StatusResponse)
+    # A copy that is too recent for the others to have noticed is harmless, and is not replaced.
+    until(lambda: read_progress(site.data(0) / "member").get(after_damage["m2"], 0) >= status.raftAppliedIndex)
     site.stop(0, 1, 2)
     shutil.rmtree(site.data(2))
     (site.directory / "copy").rename(site.data(2))
