@@ -97,7 +97,8 @@ class Server:
         """Serve until `close` has finished. Raises OSError if a listener fails."""
         async with trio.open_nursery() as nursery:
             self._scope = nursery.cancel_scope
-            await nursery.start(self._tasks.run, nursery)
+            with trio.CancelScope(shield=True):  # A concurrent `close` must not keep `started` from being called.
+                await nursery.start(self._tasks.run, nursery)
             self.flusher.start(nursery)
             nursery.start_soon(self._poll)
             nursery.start_soon(self._tick)
