@@ -181,21 +181,21 @@ def applied_puts() -> Iterator[Callable[[], None]]:
         def run() -> None:
             index = 0
             for _ in range(PUTS // PUTS_OF_A_PASS):
-                store.begin_pass()
+                store.begin_batch()
                 for _ in range(PUTS_OF_A_PASS):
                     index += 1
                     applier.apply(requests.PUT, puts[index % 1000], ANONYMOUS, index)
-                store.end_pass(index, 1)
+                store.end_batch(index, 1)
 
         yield run
 
 
 def put(store: Store, numbers: Iterable[int]) -> None:
     """Put the numbered keys in one apply batch."""
-    store.begin_pass()
+    store.begin_batch()
     for number in numbers:
         store.put(span_key(number), VALUE)
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
 
 
 @contextlib.contextmanager
@@ -277,9 +277,9 @@ def transactions_of_puts() -> Iterator[Callable[[], None]]:
 
         def run() -> None:
             for _ in range(PUTS // 50):
-                store.begin_pass()
+                store.begin_batch()
                 store.put_all([(span_key(number), VALUE) for number in dice.sample(range(FIELD_KEYS), 50)])
-                store.end_pass(store.applied_index + 1, 1)
+                store.end_batch(store.applied_index + 1, 1)
 
         yield run
 
@@ -334,9 +334,9 @@ def compacted_records() -> Iterator[Callable[[], None]]:
         put(store, Random(1).sample(range(FIELD_KEYS), FIELD_KEYS))
 
         def run() -> None:
-            store.begin_pass()
+            store.begin_batch()
             store.compact(store.revision)
-            store.end_pass(store.applied_index + 1, 1)
+            store.end_batch(store.applied_index + 1, 1)
             while not store.compaction_step(1000):
                 pass
 

@@ -45,10 +45,10 @@ def _key(number: int) -> bytes:
 
 
 def _put(store: Store, numbers: Iterable[int], value: bytes) -> None:
-    store.begin_pass()
+    store.begin_batch()
     for number in numbers:
         store.put(_key(number), value)
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
 
 
 class Reader:
@@ -114,9 +114,9 @@ def microseconds_per_page(store: Store, reader: Reader, lists: int, updates: int
 
 
 def _compact(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.compact(store.revision)
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
     while not store.compaction_step(5000):
         pass
 

@@ -136,7 +136,7 @@ class UnaryCall(_Call):
         self.connection.acknowledge(self.stream_id, flow_bytes)
 
 
-class LongUnaryCall(UnaryCall):
+class LargeUnaryCall(UnaryCall):
     """A unary call that returns a response of `least_bytes` or more in its receive buffer, without copying it."""
 
     def __init__(self, connection: UpstreamConnection, least_bytes: int) -> None:
@@ -144,7 +144,7 @@ class LongUnaryCall(UnaryCall):
         self._least_bytes = least_bytes
         self._lent: list[bytearray] = []
         #: While true, the server gets no credit for a response beyond `least_bytes`. `resume` clears it.
-        self.pauses_if_long = False
+        self.pauses_if_large = False
         self._withheld_bytes = 0
 
     async def until_paused(self) -> bool:
@@ -155,11 +155,11 @@ class LongUnaryCall(UnaryCall):
 
     def resume(self) -> None:
         """Let the server send the rest of the response."""
-        self.pauses_if_long = False
+        self.pauses_if_large = False
         self.connection.acknowledge(self.stream_id, self._withheld_bytes)
         self._withheld_bytes = 0
 
-    async def long_result(self) -> bytes | bytearray:
+    async def large_result(self) -> bytes | bytearray:
         """Wait for the response and return it, as `result` does."""
         await self._until_response()
         responses: list[bytes | bytearray] = [*self._messages, *self._lent]
@@ -167,14 +167,14 @@ class LongUnaryCall(UnaryCall):
 
     def _unframe(self, data: bytes) -> list[bytes]:
         self._unframer.feed(data)
-        long = self._unframer.lend(self._least_bytes)
-        if long is None:
+        large = self._unframer.lend(self._least_bytes)
+        if large is None:
             return super()._unframe(b"")
-        self._lent.append(long)
+        self._lent.append(large)
         return []
 
     def _take(self, messages: list[bytes], flow_bytes: int) -> None:
-        if self.pauses_if_long and self._unframer.buffered_bytes >= self._least_bytes:
+        if self.pauses_if_large and self._unframer.buffered_bytes >= self._least_bytes:
             self._withheld_bytes += flow_bytes
             self._changed.set()
         else:

@@ -174,11 +174,11 @@ class Cluster:
         """The current leader. Waits for an election in progress, and raises `TimeoutError` if none is elected."""
         found: list[Member] = []
 
-        def look() -> bool:
+        def has_leader() -> bool:
             found.extend(filter(_is_leader, self.members))
             return bool(found)
 
-        wait_until(look, START_TIMEOUT_SECONDS, "no leader was elected", self._missing_for_quorum)
+        wait_until(has_leader, START_TIMEOUT_SECONDS, "no leader was elected", self._missing_for_quorum)
         return found[0]
 
     @property

@@ -71,7 +71,7 @@ class Keepalive:
         #: Updated by the connection at every read.
         self.last_received_at = 0.0
 
-    def look(self, now: float, may_ping: bool) -> Due:
+    def check(self, now: float, may_ping: bool) -> Due:
         """Return the action that is due. `may_ping` is False while a ping would violate the peer's rules."""
         if self._interval_seconds <= 0:
             return Due.NOTHING

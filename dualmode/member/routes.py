@@ -86,7 +86,7 @@ class MemberRoutes:
         self._table = MethodTable(methods, shared)
         metrics.bind({"etcd_server_feature_enabled": lambda: features(settings)})
         metrics.bind(bindings(member))
-        metrics.before_scrape(member.kv.key_count.look)
+        metrics.before_scrape(member.kv.key_count.update)
         metrics.bind(peer_bindings(peering.transport))
         metrics.bind(rpc_bindings(self._table))
         metrics.bind(of_listeners)

@@ -224,7 +224,7 @@ class MemberServer:
             self.store.applied_index,
             ticks,
             settings.pre_vote,
-            self.environment.dice.randrange,
+            self.environment.rng.randrange,
         )
 
     def _make_auto_compactor(self) -> AutoCompactor | None:
@@ -255,7 +255,7 @@ class MemberServer:
             disk_full_retry_seconds=settings.disk_full_retry_seconds,
             has_space=lambda: self.replica.free_space.has_space,
             mark=self.replica.applying.mark,
-            in_pass=self.replica.applying.in_pass,
+            in_batch=self.replica.applying.in_batch,
             until_writable=self.replica.applying.until_writable,
             run_blocking=self.environment.run_blocking,
             store_guard=self.store_guard,
@@ -319,8 +319,8 @@ class MemberServer:
 
     def _with_jitter(self, interval_seconds: float) -> Callable[[], float]:
         """Return a function that lengthens the interval by up to 10%, so that streams do not all wake together."""
-        dice = self.environment.dice
-        return lambda: interval_seconds * (1 + dice.random() / 10)
+        rng = self.environment.dice
+        return lambda: interval_seconds * (1 + rng.random() / 10)
 
     def _make_services(self, peer_client: PeerClient | None) -> None:
         """Create the services that clients call."""
@@ -445,7 +445,7 @@ class MemberServer:
                 nursery.start_soon(self.watch.run)
                 nursery.start_soon(self.lease.run)
                 nursery.start_soon(self.lease_expiry.run)
-                nursery.start_soon(self._look_for_leader)
+                nursery.start_soon(self._check_for_leader)
                 nursery.start_soon(self.compactor.run)
                 if self.prefix_quotas is not None:
                     nursery.start_soon(self.prefix_quotas.run)
@@ -458,7 +458,7 @@ class MemberServer:
         finally:
             self.disk_sync.close()
 
-    async def _look_for_leader(self) -> None:
+    async def _check_for_leader(self) -> None:
         while True:
             await trio.sleep(self.settings.election_seconds)
-            self.leader_streams.look(self.replica.has_leader)
+            self.leader_streams.check(self.replica.has_leader)

@@ -98,8 +98,8 @@ class _TimedCall:
         self.note(is_ok=True)
         self._call.reply(message)
 
-    async def reply_long(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
-        await self._call.reply_long(size_bytes, chunks, turn)
+    async def reply_large(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
+        await self._call.reply_large(size_bytes, chunks, turn)
         self.note(is_ok=True)
 
     def fail(self, error: RpcError) -> None:

@@ -84,7 +84,7 @@ class UnaryCall(Reply, Protocol):
         The task is cancelled when the deadline passes or the client leaves, and its exception becomes the call's error.
         """
 
-    async def reply_long(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
+    async def reply_large(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
         """Respond with a message of `size_bytes` in chunks, at the client's pace. Call this from a spawned task.
 
         `turn` is awaited between chunks, so that other clients are served.

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 READER_TIMEOUT_SECONDS: Final = 60.0
 
 #: Messages of at least this size are sent in chunks of `_CHUNK_BYTES`. Smaller ones take at most a millisecond.
-LONG_MESSAGE_BYTES: Final = 1024 * 1024
+LARGE_MESSAGE_BYTES: Final = 1024 * 1024
 _CHUNK_BYTES: Final = 256 * 1024
 
 UNREAD: Final = RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: the client is not reading its response")
@@ -38,7 +38,7 @@ def reader_timeout(seconds: float = READER_TIMEOUT_SECONDS) -> Iterator[None]:
         raise UNREAD
 
 
-class LongBody(Protocol):
+class LargeBody(Protocol):
     """The encoding of a large response for one transport."""
 
     def start(self) -> None:
@@ -73,7 +73,7 @@ class LargeResponse:
         #: Whether the client has reset the stream or disconnected.
         self.is_gone = False
 
-    async def send(self, body: LongBody, chunks: Iterator[bytes], turn: Turn) -> None:
+    async def send(self, body: LargeBody, chunks: Iterator[bytes], turn: Turn) -> None:
         """Send all chunks, awaiting `turn` after each. Returns early if the client leaves."""
         link, stream_id = self._link, self._stream_id
         link.attach(stream_id, self)

@@ -77,7 +77,7 @@ class LocalCall(AwaitableReply):
 
         trio.lowlevel.spawn_system_task(run)
 
-    async def reply_long(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
+    async def reply_large(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
         """Collect all chunks and respond with the complete message."""
         found = []
         for chunk in chunks:

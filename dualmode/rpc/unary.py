@@ -13,7 +13,7 @@ from dualmode.http.interface import Pairs
 from dualmode.http.routing import Link, PeerIdentity
 from dualmode.rpc.calls import Turn
 from dualmode.rpc.handler_errors import abandon, status_of
-from dualmode.rpc.large_response import LargeResponse, LongBody, in_chunks
+from dualmode.rpc.large_response import LargeBody, LargeResponse, in_chunks
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.rpc.method_table import Entry
 from dualmode.rpc.tasks import run_call, scope_for
@@ -27,7 +27,7 @@ _NO_RESPONSE: Final = RpcError(Code.INTERNAL, "the handler returned without a re
 class UnaryBase:
     """The base of the `rpc.calls.UnaryCall` implementations for gRPC and JSON. It is also the stream's Sink.
 
-    Subclasses implement `reply`, `_send_error` and `_long_body`. They check `is_over` first, so a call gets only one
+    Subclasses implement `reply`, `_send_error` and `_large_body`. They check `is_over` first, so a call gets only one
     response.
     """
 
@@ -132,14 +132,14 @@ class UnaryBase:
 
         self.link.spawn(run)
 
-    async def reply_long(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
+    async def reply_large(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
         if self.is_over:
             return
         self.end()
         counters, sending, body = (
             self.entry.counters,
             LargeResponse(self.link, self.stream_id),
-            self._long_body(size_bytes),
+            self._large_body(size_bytes),
         )
         error: RpcError | None = self._error_when_late()  # stays if the task is cancelled
         try:
@@ -157,9 +157,9 @@ class UnaryBase:
 
     def _reply_in_chunks(self, message: bytes) -> None:
         """Send a complete response that is too large for one event-loop iteration."""
-        self.spawn(self.reply_long, len(message), in_chunks(message), trio.lowlevel.checkpoint)
+        self.spawn(self.reply_large, len(message), in_chunks(message), trio.lowlevel.checkpoint)
 
-    def _long_body(self, size_bytes: int) -> LongBody:
+    def _large_body(self, size_bytes: int) -> LargeBody:
         """Return the transport's encoder for a large message of `size_bytes`."""
         raise NotImplementedError
 

@@ -43,7 +43,7 @@ def test_sending_resets_the_strikes() -> None:
 
 def test_a_silent_peer_is_pinged_and_then_abandoned() -> None:
     keepalive = Keepalive(Http2Options(keepalive_interval_seconds=10, keepalive_timeout_seconds=3))
-    assert [keepalive.look(now, True) for now in (9, 10, 11, 12, 13)] == [
+    assert [keepalive.check(now, True) for now in (9, 10, 11, 12, 13)] == [
         Due.NOTHING,
         Due.PING,
         Due.NOTHING,
@@ -54,13 +54,13 @@ def test_a_silent_peer_is_pinged_and_then_abandoned() -> None:
 
 def test_any_received_data_counts_as_a_ping_response() -> None:
     keepalive = Keepalive(Http2Options(keepalive_interval_seconds=10, keepalive_timeout_seconds=3))
-    assert keepalive.look(10, True) is Due.PING
+    assert keepalive.check(10, True) is Due.PING
     keepalive.last_received_at = 11
-    assert keepalive.look(13, True) is Due.NOTHING
-    assert keepalive.look(20, True) is Due.NOTHING
-    assert keepalive.look(21, True) is Due.PING
+    assert keepalive.check(13, True) is Due.NOTHING
+    assert keepalive.check(20, True) is Due.NOTHING
+    assert keepalive.check(21, True) is Due.PING
 
 
 def test_no_ping_when_it_is_not_allowed_or_not_wanted() -> None:
-    assert Keepalive(Http2Options(keepalive_interval_seconds=10)).look(100, False) is Due.NOTHING
-    assert Keepalive(Http2Options(keepalive_interval_seconds=0)).look(1e9, True) is Due.NOTHING
+    assert Keepalive(Http2Options(keepalive_interval_seconds=10)).check(100, False) is Due.NOTHING
+    assert Keepalive(Http2Options(keepalive_interval_seconds=0)).check(1e9, True) is Due.NOTHING

@@ -74,10 +74,10 @@ def folders(tmp_path: Path) -> tuple[Path, Path]:
     """One directory per program, with a data directory's database in `copied.db`, which has no trailing hash."""
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
-    store.begin_pass()
+    store.begin_batch()
     for number in range(300):
         store.put(b"%d" % (number % 200), b"v" * number)
-    store.end_pass(9, 4)
+    store.end_batch(9, 4)
     file = io.BytesIO()
     dump(backend.view(), b'{"voters":[48879],"auto_leave":false}', Writer(file))
     backend.close()

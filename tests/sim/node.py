@@ -74,7 +74,7 @@ class Life:
         member_dir = datadir.claim(folder, Mode.MEMBER)
         self.opened = open_member(member_dir, member_dir / "wal", node.bootstrap, segment_bytes=plan.segment_bytes)
         environment = Environment(
-            dice=dice,
+            rng=dice,
             unix_seconds=lambda: _DATE_SECONDS + node.date_offset_seconds + trio.current_time(),
             make_disk_sync=partial(SimulatedDiskSync, node.disk),
             run_blocking=make_run_blocking(node.disk),

@@ -174,14 +174,14 @@ def stores_do_not_wait_for_the_log(life: Life) -> None:
     """Flush the store after every apply batch, and never sync the log."""
     store: Any = life.opened.store
     wal: Any = life.opened.wal
-    end_pass = store.end_pass
+    end_batch = store.end_batch
 
     def hasty(index: int, term: int) -> Any:
-        commits = end_pass(index, term)
+        commits = end_batch(index, term)
         store.backend.flush()
         return commits
 
-    store.end_pass = hasty
+    store.end_batch = hasty
     wal.sync = lambda: None
 
 

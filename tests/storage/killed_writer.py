@@ -24,13 +24,13 @@ def main(directory: Path, dice: Random) -> None:
     threading.Thread(target=flush_again_and_again, args=(store.backend,), daemon=True).start()
     print("begun", flush=True)
     while True:
-        store.begin_pass()
+        store.begin_batch()
         if dice.random() < 0.1:
             store.delete_range(b"%03d" % dice.randrange(300))
         store.put_all([(b"%03d" % key, dice.randbytes(100)) for key in dice.sample(range(300), 20)])
         if dice.random() < 0.01 and store.revision - 500 > store.compacted:
             store.compact(store.revision - 500)
-        store.end_pass(store.applied_index + 1, 1)
+        store.end_batch(store.applied_index + 1, 1)
         store.compaction_step(100)
 
 

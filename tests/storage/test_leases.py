@@ -34,7 +34,7 @@ def test_damaged_leases_are_refused(damaged: bytes) -> None:
 
 def test_leases_and_their_keys(store: Store) -> None:
     leases = store.leases
-    store.begin_pass()
+    store.begin_batch()
     leases.save(9, 60)
     leases.save(255, 70, 5)
     leases.save(3, 10)
@@ -42,17 +42,17 @@ def test_leases_and_their_keys(store: Store) -> None:
     store.put(b"a\x00", b"1", 255)
     store.put(b"c", b"1", 9)
     assert leases.keys_of(255) == [b"a\x00", b"b"]
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     assert leases.all() == [LeaseRow(3, 10), LeaseRow(9, 60), LeaseRow(255, 70, 5)]
     assert leases.get(255) == LeaseRow(255, 70, 5)
     assert leases.get(4) is None
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"b", b"2", 9)  # moves
     store.put(b"c", b"2")  # detaches
     assert leases.keys_of(9) == [b"b"]
     assert leases.keys_of(255) == [b"a\x00"]
     store.delete_range(b"a", b"z")
     leases.remove(255)
-    store.end_pass(2, 1)
+    store.end_batch(2, 1)
     assert leases.keys_of(9) == leases.keys_of(255) == []
     assert leases.get(255) is None

@@ -26,11 +26,11 @@ def content(tmp_path_factory: pytest.TempPathFactory) -> Rows:
     """All rows of a store with small and large records, overwrites and deletions."""
     store, random = Store(Backend.open(tmp_path_factory.mktemp("current") / "store")), Random(1)
     for number in range(40):
-        store.begin_pass()
+        store.begin_batch()
         store.put(b"key%d" % (number % 7), random.randbytes(20_000 if number % 9 == 0 else 500))
         if number % 5 == 0:
             store.delete_range(b"key3")
-        store.end_pass(number + 1, 1)
+        store.end_batch(number + 1, 1)
     found = dict(store.backend.scan(b"", b"\xff"))
     store.backend.close()
     return found

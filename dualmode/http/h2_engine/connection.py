@@ -98,7 +98,7 @@ class Connection:
         if self._drain_since is not None and now - self._drain_since >= limits.HTTP2_GOAWAY_GRACE_SECONDS:
             self._finish_draining()
         may_ping = not self._is_client or bool(self._streams) or self._options.keepalive_without_streams
-        due = self._keepalive.look(now, may_ping)
+        due = self._keepalive.check(now, may_ping)
         if due is Due.PING:
             self._h2.ping(_KEEPALIVE_PING)
         elif due is Due.GIVE_UP:

@@ -155,7 +155,7 @@ class ClientConnection(Connection):
             if stream_id > self._table.highest or stream_id % 2 == 0:
                 raise protocol_error(f"HEADERS on stream {stream_id}, which the client did not open")
             self._budgets.charge_idle_frame()
-            self._table.judge(HEADERS, stream_id)
+            self._table.check_frame(HEADERS, stream_id)
             return
         try:
             if known is None:

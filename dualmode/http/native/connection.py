@@ -387,7 +387,7 @@ class Connection:
         if self._drain_since is not None and now - self._drain_since >= limits.HTTP2_GOAWAY_GRACE_SECONDS:
             self._finish_draining()
         may_ping = not self._is_client or bool(self._streams) or self._options.keepalive_without_streams
-        due = self._keepalive.look(now, may_ping)
+        due = self._keepalive.check(now, may_ping)
         if due is Due.PING:
             self._outgoing.parts.append(build(PING, 0, 0, KEEPALIVE_PING))
         elif due is Due.GIVE_UP:
@@ -431,7 +431,7 @@ class Connection:
     def _on_reset(self, stream_id: int, payload: bytes) -> None:
         stream = self._streams.get(stream_id)
         if stream is None:
-            self._table.judge(RST_STREAM, stream_id)
+            self._table.check_frame(RST_STREAM, stream_id)
             return
         if self._is_announced(stream):
             self._events.append(StreamReset(stream_id, read_u32(payload, 0)[0], by_peer=True))
@@ -457,7 +457,7 @@ class Connection:
     def _widen_stream(self, stream_id: int, increment: int) -> None:
         stream = self._streams.get(stream_id)
         if stream is None:
-            self._table.judge(WINDOW_UPDATE, stream_id)
+            self._table.check_frame(WINDOW_UPDATE, stream_id)
             return
         if increment == 0:
             raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE of 0")
@@ -658,7 +658,7 @@ class Connection:
             incoming.consumed += flow_bytes
             check_shape(DATA, stream_id, flow_bytes)
             self._budgets.charge_idle_frame()
-            self._table.judge(DATA, stream_id)
+            self._table.check_frame(DATA, stream_id)
             return
         if flags & PADDED:
             payload = strip_padding(DATA, payload)

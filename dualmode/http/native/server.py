@@ -133,7 +133,7 @@ class ServerConnection(Connection):
         stream = self._streams.get(stream_id)
         if stream is None or stream.state > HALF_CLOSED_LOCAL:
             self._budgets.charge_idle_frame()
-            self._table.judge(HEADERS, stream_id)
+            self._table.check_frame(HEADERS, stream_id)
             return
         if not end_stream:
             raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, "trailers that do not end the stream")

@@ -41,7 +41,7 @@ class StreamTable:
             return states.IDLE
         return self._resets.get(stream_id, states.CLOSED)
 
-    def judge(self, kind: int, stream_id: int) -> bool:
+    def check_frame(self, kind: int, stream_id: int) -> bool:
         """Return True if a frame of this type is valid on the stream, and False if it should be ignored.
 
         Raises Http2ConnectionError or Http2StreamError according to `states.RECEIVED`.

@@ -29,7 +29,7 @@ class KeyCount:
         self._base: int | None = None
         self._of_store = -1
 
-    async def look(self) -> None:
+    async def update(self) -> None:
         """Continue counting for a limited time, unless the total is already known."""
         counts = self._counts
         if self._of_store != counts.stores:
@@ -42,8 +42,8 @@ class KeyCount:
                 await finish_count(counts, self._counting, trio.lowlevel.checkpoint)
         try:
             total = counts.total(self._store, _ALL, _ALL, 0)
-        except CountIncompleteError as long:
-            self._counting = long
+        except CountIncompleteError as incomplete:
+            self._counting = incomplete
         else:
             self._base, self._counting = total - counts.growth, None
 

@@ -85,8 +85,8 @@ class LargeResponses:
             try:
                 total = self._counts.total(self._store, request.key, request.range_end, request.revision)
                 return self._header_field(self._store.revision) + count_field(total)
-            except CountIncompleteError as long:
-                await finish_count(self._counts, long, lambda: self._scheduler.step(party))
+            except CountIncompleteError as incomplete:
+                await finish_count(self._counts, incomplete, lambda: self._scheduler.step(party))
 
     async def txn(self, call: UnaryCall, transaction: Transaction) -> None:
         """Respond to a read-only transaction."""
@@ -112,7 +112,7 @@ class LargeResponses:
             try:
                 while not response.measure():
                     await self._scheduler.step(party)
-                await call.reply_long(response.size_bytes, response.chunks(), lambda: self._scheduler.step(party))
+                await call.reply_large(response.size_bytes, response.chunks(), lambda: self._scheduler.step(party))
             finally:
                 response.close()
 
@@ -142,8 +142,8 @@ class LargeResponses:
             try:
                 if is_limited(request):
                     total = self._counts.total(store, request.key, request.range_end, revision)
-            except CountIncompleteError as long:
-                await finish_count(self._counts, long, lambda: self._scheduler.step(party))
+            except CountIncompleteError as incomplete:
+                await finish_count(self._counts, incomplete, lambda: self._scheduler.step(party))
                 continue
             return IncrementalRange(
                 store.view_at(revision),

@@ -166,8 +166,8 @@ class KvService:
             response = ranges.execute(store, request, self._headers.field(store.revision), self.counts, cache)
             self._slow_reads.after_range(began, request, response)
             call.reply(response)
-        except CountIncompleteError as long:
-            return long
+        except CountIncompleteError as incomplete:
+            return incomplete
         finally:  # An attempt that turns out too large has taken time too.
             self._queue.charge(call, time.perf_counter() - began, len(response))
         return None

@@ -33,7 +33,9 @@ class SpaceGuard:
     def admit(self, kind: int, request: Any, reply: Reply) -> Reply:
         """Check a request before it is proposed, and return the reply to use. Raises NO_SPACE."""
         size_bytes = self._store.state.record_bytes
-        if size_bytes >= self._quota.sure_bytes and not self._quota.has_capacity(size_bytes, kind, request):
+        if size_bytes >= self._quota.always_fits_below_bytes and not self._quota.has_capacity(
+            size_bytes, kind, request
+        ):
             self.raise_alarm()
             raise errors.NO_SPACE
         return reply

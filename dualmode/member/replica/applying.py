@@ -68,7 +68,7 @@ class BatchApplier:
         store, applier, waiting = self._store, self._applier, self._waiting
         responses: Responses = []
         applied_before = store.applied_index
-        store.begin_pass()
+        store.begin_batch()
         for entry in entries:
             index = entry.index
             if index <= applied_before:
@@ -81,9 +81,9 @@ class BatchApplier:
                 self._apply_unknown(entry, responses)
         last = entries[-1]
         if last.index > applied_before:
-            commits = store.end_pass(last.index, last.term)
+            commits = store.end_batch(last.index, last.term)
         else:
-            commits = store.end_pass(applied_before, store.applied_term)
+            commits = store.end_batch(applied_before, store.applied_term)
         _respond(responses)
         if commits:  # Watch events are queued after the responses, so a writer does not wait for thousands of watchers.
             self._publish(commits)
@@ -230,9 +230,9 @@ class ApplyScheduler:
         if began is not None:
             _log.info("the store accepts writes again", waited_seconds=round(trio.current_time() - began, 3))
 
-    def in_pass(self, write: Callable[[Store], None]) -> None:
+    def in_batch(self, write: Callable[[Store], None]) -> None:
         """Run `write` in a store batch without a log entry, for metadata. Call it right after `until_writable`."""
         store = self._store
-        store.begin_pass()
+        store.begin_batch()
         write(store)
-        store.end_pass(store.applied_index, store.applied_term)
+        store.end_batch(store.applied_index, store.applied_term)

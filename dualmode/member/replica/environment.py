@@ -50,7 +50,7 @@ async def run_in_thread(function: Callable[..., Any], /, *arguments: Any) -> Any
 class Environment:
     """A member's replaceable dependencies. The defaults use the real system."""
 
-    dice: random.Random = field(default_factory=random.SystemRandom)
+    rng: random.Random = field(default_factory=random.SystemRandom)
     unix_seconds: Callable[[], float] = time.time
     make_disk_sync: Callable[[Callable[[float], None]], DiskSyncing] = DiskSync
     run_blocking: RunBlocking = run_in_thread

@@ -34,9 +34,9 @@ def continue_after_store(wal: WriteAheadLog, recovered: Recovered, store: Store,
     wal.save_snapshot(applied.index, applied.term, encode_conf_state(applied.conf_state))
     wal.append([], state)
     wal.sync()
-    store.begin_pass()
+    store.begin_batch()
     applied.write(store)
-    store.end_pass(applied.index, applied.term)
+    store.end_batch(applied.index, applied.term)
     store.backend.flush()
     return replace(recovered, hard_state=state, entries=[], snapshot_term=applied.term)
 

@@ -15,8 +15,8 @@ from dualmode.member.state import requests
 from dualmode.member.state.applier import Applier
 from dualmode.raft import Entry
 
-#: The most entry data applied in one pass. This is about 50 ms of work for transactions of small puts.
-PASS_BYTES: Final = 512 * 1024
+#: The most entry data applied in one batch. This is about 50 ms of work for transactions of small puts.
+BATCH_BYTES: Final = 512 * 1024
 
 #: The number of keys processed between two checks of the clock.
 _STEP_KEYS: Final = 100
@@ -35,14 +35,14 @@ class LargeDeletions:
         self._prepared_index = 0
 
     def batch_length(self, entries: Sequence[Entry]) -> int:
-        """Return how many of `entries` may be applied in one pass, or 0 if the first one is a large deletion."""
+        """Return how many of `entries` may be applied in one batch, or 0 if the first one is a large deletion."""
         size = 0
         for place, entry in enumerate(entries):
             data = entry.data
             if requests.may_delete_many(data) and (entry.index == self._prepared_index or self._is_large(entry)):
                 return place
             size += len(data)
-            if size > PASS_BYTES:
+            if size > BATCH_BYTES:
                 return place + 1
         return len(entries)
 
@@ -50,7 +50,7 @@ class LargeDeletions:
         if entry.index <= self._applier.store.applied_index:
             return False
         decoded = requests.decode(entry.data)
-        return self._applier.is_long(decoded.kind, decoded.request)
+        return self._applier.is_large(decoded.kind, decoded.request)
 
     def is_prepared(self, entry: Entry) -> bool:
         """Return whether a large deletion may be applied now, and start preparing it if necessary.

@@ -10,17 +10,17 @@ from dualmode import errors
 from dualmode.rpc.calls import ServerStream
 
 #: The number of election timeouts without a leader after which the streams are closed, as in etcd.
-LOOKS_WITHOUT_LEADER: Final = 3
+CHECKS_WITHOUT_LEADER: Final = 3
 
 
 class LeaderStreams:
     """The open streams whose clients require a leader."""
 
-    __slots__ = ("_looks_without", "_streams")
+    __slots__ = ("_checks_without", "_streams")
 
     def __init__(self) -> None:
         self._streams: dict[ServerStream, None] = {}
-        self._looks_without = 0
+        self._checks_without = 0
 
     @contextmanager
     def holding(self, stream: ServerStream) -> Iterator[None]:
@@ -32,10 +32,10 @@ class LeaderStreams:
         finally:
             self._streams.pop(stream, None)
 
-    def look(self, has_leader: bool) -> None:
+    def check(self, has_leader: bool) -> None:
         """Record whether there is a leader. Call this once per election timeout."""
-        self._looks_without = 0 if has_leader else self._looks_without + 1
-        if self._looks_without >= LOOKS_WITHOUT_LEADER:
+        self._checks_without = 0 if has_leader else self._checks_without + 1
+        if self._checks_without >= CHECKS_WITHOUT_LEADER:
             self.leader_lost()
 
     def leader_lost(self) -> None:

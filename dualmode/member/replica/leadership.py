@@ -20,7 +20,7 @@ _log = log.get("replica")
 
 
 class Leadership:
-    """The current leader and its changes. The replica calls `look` after each batch. Times are trio's."""
+    """The current leader and its changes. The replica calls `update` after each batch. Times are trio's."""
 
     def __init__(self, node: RawNode, is_connected_since: Callable[[float], bool] = lambda since: True) -> None:
         """`is_connected_since` tells whether the leader, or a leader's majority, was connected since a time."""
@@ -28,7 +28,7 @@ class Leadership:
         self._is_connected_since = is_connected_since
         #: The leader's ID, or 0 if none is known.
         self.leader = 0
-        #: Whether this member was the leader at the last `look`, and the term at that time.
+        #: Whether this member was the leader at the last `update`, and the term at that time.
         self.is_leading = False
         self.term = 0
         self._elected_at = -math.inf
@@ -57,7 +57,7 @@ class Leadership:
         """Wait until a leader has been known at least once. It may have been lost again since."""
         await self._known.wait()
 
-    def look(self, now: float) -> bool:
+    def update(self, now: float) -> bool:
         """Update the state from the Raft node, and return whether the leader has changed or was lost."""
         node = self._node
         leader = node.leader

@@ -31,8 +31,8 @@ _CATCH_UP_BYTES: Final = 64_000_000
 _log = log.get("member")
 
 
-class PassRunner(Protocol):
-    """A function that runs `write` in a pass of its own. The replica, which owns all passes, provides it."""
+class BatchRunner(Protocol):
+    """A function that runs `write` in a batch of its own. The replica, which owns all batches, provides it."""
 
     def __call__(self, write: Callable[[Store], None], /) -> None: ...
 
@@ -57,7 +57,7 @@ class LogCompactor:
         disk_full_retry_seconds: float = limits.DISK_FULL_RETRY_SECONDS,
         has_space: Callable[[], bool] = lambda: True,
         mark: Callable[[], LogSnapshot],
-        in_pass: PassRunner,
+        in_batch: BatchRunner,
         until_writable: Callable[[], Awaitable[None]],
         run_blocking: RunBlocking,
         store_guard: trio.Lock,
@@ -67,7 +67,7 @@ class LogCompactor:
     ) -> None:
         """Create the compactor from the callbacks of the replica.
 
-        `mark` returns the store's position between two passes. While `has_space` returns False, only the segments that
+        `mark` returns the store's position between two batches. While `has_space` returns False, only the segments that
         a start needs are kept. `needed_index` returns the index from which a follower that is receiving a snapshot will
         continue, and `followed_index` that of the slowest replicating follower; both return None if there is no such
         follower. `replicated_index` returns the index up to which every member has the log, or None on a follower.
@@ -85,7 +85,7 @@ class LogCompactor:
         self._snapshot_catch_up_entries = snapshot_catch_up_entries
         self._has_space = has_space
         self._mark = mark
-        self._in_pass = in_pass
+        self._in_batch = in_batch
         self._until_writable = until_writable
         self._run_blocking = run_blocking
         self._store_guard = store_guard
@@ -181,7 +181,7 @@ class LogCompactor:
             self._finish(snapshot)
 
     async def _flush_and_mark(self, snapshot: LogSnapshot) -> None:
-        # The flush makes all passes durable, including the one that recorded the previous log snapshot. A start
+        # The flush makes all batches durable, including the one that recorded the previous log snapshot. A start
         # therefore no longer needs the log before that one.
         began = trio.current_time()
         await self._run_blocking(self._store.backend.flush)
@@ -191,7 +191,7 @@ class LogCompactor:
         await self._log_writer.mark_snapshot(snapshot.index, snapshot.term)
 
     def _finish(self, snapshot: LogSnapshot) -> None:
-        self._in_pass(snapshot.write)
+        self._in_batch(snapshot.write)
         self._compact_memory(snapshot, self._compaction_index(snapshot))
         self.newest = snapshot
         _log.info("saved snapshot", snapshot_index=snapshot.index)

@@ -506,7 +506,7 @@ class Replica:
         if term != self._applied_term:
             self._applied_term = term
             pending.settle_earlier_terms(term)
-        if self.leadership.look(pending.now):
+        if self.leadership.update(pending.now):
             self.counters.leader_changes += self.leadership.leader != 0  # Losing a leader does not count as a change.
             pending.reads.retry()
             self._wake_up()

@@ -102,12 +102,12 @@ def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:
     progress("applying the write-ahead log", None)
     for index in range(first, end, _BATCH_ENTRIES):
         entries = log.entries(index, min(index + _BATCH_ENTRIES, end))
-        store.begin_pass()
+        store.begin_batch()
         for entry in entries:
             if entry.type == EntryType.NORMAL and entry.data:
                 decoded = requests.decode(entry.data)
                 applier.apply(decoded.kind, decoded.request, decoded.caller, entry.index)
-        store.end_pass(entries[-1].index, entries[-1].term)
+        store.end_batch(entries[-1].index, entries[-1].term)
         progress("applying the write-ahead log", store.applied_index - first + 1)
 
 

@@ -146,14 +146,14 @@ def _make_store(mapped: MappedFile, directory: Path, records: list[RunTables], b
         index, term = loaded.meta.consistent_index, loaded.meta.term
         loaded.write_state(backend, index, term)
         store = Store(backend)
-        store.begin_pass()
+        store.begin_batch()
         for bucket in _MEMBER_BUCKETS:
             for key, value in mapped.bbolt.items(bucket):
                 store.bucket_put(bucket, key, value)
         _keep_voters(store, loaded.meta.conf_state, base)
         if base.index:
             base.write(store)
-        store.end_pass(index, term)
+        store.end_batch(index, term)
     finally:
         backend.close()
     return loaded

@@ -193,12 +193,12 @@ def _fill(directory: Path, snapshot: Snapshot, file: Path) -> None:
             else:
                 loaded.write_state(backend, index, metadata.term)
             store = Store(backend)
-            store.begin_pass()
+            store.begin_batch()
             for key, value in mapped.bbolt.items(b"cluster"):
                 store.bucket_put(b"cluster", key, value)
             _write_members(store, snapshot, mapped.bbolt.items)
             LogSnapshot(metadata.index, metadata.term, metadata.conf_state).write(store)
-            store.end_pass(index, store.applied_term)
+            store.end_batch(index, store.applied_term)
             backend.flush()
         except DecodeError as error:
             raise StorageError(f"the snapshot {file} is damaged: {error}") from None

@@ -160,7 +160,7 @@ def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], bump
     index, term = entries[-1].index, entries[-1].term
     loaded.write_state(opened.backend, index, term)
     store = Store(opened.backend)
-    store.begin_pass()
+    store.begin_batch()
     _keep_cluster_state(store, mapped)
     membership = Membership(store)
     for entry in entries:
@@ -168,7 +168,7 @@ def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], bump
     base = LogSnapshot(index, term, membership.conf_state())
     opened.wal.save_snapshot(index, term, encode_conf_state(base.conf_state))
     base.write(store)
-    store.end_pass(index, term)
+    store.end_batch(index, term)
     opened.backend.flush()
     return loaded
 

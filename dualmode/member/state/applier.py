@@ -35,7 +35,7 @@ from dualmode.storage.mvcc.large_deletion import LargeDeletion
 from dualmode.storage.mvcc.store import Store
 
 #: A deletion of at least this many keys is prepared incrementally.
-LONG_REQUEST_KEYS: Final = 1000
+LARGE_DELETION_KEYS: Final = 1000
 
 
 class Operations(NamedTuple):
@@ -161,16 +161,16 @@ class Applier:
         header = self.headers.field(store.revision)
         return header if previous is None else header + ranges.field(previous)
 
-    def is_long(self, kind: int, request: Any) -> bool:
+    def is_large(self, kind: int, request: Any) -> bool:
         """Return whether a request may delete so many keys that it should be prepared. Ignores the open batch."""
-        maximum = LONG_REQUEST_KEYS
+        maximum = LARGE_DELETION_KEYS
         if kind == requests.DELETE_RANGE:
             interval = head_rows(request.key, request.range_end)
             return bool(request.range_end) and self.store.backend.count_page(*interval, maximum)[0] >= maximum
         if kind == requests.TXN:
             branches = transaction_run.only_deletion(request.success), transaction_run.only_deletion(request.failure)
             return any(
-                operation is not None and self.is_long(requests.DELETE_RANGE, operation) for operation in branches
+                operation is not None and self.is_large(requests.DELETE_RANGE, operation) for operation in branches
             )
         return kind == requests.LEASE_REVOKE and self.store.leases.has_many(request.ID, maximum)
 
@@ -185,7 +185,7 @@ class Applier:
             request = transaction_run.only_deletion(
                 request.success if transaction_run.holds(self.store, request) else request.failure
             )
-            if request is None or not self.is_long(requests.DELETE_RANGE, request):
+            if request is None or not self.is_large(requests.DELETE_RANGE, request):
                 return False
             kind = requests.DELETE_RANGE
         if kind == requests.DELETE_RANGE:
@@ -302,7 +302,7 @@ class Applier:
         return self._header_field() + response
 
     def _role_grant_permission(self, request: etcdserverpb.AuthRoleGrantPermissionRequest) -> bytes:
-        check_grant(request, may_be_of_no_key=bool(self.missing_checks.checks & PERMITTED_KEYS))
+        check_grant(request, allows_empty_range=bool(self.missing_checks.checks & PERMITTED_KEYS))
         self._management.grant_permission(request)
         return self._header_field()
 
@@ -346,7 +346,7 @@ class Applier:
             return self._header_field()
         self._index = index
         quota, size_bytes = self.quota, self.store.state.record_bytes
-        had_capacity = size_bytes < quota.sure_bytes or quota.has_capacity(size_bytes, kind, request)
+        had_capacity = size_bytes < quota.always_fits_below_bytes or quota.has_capacity(size_bytes, kind, request)
         try:
             if self.accounts.is_enabled or not self.alarms.is_quiet:
                 self._check(kind, request, caller)

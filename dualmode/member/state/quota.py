@@ -54,19 +54,21 @@ def _branch_cost(branch: list[Operation], counts_nested: bool) -> int:
 class Quota:
     """The maximum size of the store. A `limit_bytes` of None means no quota."""
 
-    __slots__ = ("_warning_bytes", "has_warned", "limit_bytes", "sure_bytes")
+    __slots__ = ("_warning_bytes", "always_fits_below_bytes", "has_warned", "limit_bytes")
 
     def __init__(self, limit_bytes: int | None, max_request_bytes: int = limits.MAX_REQUEST_BYTES) -> None:
         self.limit_bytes = limit_bytes
         #: Below this size any request fits, so `has_capacity` can be skipped.
-        self.sure_bytes = sys.maxsize if limit_bytes is None else limit_bytes - _MOST_PER_BYTE * max_request_bytes
+        self.always_fits_below_bytes = (
+            sys.maxsize if limit_bytes is None else limit_bytes - _MOST_PER_BYTE * max_request_bytes
+        )
         self._warning_bytes = None if limit_bytes is None else int(limit_bytes * QUOTA_WARNING_SHARE)
         #: Whether the store was close to its quota at the last check.
         self.has_warned = False
 
     def has_capacity(self, size_bytes: int, kind: int, request: Any) -> bool:
         """Return whether a store of `size_bytes` has room for the request."""
-        if self.limit_bytes is None or size_bytes < self.sure_bytes:
+        if self.limit_bytes is None or size_bytes < self.always_fits_below_bytes:
             return True
         cost = cost_bytes(kind, request)
         return cost == 0 or size_bytes + cost < self.limit_bytes

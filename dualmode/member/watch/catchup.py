@@ -107,12 +107,12 @@ class CatchUp:
         self._draining: deque[WatchStream] = deque()
         self._is_turn_of_lowest = False
         #: Large revisions that watchers have reached. Only the first is being processed.
-        self._long: deque[LargeRevision] = deque()
+        self._large: deque[LargeRevision] = deque()
 
     @property
     def has_work(self) -> bool:
         """Whether `slice` has anything to do."""
-        return bool(self._groups or self._draining or self._long)
+        return bool(self._groups or self._draining or self._large)
 
     def add(self, watcher: Watcher) -> None:
         """Add a watcher whose `from_revision` is not above the current revision."""
@@ -136,7 +136,7 @@ class CatchUp:
         self._delivery.turn += 1
         self._leave_compacted()
         self._bring_back()
-        self._advance_long()
+        self._advance_large()
         if not self._groups:
             return
         self._is_turn_of_lowest = not self._is_turn_of_lowest
@@ -156,9 +156,9 @@ class CatchUp:
             commits, covered = self._read(group.cursor, last)
             if covered < group.cursor:
                 self._groups.remove(group)
-                step_changes = self._bounds.long_slice_changes
+                step_changes = self._bounds.large_slice_changes
                 watchers, look_back = group.index.release(), self.history.record_before
-                self._long.append(LargeRevision(self.history, group.cursor, watchers, look_back, step_changes))
+                self._large.append(LargeRevision(self.history, group.cursor, watchers, look_back, step_changes))
                 return
             group.cursor = covered + 1
             self._delivery.deliver(group.index, commits, covered, self.history.record_before)
@@ -176,7 +176,7 @@ class CatchUp:
         """
         commits: list[Commit] = []
         changes = size = 0
-        most = self._bounds.long_revision_changes
+        most = self._bounds.large_revision_changes
         for commit in self.history.changes(low, high, _FIRST_KEY, _TO_THE_END, most_changes=most):
             if type(commit) is LargeCommit:
                 return commits, commit.revision - 1
@@ -187,19 +187,19 @@ class CatchUp:
                 return commits, commit.revision
         return commits, high
 
-    def _advance_long(self) -> None:
-        if not self._long:
+    def _advance_large(self) -> None:
+        if not self._large:
             return
-        long = self._long[0]
-        if long.revision < self.history.compacted:
-            self._long.popleft()
-            for watcher in long.index.release():
+        large = self._large[0]
+        if large.revision < self.history.compacted:
+            self._large.popleft()
+            for watcher in large.index.release():
                 self._end_compacted(watcher)
-        elif long.step():
-            self._long.popleft()
-            long.deliver(self._delivery)
-            for watcher in long.index.release():  # paused watchers have left the index
-                watcher.from_revision = max(watcher.from_revision, long.revision + 1)
+        elif large.step():
+            self._large.popleft()
+            large.deliver(self._delivery)
+            for watcher in large.index.release():  # paused watchers have left the index
+                watcher.from_revision = max(watcher.from_revision, large.revision + 1)
                 self.add(watcher)
 
     def _join(self, group: CatchUpGroup, following: CatchUpGroup) -> None:

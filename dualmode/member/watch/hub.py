@@ -103,12 +103,12 @@ class WatchHub:
             return
         self.revision = commits[-1].revision
         if type(commits[0]) is LargeCommit:
-            self._publish_long(commits[0])
+            self._publish_large(commits[0])
         elif self.synced.size:
             self._delivery.turn += 1
             self._delivery.deliver(self.synced, commits, self.revision)
 
-    def _publish_long(self, commit: LargeCommit) -> None:
+    def _publish_large(self, commit: LargeCommit) -> None:
         """Move the watchers that a large commit affects to catch-up, which reads it from the store in slices."""
         low, high, revision = commit.low, commit.high, commit.revision
         for watcher in list(self.synced.watchers()):

@@ -56,8 +56,8 @@ class WatchBounds:
     slice_changes: int = WATCH_SLICE_CHANGES
     slice_watchers: int = WATCH_SLICE_WATCHERS
     #: The number of changes from which a revision counts as large, and how many of them one slice encodes.
-    long_revision_changes: int = WATCH_LARGE_REVISION_CHANGES
-    long_slice_changes: int = WATCH_LARGE_SLICE_CHANGES
+    large_revision_changes: int = WATCH_LARGE_REVISION_CHANGES
+    large_slice_changes: int = WATCH_LARGE_SLICE_CHANGES
 
 
 DEFAULT_BOUNDS: Final = WatchBounds()

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import lru_cache
 
-from dualmode.client.calls import ClientStream, LongUnaryCall
+from dualmode.client.calls import ClientStream, LargeUnaryCall
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
 from dualmode.errors import LimitReached, RpcError
@@ -23,7 +23,7 @@ from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
 from dualmode.proxy.limits import CACHED_HEADS
 from dualmode.proxy.observability.observed_calls import note_endpoint
 from dualmode.rpc.calls import Metadata
-from dualmode.rpc.large_response import LONG_MESSAGE_BYTES
+from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
 from dualmode.rpc.retry_hints import RETRY_PUSHBACK
 from dualmode.urls import Url
 
@@ -64,12 +64,12 @@ class MessageForward:
             attempts += 1
             self.upstreams.count(attempts)
             self._on_endpoint(connection.target)
-            call = LongUnaryCall(connection, LONG_MESSAGE_BYTES)
+            call = LargeUnaryCall(connection, LARGE_MESSAGE_BYTES)
             call.start(self._head(connection, path, metadata), message)
             try:
                 if turn is not None:
                     await _pause_if_large(call, turn)
-                return await call.long_result()
+                return await call.large_result()
             except CallError as error:
                 if call.http_status != 0:
                     raise client_error(error) from None
@@ -93,9 +93,9 @@ class MessageForward:
         return _head_of(connection.target, path, metadata.pairs, metadata.is_gateway)
 
 
-async def _pause_if_large(call: LongUnaryCall, turn: Turn) -> None:
+async def _pause_if_large(call: LargeUnaryCall, turn: Turn) -> None:
     """Wait for a call's response to end or to become large, and in that case leave it at the member until `turn`."""
-    call.pauses_if_long, is_reserved = True, False
+    call.pauses_if_large, is_reserved = True, False
     try:
         if await call.until_paused():
             is_reserved = call.connection.reserve(turn.client)

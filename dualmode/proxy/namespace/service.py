@@ -28,7 +28,7 @@ from dualmode.proxy.namespace.rewriting import REFUSED, REWRITTEN, WITHOUT_KEYS,
 from dualmode.proxy.sharing.observe_service import Pass
 from dualmode.rpc.calls import Kind, Method, ServerStream, StreamHandler, UnaryCall, UnaryHandler
 from dualmode.rpc.decode import decode
-from dualmode.rpc.large_response import LONG_MESSAGE_BYTES
+from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
 
 _KINDS: Final = {
     (False, False): Kind.UNARY,
@@ -38,7 +38,7 @@ _KINDS: Final = {
 }
 
 #: The methods whose responses may be large.
-_LONG: Final[dict[str, Shape]] = {
+_LARGE: Final[dict[str, Shape]] = {
     "etcdserverpb.KV/Range": large_responses.RANGE,
     "etcdserverpb.KV/DeleteRange": large_responses.DELETE_RANGE,
     "etcdserverpb.KV/Txn": large_responses.TXN,
@@ -81,10 +81,10 @@ class NamespaceService:
             return _Forwarded(self._forward, self._turns, path, _unchanged, _unchanged)
         inward = _rewriter(self._space, rule.request, partial(self._decode_request, request))
         outward = _rewriter(self._space, rule.response, lambda data: _decode_response(response, data))
-        shape = _LONG.get(full_name)
-        long = None if shape is None else partial(LargeResponse, self._space, shape)
+        shape = _LARGE.get(full_name)
+        large = None if shape is None else partial(LargeResponse, self._space, shape)
         departed_clients = self._departed_clients if waits_for_lock(path) else None
-        return _Forwarded(self._forward, self._turns, path, inward, outward, long, departed_clients)
+        return _Forwarded(self._forward, self._turns, path, inward, outward, large, departed_clients)
 
     def _decode_request(self, message_class: Any, data: bytes) -> Any:
         if message_class is etcdserverpb.TxnRequest:
@@ -103,7 +103,7 @@ class _Forwarded:
     inward: Pass
     outward: Pass
     #: Replaces `outward` for large responses; None if the method has none.
-    long: Callable[[bytes | bytearray], LargeResponse] | None = None
+    large: Callable[[bytes | bytearray], LargeResponse] | None = None
     #: Set for methods that wait for a lock or for leadership.
     departed_clients: DepartedClients | None = None
 
@@ -118,14 +118,14 @@ class _Forwarded:
     async def _respond(self, call: UnaryCall, message: bytes) -> None:
         with self.turns.for_call(call.peer) as turn:
             response = await self.forward.unary(self.path, call.metadata, message, turn)
-            if self.long is None or len(response) < LONG_MESSAGE_BYTES:
+            if self.large is None or len(response) < LARGE_MESSAGE_BYTES:
                 call.reply(self.outward(bytes(response)))
                 return
             await turn.take()  # a response that fits into the flow-control window arrives without pausing
-            long = self.long(response)
-            for _ in long.measure():
+            large = self.large(response)
+            for _ in large.measure():
                 await trio.lowlevel.checkpoint()
-            await call.reply_long(long.size_bytes, long.chunks(), trio.lowlevel.checkpoint)
+            await call.reply_large(large.size_bytes, large.chunks(), trio.lowlevel.checkpoint)
 
     async def stream(self, stream: ServerStream) -> None:
         """Forward a streaming call until the member ends it or the client leaves."""

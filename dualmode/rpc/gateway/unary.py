@@ -14,7 +14,7 @@ from dualmode.rpc.gateway.json_chunks import JsonChunks
 from dualmode.rpc.gateway.request import json_metadata, serialised
 from dualmode.rpc.gateway.responses import METHOD_NOT_ALLOWED, OK_HEAD, as_json, refusal_of_size, refuse
 from dualmode.rpc.handler_errors import abandon, status_of
-from dualmode.rpc.large_response import LONG_MESSAGE_BYTES, LongBody
+from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES, LargeBody
 from dualmode.rpc.loop_monitor import LARGE_REQUEST_BYTES, LOOP_MONITOR
 from dualmode.rpc.method_table import Entry
 from dualmode.rpc.unary import UnaryBase
@@ -31,7 +31,7 @@ class JsonCall(UnaryBase):
     def reply(self, message: bytes) -> None:
         if self.is_over:
             return
-        if len(message) >= LONG_MESSAGE_BYTES:
+        if len(message) >= LARGE_MESSAGE_BYTES:
             self._reply_in_chunks(message)
             return
         try:
@@ -47,15 +47,15 @@ class JsonCall(UnaryBase):
         except Exception:
             abandon(self.link, self.stream_id)
 
-    def _long_body(self, size_bytes: int) -> LongBody:
-        return _LongBody(self.link, self.stream_id, JsonChunks(self.entry.method.response.DESCRIPTOR, size_bytes))
+    def _large_body(self, size_bytes: int) -> LargeBody:
+        return _LargeBody(self.link, self.stream_id, JsonChunks(self.entry.method.response.DESCRIPTOR, size_bytes))
 
     def _send_error(self, error: RpcError) -> None:
         refuse(self.link, self.stream_id, error)
 
 
-class _LongBody:
-    """A `large_response.LongBody` over JSON."""
+class _LargeBody:
+    """A `large_response.LargeBody` over JSON."""
 
     __slots__ = ("_json", "_link", "_stream_id")
 

@@ -17,7 +17,7 @@ from dualmode.rpc.calls import UnaryHandler
 from dualmode.rpc.grpc import framing
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only, error_trailers
 from dualmode.rpc.handler_errors import abandon, status_of
-from dualmode.rpc.large_response import LONG_MESSAGE_BYTES, LongBody
+from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES, LargeBody
 from dualmode.rpc.loop_monitor import LARGE_REQUEST_BYTES, LOOP_MONITOR
 from dualmode.rpc.metadata import metadata_of
 from dualmode.rpc.method_table import Entry
@@ -35,7 +35,7 @@ class GrpcCall(UnaryBase):
     def reply(self, message: bytes) -> None:
         if self.is_over:
             return
-        if len(message) >= LONG_MESSAGE_BYTES:
+        if len(message) >= LARGE_MESSAGE_BYTES:
             self._reply_in_chunks(message)
             return
         self.is_over = True
@@ -50,8 +50,8 @@ class GrpcCall(UnaryBase):
         except Exception:
             abandon(self.link, self.stream_id)
 
-    def _long_body(self, size_bytes: int) -> LongBody:
-        return _LongBody(self.link, self.stream_id, size_bytes)
+    def _large_body(self, size_bytes: int) -> LargeBody:
+        return _LargeBody(self.link, self.stream_id, size_bytes)
 
     def _error_when_late(self) -> RpcError:
         return error_when_late(self.entry.method.path)
@@ -60,8 +60,8 @@ class GrpcCall(UnaryBase):
         self.link.respond(self.stream_id, error_only(error), b"")
 
 
-class _LongBody:
-    """A `large_response.LongBody` over gRPC."""
+class _LargeBody:
+    """A `large_response.LargeBody` over gRPC."""
 
     __slots__ = ("_link", "_size_bytes", "_stream_id")
 

@@ -1,4 +1,4 @@
-"""The changes of each revision, which watches receive from a pass or read back from history."""
+"""The changes of each revision, which watches receive from a batch or read back from history."""
 
 from __future__ import annotations
 

@@ -2,10 +2,10 @@
 
 Deleting a hundred thousand keys at once would take as long as an election timeout. The tombstone records of revision R
 are therefore written in chunks while the store is still at revision R - 1. No read looks above the store's revision, so
-they are invisible. One pass then removes the head rows and advances the revision to R. It deletes one range of rows or,
+they are invisible. One batch then drops the head rows and advances the revision to R. It deletes one range of rows or,
 for the keys of a lease, applies a batch gathered during the steps.
 
-No other key is written between the first step and that pass. After a crash before the pass, the same log entry is
+No other key is written between the first step and that batch. After a crash before the batch, the same log entry is
 applied again to the same keys and overwrites the same records.
 """
 
@@ -36,7 +36,7 @@ class LargeDeletion:
         #: The size of the tombstones, as `State.record_bytes` counts it.
         self.record_bytes = 0
         self.previous: list[bytes] = []
-        #: The changes that the final pass writes.
+        #: The changes that the final batch writes.
         self.batch: Batch = backend.new_batch()
         self._backend = backend
         self._keeps_previous = keeps_previous

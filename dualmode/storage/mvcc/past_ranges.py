@@ -1,7 +1,7 @@
 """Range reads at a past revision.
 
 The store has already checked that the revision is neither compacted nor in the future. `written` is the newest revision
-in the backend, and `commits` are the later ones of the current pass.
+in the backend, and `commits` are the later ones of the current batch.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ def select_at(
 ) -> list[bytes]:
     """Return the first `limit` KeyValues (0: all) of the interval at `revision`, in key order."""
     if revision > written:
-        return _select_within_pass(backend, commits, key, range_end, revision, limit)
+        return _select_within_batch(backend, commits, key, range_end, revision, limit)
     low, high = interval(key, range_end)
     return history.records_at(backend, low, high, revision, limit)
 
@@ -28,15 +28,15 @@ def select_at(
 def count_at(backend: Backend, commits: list[Commit], written: int, key: bytes, range_end: bytes, revision: int) -> int:
     """Return the number of keys in the interval at `revision`."""
     if revision > written:
-        return len(_select_within_pass(backend, commits, key, range_end, revision, 0))
+        return len(_select_within_batch(backend, commits, key, range_end, revision, 0))
     low, high = interval(key, range_end)
     return sum(1 for _ in history.versions_at(backend, low, high, revision))
 
 
-def _select_within_pass(
+def _select_within_batch(
     backend: Backend, commits: list[Commit], key: bytes, range_end: bytes, revision: int, limit: int
 ) -> list[bytes]:
-    """Read at a revision of the current pass, by overlaying its commits up to there on the backend."""
+    """Read at a revision of the current batch, by overlaying its commits up to there on the backend."""
     low, high = head_rows(key, range_end or key + b"\x00")
     until: dict[bytes, bytes | None] = {}
     for commit in commits:

@@ -1,4 +1,4 @@
-"""The rows written by the current pass, overlaid on the backend."""
+"""The rows written by the current batch, overlaid on the backend."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dualmode.storage.changed_rows import merge
 
 
 class PendingRows:
-    """The backend's rows as the current pass sees them.
+    """The backend's rows as the current batch sees them.
 
     `written` maps a row key to its new value, or to None for a deletion. The store's hot path reads it directly.
     """
@@ -18,11 +18,11 @@ class PendingRows:
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
         self.written: dict[bytes, bytes | None] = {}
-        #: The sorted keys of `written`. The first scan of a pass builds the list, and `put` maintains it.
+        #: The sorted keys of `written`. The first scan of a batch builds the list, and `put` maintains it.
         self.order: list[bytes] | None = None
 
     def clear(self) -> None:
-        """Forget the writes of the finished pass."""
+        """Forget the writes of the finished batch."""
         self.written = {}
         self.order = None
 
@@ -39,7 +39,7 @@ class PendingRows:
         return self.backend.get(row)
 
     def between(self, low: bytes, high: bytes) -> list[bytes]:
-        """Return the sorted row keys in [low, high) that this pass has written or deleted."""
+        """Return the sorted row keys in [low, high) that this batch has written or deleted."""
         if not self.written:
             return []
         if self.order is None:

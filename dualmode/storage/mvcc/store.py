@@ -1,17 +1,17 @@
 """The multi-version store: reads and writes of keys and their history, on top of a backend.
 
-One task writes, in passes. A pass applies a group of committed log entries as one atomic batch:
+One task writes, in batches. A batch applies a group of committed log entries atomically:
 
-    begin_pass()                                      opens the batch
+    begin_batch()                                     opens the batch
         put / delete_range / compact ...              each put or deletion is one revision
         begin_transaction() .. commit_transaction()   one revision with sub-revisions 0, 1, 2 ...
         bucket_put / leases.save ...                  rows other than keys
-    end_pass(index, term) -> commits                  writes the batch together with the applied index
+    end_batch(index, term) -> commits                 writes the batch together with the applied index
 
-That task and the services on the same event loop read. Reads during a pass see its writes so far. A deletion of very
-many keys is prepared between passes (`large_deletion.py`) and takes effect in a pass of its own.
+That task and the services on the same event loop read. Reads during a batch see its writes so far. A deletion of very
+many keys is prepared between batches (`large_deletion.py`) and takes effect in a batch of its own.
 
-After a crash the backend holds the state at the end of some pass, with its applied index, and the log replays the rest.
+After a crash the backend holds the state after some batch, with its applied index, and the log replays the rest.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _RECORD_KEY_BYTES: Final = 17 + rows.RECORD_OVERHEAD_BYTES
 
 
 class Store:
-    """Keys and their history. The module docstring describes how writes are grouped into passes."""
+    """Keys and their history. The module docstring describes how writes are grouped into batches."""
 
     def __init__(
         self,
@@ -64,11 +64,11 @@ class Store:
         self._pending = PendingRows(backend)
         self._open(backend)
         self.leases = Leases(self._pending)
-        #: The head row values for the large records written in the current pass.
+        #: The head row values for the large records written in the current batch.
         self._large: dict[bytes, bytes] = {}
-        #: The prepared deletion that the current pass applies, if any.
+        #: The prepared deletion that the current batch applies, if any.
         self._prepared: LargeDeletion | None = None
-        #: Called with the commits of each written pass, so that caches can follow. None means that anything may have
+        #: Called with the commits of each written batch, so that caches can follow. None means that anything may have
         #: changed: the deletion was too large to list, or the backend was replaced.
         self.on_change: Callable[[list[Commit] | None], None] = lambda commits: None
 
@@ -81,7 +81,7 @@ class Store:
         #: The newest revision, not counting an open transaction.
         self.revision = self.state.revision
         self._heads = HeadCache(self._head_cache_bytes)
-        #: The current pass: its batch, its commits so far, and the changes of its open transaction.
+        #: The current batch: its batch, its commits so far, and the changes of its open transaction.
         self._batch: Batch | None = None
         self._commits: list[Commit] = []
         self._transaction: list[Change] | None = None
@@ -90,11 +90,11 @@ class Store:
         self._next_varint = varint(self.revision + 1)
 
     def replace_backend(self, backend: Backend) -> None:
-        """Switch, between passes, to a backend that holds a later state of the same history.
+        """Switch, between batches, to a backend that holds a later state of the same history.
 
         Anything cached from the store must be reloaded. Raises `StorageError` as the constructor does.
         """
-        assert self._batch is None, "a backend is replaced between passes"
+        assert self._batch is None, "a backend is replaced between batches"
         self._pending.backend = backend
         self._open(backend)
         self.on_change(None)
@@ -108,7 +108,7 @@ class Store:
 
     @property
     def applied_index(self) -> int:
-        """The index of the last log entry applied by a finished pass."""
+        """The index of the last log entry applied by a finished batch."""
         return self.state.applied_index
 
     @property
@@ -206,7 +206,7 @@ class Store:
         return large_records.records_of(self.backend, found)
 
     def select_page(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]:
-        """Return the interval's first current KeyValues, and whether more may follow. Only valid between passes.
+        """Return the interval's first current KeyValues, and whether more may follow. Only valid between batches.
 
         Reading stops after `limit` KeyValues, or soon after they total `limit_bytes`.
         """
@@ -219,11 +219,11 @@ class Store:
     def changed_since(
         self, low: bytes, high: bytes | None, revision: int, max_rows: int, max_bytes: int
     ) -> tuple[dict[bytes, bytes], int] | None:
-        """Call `history.changed_since`. Only valid between passes, for a revision that is not compacted."""
+        """Call `history.changed_since`. Only valid between batches, for a revision that is not compacted."""
         return history.changed_since(self.backend, low, high, revision, max_rows, max_bytes)
 
     def has_changed_since(self, low: bytes, high: bytes | None, revision: int, max_rows: int) -> bool:
-        """Call `history.has_changed_since`. Only valid between passes, for a revision that is not compacted."""
+        """Call `history.has_changed_since`. Only valid between batches, for a revision that is not compacted."""
         return history.has_changed_since(self.backend, low, high, revision, max_rows)
 
     def count(self, key: bytes, range_end: bytes = b"", revision: int = 0) -> int:
@@ -239,7 +239,7 @@ class Store:
         return sum(1 for _ in self._pending.rows(low, bound))
 
     def count_page(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]:
-        """Count up to `limit` current keys of the interval. Only valid between passes.
+        """Count up to `limit` current keys of the interval. Only valid between batches.
 
         Returns the count and, if more keys may follow, the key at which to continue.
         """
@@ -247,7 +247,7 @@ class Store:
         return number, None if last is None else last[1:] + b"\0"
 
     def keys(self, key: bytes, range_end: bytes) -> list[bytes]:
-        """Return the current keys of a small interval. Only valid between passes."""
+        """Return the current keys of a small interval. Only valid between batches."""
         return [row[1:] for row in self.backend.keys(*head_rows(key, range_end))]
 
     def _check_revision(self, revision: int) -> None:
@@ -308,9 +308,9 @@ class Store:
     def view_at(self, revision: int) -> View:
         """Return a view for reading the keys at `revision` (0: current) incrementally while writes continue.
 
-        Only valid between passes. Raises `errors.COMPACTED` and `errors.FUTURE_REVISION`.
+        Only valid between batches. Raises `errors.COMPACTED` and `errors.FUTURE_REVISION`.
         """
-        assert self._batch is None, "views are created between passes"
+        assert self._batch is None, "views are created between batches"
         if revision > 0:
             self._check_revision(revision)
         return self.backend.view(has_twin=revision > 0)
@@ -320,9 +320,9 @@ class Store:
     def start_hash(self, revision: int = 0) -> HashRun:
         """Start computing HashKV for `revision` (0: current) on a view of the store.
 
-        Only valid between passes. Raises `errors.COMPACTED` and `errors.FUTURE_REVISION`.
+        Only valid between batches. Raises `errors.COMPACTED` and `errors.FUTURE_REVISION`.
         """
-        assert self._batch is None, "hashes are started between passes"
+        assert self._batch is None, "hashes are started between batches"
         if revision <= 0:
             revision = self.revision
         self._check_revision(revision)
@@ -365,19 +365,19 @@ class Store:
 
     # --- Passes and transactions -----------------------------------------------------------------------------
 
-    def begin_pass(self) -> None:
-        """Start a pass."""
-        assert self._batch is None, "the last pass has not ended"
+    def begin_batch(self) -> None:
+        """Start a batch."""
+        assert self._batch is None, "the last batch has not ended"
         self._batch = self.backend.new_batch()
 
-    def end_pass(self, applied_index: int, applied_term: int) -> list[Commit]:
-        """Write the pass and its applied index atomically, and return its commits in order.
+    def end_batch(self, applied_index: int, applied_term: int) -> list[Commit]:
+        """Write the batch and its applied index atomically, and return its commits in order.
 
         On a full disk the rows are postponed: reads see them, and they are written first once there is space. After any
         other `StorageError` the member must stop.
         """
         batch = self._batch
-        assert batch is not None, "no pass was begun"
+        assert batch is not None, "no batch was begun"
         assert self._transaction is None, "a transaction is open"
         heads, put = self._heads, batch.rows.put
         for row, value in self._pending.written.items():
@@ -398,7 +398,7 @@ class Store:
         try:
             self.backend.write(batch)
         except NoSpaceError:
-            self.backend.postpone(_rows_of_pass(self._commits, self._pending.written, state.encode(), self._prepared))
+            self.backend.postpone(_rows_of_batch(self._commits, self._pending.written, state.encode(), self._prepared))
         commits = self._commits
         self._prepared = None
         self._batch = None
@@ -410,7 +410,7 @@ class Store:
 
     def begin_transaction(self) -> None:
         """Start a transaction. All writes until `commit_transaction` share one revision."""
-        assert self._batch is not None, "a transaction belongs to a pass"
+        assert self._batch is not None, "a transaction belongs to a batch"
         assert self._transaction is None, "transactions do not nest"
         self._transaction = []
 
@@ -471,7 +471,7 @@ class Store:
     def _write(self, puts: list[Change], first_sub: int) -> None:
         """Write the rows for `puts`, grouped by kind, because RocksDB inserts ascending keys faster."""
         batch, pending, main = self._batch, self._pending, self.revision + 1
-        assert batch is not None, "a put belongs to a pass"
+        assert batch is not None, "a put belongs to a batch"
         size_bytes = 0
         for sub, change in enumerate(puts, first_sub):
             kv = change.kv
@@ -493,7 +493,7 @@ class Store:
         If the interval is empty, the revision does not advance.
         """
         batch = self._batch
-        assert batch is not None, "a deletion belongs to a pass"
+        assert batch is not None, "a deletion belongs to a batch"
         removed = self.select(key, range_end)
         if not removed:
             return removed
@@ -520,22 +520,22 @@ class Store:
 
     def prepare_deletion(self, key: bytes, range_end: bytes, keeps_previous: bool = False) -> LargeDeletion:
         """Start deleting a large interval. No other key may be written until `delete_prepared`."""
-        assert self._batch is None, "a deletion is prepared between passes"
+        assert self._batch is None, "a deletion is prepared between batches"
         return LargeDeletion.of_interval(self.backend, self.revision + 1, key, range_end, keeps_previous)
 
     def prepare_lease_deletion(self, lease_id: int) -> LargeDeletion:
         """Start deleting the keys of a lease. No other key may be written until `delete_prepared`."""
-        assert self._batch is None, "a deletion is prepared between passes"
+        assert self._batch is None, "a deletion is prepared between batches"
         return LargeDeletion.of_lease(self.backend, self.revision + 1, lease_id)
 
     def delete_prepared(self, deletion: LargeDeletion) -> None:
-        """Make a prepared deletion take effect at one revision. It must be the only change to keys in its pass.
+        """Make a prepared deletion take effect at one revision. It must be the only change to keys in its batch.
 
         The resulting `LargeCommit` does not list the individual changes.
         """
-        assert self._batch is not None, "a deletion belongs to a pass"
+        assert self._batch is not None, "a deletion belongs to a batch"
         assert deletion.revision == self.revision + 1, "something was written since the deletion was begun"
-        assert not self._pending.written, "a prepared deletion comes first in its pass"
+        assert not self._pending.written, "a prepared deletion comes first in its batch"
         self._batch, self._prepared = deletion.batch, deletion
         state = self.state
         state.record_count += deletion.count
@@ -548,11 +548,11 @@ class Store:
     # --- Compaction ------------------------------------------------------------------------------------------
 
     def compact(self, revision: int) -> None:
-        """Make revisions below `revision` unreadable, as part of a pass. `compaction_step` removes their rows.
+        """Make revisions below `revision` unreadable, as part of a batch. `compaction_step` removes their rows.
 
         Raises `errors.COMPACTED` unless `revision` is above the last compaction, and `errors.FUTURE_REVISION`.
         """
-        assert self._batch is not None, "a compaction belongs to a pass"
+        assert self._batch is not None, "a compaction belongs to a batch"
         if revision <= self.state.compacted:
             raise errors.COMPACTED
         if revision > self.revision:
@@ -566,22 +566,22 @@ class Store:
     def compaction_step(self, budget_rows: int) -> bool:
         """Remove compacted rows, walking up to `budget_rows` records, and return whether the compaction is done.
 
-        Only valid between passes. Progress survives a restart. Raises `NoSpaceError` if the disk is full; the step can
+        Only valid between batches. Progress survives a restart. Raises `NoSpaceError` if the disk is full; the step can
         then be repeated.
         """
-        assert self._batch is None, "compaction steps come between passes"
+        assert self._batch is None, "compaction steps come between batches"
         return self.compaction.step(budget_rows)
 
     # --- Writing etcd buckets --------------------------------------------------------------------------------
 
     def bucket_put(self, bucket: bytes, key: bytes, value: bytes) -> None:
-        """Write a row of one of etcd's small buckets, such as `alarm`, `auth` or `members`, as part of a pass."""
-        assert self._batch is not None, "a row is written in a pass"
+        """Write a row of one of etcd's small buckets, such as `alarm`, `auth` or `members`, as part of a batch."""
+        assert self._batch is not None, "a row is written in a batch"
         self._pending.put(rows.bucket_prefix(bucket) + key, value)
 
     def bucket_delete(self, bucket: bytes, key: bytes) -> None:
-        """Delete a row of one of etcd's small buckets, as part of a pass."""
-        assert self._batch is not None, "a row is deleted in a pass"
+        """Delete a row of one of etcd's small buckets, as part of a batch."""
+        assert self._batch is not None, "a row is deleted in a batch"
         self._pending.put(rows.bucket_prefix(bucket) + key, None)
 
 
@@ -603,10 +603,10 @@ def _set_previous_values(written: list[Change]) -> None:
         change.previous = None if key in created and not change.is_delete else first
 
 
-def _rows_of_pass(
+def _rows_of_batch(
     commits: Sequence[Commit], other_rows: Mapping[bytes, bytes | None], state: bytes, prepared: LargeDeletion | None
 ) -> PostponedRows:
-    """Rebuild the rows of a pass whose batch a full disk refused, since a batch is consumed and cannot be read.
+    """Rebuild the rows of a batch that a full disk refused, since the write batch is consumed and cannot be read.
 
     `other_rows` are its head, lease and bucket rows, with None for a deletion. `prepared` is the large deletion that it
     applied, if any.

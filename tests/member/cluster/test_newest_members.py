@@ -49,7 +49,7 @@ async def test_the_version_rises_with_all_members_and_falls_only_by_downgrade(tm
         assert await decided(leader, "3.6", "3.7.1", "3.6.14") == "3.7.0", "nobody has asked for less"
 
         downgrade: Downgrade = leader.replica.applier.downgrade
-        leader.replica.applying.in_pass(lambda store: downgrade.set(True, "3.6.0"))
+        leader.replica.applying.in_batch(lambda store: downgrade.set(True, "3.6.0"))
         assert await decided(leader, "3.6", "3.7.1", "3.7.1") == "3.6.0"
         assert await decided(leader, "3.6", "3.7.1", "3.6.14") == "3.6.0"
         assert downgrade.is_enabled, "one of 3.7 is there"

@@ -24,14 +24,14 @@ KEYS = 100
 
 def write(store: Store, dice: Random) -> None:
     """Create some keys, delete some, and overwrite most."""
-    store.begin_pass()
+    store.begin_batch()
     for number in range(KEYS):
         if dice.randrange(4) == 0:
             store.delete_range(b"k%03d" % number, b"")
         else:
             large = 20_000 if dice.randrange(20) == 0 else 100
             store.put(b"k%03d" % number, dice.randbytes(dice.randrange(large)))
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
 
 
 @pytest.fixture(scope="module")
@@ -97,9 +97,9 @@ def test_an_incremental_read_equals_an_immediate_read(
     expected = ranges.execute(store, request, HEADER)
     answer = long_range(store, request, kept_bytes=kept_bytes)
     write(store, Random(revision))
-    store.begin_pass()
+    store.begin_batch()
     store.compact(store.revision)
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
     while not store.compaction_step(100):
         pass
     assert pb.RangeResponse.FromString(expected).count
@@ -108,14 +108,14 @@ def test_an_incremental_read_equals_an_immediate_read(
 
 def test_a_sparse_historical_revision_is_read_incrementally(store: Store) -> None:
     """Many keys that were created later lie between the requested ones."""
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"n0000", b"")
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
     revision = store.revision
-    store.begin_pass()
+    store.begin_batch()
     for number in range(1, 300):
         store.put(b"n%04d" % number, b"")
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
     answer = long_range(store, pb.RangeRequest(key=b"n", range_end=b"o", revision=revision))
     steps = 0
     while not answer.measure():
@@ -131,8 +131,8 @@ def test_an_incremental_read_enforces_the_range_limit(
     range_limit = RangeLimit(*limit)
     with pytest.raises(LimitReached):
         read_whole(long_range(store, pb.RangeRequest(key=b"k", range_end=b"l", **fields), check=range_limit.check))
-    store.begin_pass()
+    store.begin_batch()
     for number in range(5):
         store.put(b"short%d" % number, b"")
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
     read_whole(long_range(store, pb.RangeRequest(key=b"s", range_end=b"t"), check=range_limit.check))

@@ -12,14 +12,14 @@ from tests.member.state.kv.test_counts import CountingStore
 
 
 def write(store: CountingStore, *keys: bytes, delete: bytes = b"") -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.begin_transaction()
     if delete:
         store.delete_range(delete)
     for key in keys:
         store.put(key, b"v")
     store.commit_transaction()
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
 
 
 async def test_keys_are_counted_once_and_then_tracked(tmp_path: Path) -> None:
@@ -30,12 +30,12 @@ async def test_keys_are_counted_once_and_then_tracked(tmp_path: Path) -> None:
     counts = store.counts()
     number = KeyCount(store, counts)  # type: ignore[arg-type]
     assert number.value() == {}, "nobody has asked for it"
-    await number.look()
-    await number.look()
+    await number.update()
+    await number.update()
     assert number.value() == many
     walks = store.walks
     write(store, b"new", b"000000", delete=b"000001")
-    await number.look()
+    await number.update()
     assert number.value() == many
     write(store, b"newer", b"000001")
     assert number.value() == many + 2

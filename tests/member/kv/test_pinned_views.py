@@ -28,12 +28,12 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 
 def write(store: Store, *puts: tuple[bytes, bytes]) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.begin_transaction()
     for put in puts:
         store.put(*put)
     store.commit_transaction()
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
 
 
 def test_later_pages_use_the_revision_of_the_first_page(store: Store) -> None:

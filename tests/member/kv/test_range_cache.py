@@ -312,7 +312,7 @@ PASSES = st.tuples(st.booleans(), st.lists(STORE_WRITES, min_size=1, max_size=3)
 
 def write(store: Store, is_transaction: bool, writes: list[tuple[Any, ...]]) -> None:
     """Apply the writes in one batch, at one revision if `is_transaction` is set."""
-    store.begin_pass()
+    store.begin_batch()
     if is_transaction:
         store.begin_transaction()
     for kind, *args in writes:
@@ -324,7 +324,7 @@ def write(store: Store, is_transaction: bool, writes: list[tuple[Any, ...]]) -> 
             store.compact(store.revision - args[0])
     if is_transaction:
         store.commit_transaction()
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
     store.compaction_step(10)
 
 

@@ -29,11 +29,11 @@ def caches(store):
 
 
 def put(store, key, value):
-    store.begin_pass()
+    store.begin_batch()
     store.begin_transaction()
     store.put(key, value)
     store.commit_transaction()
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
 
 
 def listed(cache, revision):

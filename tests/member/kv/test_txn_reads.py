@@ -112,6 +112,6 @@ async def test_only_the_responding_member_reads(tmp_path: Path) -> None:
 class DiscardingCall(LocalCall):
     """A call whose result is the size of its large response."""
 
-    async def reply_long(self, size_bytes: int, pieces: Iterator[bytes], turn: Turn) -> None:
+    async def reply_large(self, size_bytes: int, pieces: Iterator[bytes], turn: Turn) -> None:
         assert sum(map(len, pieces)) == size_bytes
         self.reply(b"%d" % size_bytes)

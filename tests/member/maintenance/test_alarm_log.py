@@ -24,7 +24,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 def test_an_alarm_is_logged_when_raised_at_startup_and_when_disarmed(store: Store, kind: int, name: str) -> None:
     alarms = Alarms(store)
     raise_it = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=0xA, alarm=kind)
-    store.begin_pass()
+    store.begin_batch()
     with capture_logs() as lines:
         alarm_log.log_alarms(alarms)
         alarms.apply(raise_it)

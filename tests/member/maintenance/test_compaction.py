@@ -69,11 +69,11 @@ async def test_a_long_compaction_takes_a_larger_share_of_the_time(
     """Of 6 s of work, the first 4.5 s pause for 4.5 s, the next 1 s for 1.65 s, and the last 0.5 s for 1.5 s."""
     with closing(Backend.open(tmp_path / "store")) as backend:
         store = Store(backend)
-        store.begin_pass()
+        store.begin_batch()
         for _ in range(steps):
             store.put(b"k", b"v")
         store.compact(store.revision)
-        store.end_pass(1, 1)
+        store.end_batch(1, 1)
         step = store.compaction_step
 
         def timed_step(budget_rows: int) -> bool:

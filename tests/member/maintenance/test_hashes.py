@@ -24,12 +24,12 @@ from dualmode.storage.mvcc.store import Store
 def store(tmp_path: Path) -> Iterator[Store]:
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
-    store.begin_pass()
+    store.begin_batch()
     for number in range(20):
         store.put(b"%d" % number, b"v")
         store.bucket_put(b"authUsers", b"user%d" % number, b"u")
     store.bucket_put(b"auth", b"enabled", b"\1")
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     yield store
     backend.close()
 
@@ -65,9 +65,9 @@ async def test_a_hash_reports_the_revision_that_it_covers(store: Store) -> None:
         nursery.start_soon(hash_all)
         while not found:
             await trio.lowlevel.checkpoint()
-            store.begin_pass()
+            store.begin_batch()
             store.put(b"later", b"v")
-            store.end_pass(store.applied_index + 1, 1)
+            store.end_batch(store.applied_index + 1, 1)
             hashes[store.revision] = everything(store, 1000)
     [(checksum, revision)] = found
     assert revision < store.revision
@@ -81,9 +81,9 @@ def test_the_hash_covers_auth_and_meta_rows_but_not_the_term(
     store: Store, bucket: bytes, key: bytes, counts: bool
 ) -> None:
     before = everything(store, 10)
-    store.begin_pass()
+    store.begin_batch()
     store.bucket_put(bucket, key, b"1")
-    store.end_pass(2, 1)
+    store.end_batch(2, 1)
     assert (everything(store, 10) != before) is counts
 
 

@@ -170,7 +170,7 @@ async def test_move_leader_in_a_single_member_cluster(member: MemberServer) -> N
 
 
 async def test_downgrade(member: MemberServer) -> None:
-    member.replica.applying.in_pass(lambda store: member.replica.applier.membership.set_cluster_version("3.6.0"))
+    member.replica.applying.in_batch(lambda store: member.replica.applier.membership.set_cluster_version("3.6.0"))
     assert await refused(member, "Downgrade", action=VALIDATE, version="x") == errors.WRONG_DOWNGRADE_VERSION_FORMAT
     assert await refused(member, "Downgrade", action=VALIDATE, version="3.4") == errors.INVALID_DOWNGRADE_TARGET
     assert (await call(member, "Downgrade", action=VALIDATE, version="3.5.0")).version == "3.6"

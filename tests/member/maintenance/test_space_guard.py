@@ -88,7 +88,7 @@ def test_an_active_alarm_is_not_raised_again_until_disarmed(store: Store, log: L
     alarms = Alarms(store)
     guard = SpaceGuard(Quota(1000), store, alarms, MEMBER, log.propose)
     refuse(guard)
-    store.begin_pass()
+    store.begin_batch()
     alarms.apply(log.alarms[0])
     log.replies[0].reply(b"")
     refuse(guard)
@@ -100,7 +100,7 @@ def test_an_active_alarm_is_not_raised_again_until_disarmed(store: Store, log: L
 
 def test_the_alarm_of_another_member_does_not_suppress_the_local_alarm(store: Store, log: Log) -> None:
     alarms = Alarms(store)
-    store.begin_pass()
+    store.begin_batch()
     alarms.apply(pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=MEMBER + 1, alarm=NOSPACE))
     refuse(SpaceGuard(Quota(1000), store, alarms, MEMBER, log.propose))
     assert len(log.alarms) == 1

@@ -13,13 +13,13 @@ from dualmode.errors import RpcError
 from dualmode.member.concurrency.local_client import LocalWatch
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
-from dualmode.member.state.applier import LONG_REQUEST_KEYS
+from dualmode.member.state.applier import LARGE_DELETION_KEYS
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import outcome, running, until
 from tests.member.conftest import StartMember, ask
 
-COUNT = LONG_REQUEST_KEYS + 500
+COUNT = LARGE_DELETION_KEYS + 500
 LEASE = 7
 
 

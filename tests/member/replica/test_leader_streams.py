@@ -38,11 +38,11 @@ def test_streams_close_after_three_consecutive_leaderless_election_timeouts() ->
     fake: Any = FakeStream(has_leader=True)
     with streams.holding(fake):
         for has_leader in (False, False, True, False, False):
-            streams.look(has_leader)
+            streams.check(has_leader)
         assert fake.ends == []
-        streams.look(False)
+        streams.check(False)
     assert fake.ends == [errors.NO_LEADER]
     late: Any = FakeStream(has_leader=True)
     with streams.holding(late):
-        streams.look(False)
+        streams.check(False)
     assert late.ends == [errors.NO_LEADER]

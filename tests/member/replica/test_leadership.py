@@ -35,18 +35,18 @@ def followed(is_connected: bool = True) -> tuple[Node, Leadership, list[object]]
 
 def test_each_leader_change_is_reported_once() -> None:
     node, leadership, heard = followed()
-    assert not leadership.look(0.0)
+    assert not leadership.update(0.0)
     node.leader, node.term = 1, 2
-    assert leadership.look(1.0)
+    assert leadership.update(1.0)
     assert heard == [1, True]
-    assert not leadership.look(1.0)
+    assert not leadership.update(1.0)
     node.term = 3  # re-elected
-    assert not leadership.look(2.0)
+    assert not leadership.update(2.0)
     node.leader = 0
-    assert leadership.look(3.0)
+    assert leadership.update(3.0)
     assert heard == [1, True, False]
     node.leader = 2
-    assert leadership.look(4.0)
+    assert leadership.update(4.0)
     assert heard == [1, True, False, 2]
     assert leadership.leader == 2
 
@@ -55,7 +55,7 @@ def test_a_dropped_proposal_blocks_proposals_until_the_next_tick_or_leader() -> 
     node, leadership, _ = followed()
     assert not leadership.takes_proposals
     node.leader = 2
-    leadership.look(0.0)
+    leadership.update(0.0)
     assert leadership.takes_proposals
     leadership.refused()
     assert not leadership.takes_proposals
@@ -63,7 +63,7 @@ def test_a_dropped_proposal_blocks_proposals_until_the_next_tick_or_leader() -> 
     assert leadership.takes_proposals
     leadership.refused()
     node.leader = 3
-    leadership.look(1.0)
+    leadership.update(1.0)
     assert leadership.takes_proposals
 
 
@@ -86,7 +86,7 @@ def test_the_timeout_error_reflects_the_cause(
     node, leadership, _ = followed(is_connected)
     for now, leader in leaders:
         node.leader = leader
-        leadership.look(now)
+        leadership.update(now)
     assert leadership.timeout(5.0) == told
 
 
@@ -97,7 +97,7 @@ async def test_waiting_blocks_until_the_first_leader_is_known() -> None:
         await trio.testing.wait_all_tasks_blocked()
         assert len(nursery.child_tasks) == 1
         node.leader = 2
-        leadership.look(0.0)
+        leadership.update(0.0)
     node.leader = 0
-    leadership.look(1.0)
+    leadership.update(1.0)
     await leadership.wait_for_leader()  # returns because there has been a leader

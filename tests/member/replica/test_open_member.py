@@ -32,9 +32,9 @@ def test_closing_after_a_snapshot_install_closes_the_new_store(tmp_path: Path) -
     store_directories.incoming(tmp_path, 1).mkdir()
     opened.store.replace_backend(Backend.open(store_directories.take(tmp_path, 1)))
     former.close()
-    opened.store.begin_pass()
+    opened.store.begin_batch()
     opened.store.bucket_put(b"test", b"key", b"value")
-    opened.store.end_pass(1, 1)
+    opened.store.end_batch(1, 1)
     opened.close()
     again = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
     assert again.store.bucket_get(b"test", b"key") == b"value"
@@ -97,9 +97,9 @@ def test_a_restored_store_is_not_rolled_back_by_a_truncated_manifest(tmp_path: P
     opened = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
     (manifest,) = (tmp_path / "store").glob("MANIFEST-*")
     empty_bytes = manifest.stat().st_size
-    opened.store.begin_pass()
+    opened.store.begin_batch()
     opened.store.put(b"restored", b"not in the log")
-    opened.store.end_pass(1, 1)
+    opened.store.end_batch(1, 1)
     opened.wal.save_snapshot(1, 1, b"\x08\x01")
     opened.close()
     os.truncate(manifest, empty_bytes)
@@ -161,9 +161,9 @@ async def test_a_new_cluster_is_not_forced_on_a_removed_member(tmp_path: Path, i
     opened.wal.append([removal], (term, 0, index))
     opened.wal.sync()
     if is_applied:
-        opened.store.begin_pass()
+        opened.store.begin_batch()
         Membership(opened.store).remove(opened.member_id)
-        opened.store.end_pass(index, term)
+        opened.store.end_batch(index, term)
     opened.close()
     before = {path: path.read_bytes() for path in (member_dir / "wal").iterdir()}
     with pytest.raises(StartError, match="dualmode snapshot export"):

@@ -21,8 +21,8 @@ INDEX = 0x1F
 def make_store(directory: Path, applied_index: int) -> None:
     backend = Backend.open(directory)
     store = Store(backend)
-    store.begin_pass()
-    store.end_pass(applied_index, 1)
+    store.begin_batch()
+    store.end_batch(applied_index, 1)
     backend.flush()
     backend.close()
 

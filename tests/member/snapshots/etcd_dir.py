@@ -68,13 +68,13 @@ class EtcdDir:
     def write_database(self, applied: int, version: bytes = b"3.5.0", **more_of_member: Any) -> None:
         backend = Backend.open(self.path / "scratch")
         store = Store(backend)
-        store.begin_pass()
+        store.begin_batch()
         for index in range(4, applied + 1):
             store.put(b"k%d" % index, b"v")
         row = {"id": MEMBER.id, "peerURLs": ["http://localhost:2380"], "name": "old"} | more_of_member
         store.bucket_put(b"members", b"beef", json.dumps(row).encode())
         store.bucket_put(b"cluster", b"clusterVersion", version)
-        store.end_pass(applied, 2)
+        store.end_batch(applied, 2)
         file = io.BytesIO()
         dump(backend.view(), encode_conf_state(ConfState(voters=(MEMBER.id,))), Writer(file), readable_by=None)
         backend.close()

@@ -41,10 +41,10 @@ class Bench:
     def apply(self, kind: int, request: Any, response: Any, caller: Caller = ANONYMOUS) -> Any:
         """Apply a request in its own batch and return the decoded response or the `RpcError`."""
         self.index += 1
-        self.store.begin_pass()
+        self.store.begin_batch()
         taken = parse_transaction(request) if kind == requests.TXN else request
         outcome = self.applier.apply(kind, taken, caller, self.index)
-        self.store.end_pass(self.index, 1)
+        self.store.end_batch(self.index, 1)
         return outcome if isinstance(outcome, RpcError) else response.FromString(outcome)
 
 

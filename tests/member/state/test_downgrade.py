@@ -70,13 +70,13 @@ def store(tmp_path: Path) -> Iterator[Store]:
 def test_enabling_and_canceling_a_downgrade_survive_a_restart(store: Store) -> None:
     downgrade = Downgrade(store)
     assert not downgrade.is_enabled
-    store.begin_pass()
+    store.begin_batch()
     downgrade.set(True, "3.5.0")
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     again = Downgrade(store)
     assert (again.is_enabled, again.target_version) == (True, "3.5.0")
     assert store.bucket_get(b"cluster", b"downgrade") == b'{"target-version":"3.5.0","enabled":true}'
-    store.begin_pass()
+    store.begin_batch()
     again.set(False, "")
-    store.end_pass(2, 1)
+    store.end_batch(2, 1)
     assert not Downgrade(store).is_enabled

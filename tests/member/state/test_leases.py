@@ -41,7 +41,7 @@ class Scene:
     def apply(self, request: Any) -> tuple[Any, list[Commit]]:
         """Apply a request, and return its response or error together with the commits."""
         outcome: Any
-        self.store.begin_pass()
+        self.store.begin_batch()
         try:
             if isinstance(request, pb.LeaseGrantRequest):
                 answer = apply_grant(self.leases, self.store.leases, request, self.header_field)
@@ -54,12 +54,12 @@ class Scene:
                 outcome = pb.LeaseCheckpointResponse.FromString(answer)
         except RpcError as error:
             outcome = error
-        return outcome, self.store.end_pass(self.store.applied_index + 1, 1)
+        return outcome, self.store.end_batch(self.store.applied_index + 1, 1)
 
     def put(self, key: bytes, lease_id: int) -> None:
-        self.store.begin_pass()
+        self.store.begin_batch()
         self.store.put(key, b"v", lease_id)
-        self.store.end_pass(self.store.applied_index + 1, 1)
+        self.store.end_batch(self.store.applied_index + 1, 1)
 
 
 @pytest.fixture
@@ -123,10 +123,10 @@ def test_revoking_a_lease_without_keys_does_not_advance_the_revision(scene: Scen
 def test_keys_attached_in_the_same_apply_batch_are_deleted_too(scene: Scene) -> None:
     scene.apply(pb.LeaseGrantRequest(ID=5, TTL=60))
     store = scene.store
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"v", 5)
     apply_revoke(store, scene.leases, store.leases, pb.LeaseRevokeRequest(ID=5), scene.header_field)
-    commits = store.end_pass(99, 1)
+    commits = store.end_batch(99, 1)
     assert [(one.revision, [change.is_delete for change in one.changes]) for one in commits] == [
         (2, [False]),
         (3, [True]),

@@ -26,7 +26,7 @@ def nested(depth: int) -> bytes:
 def test_a_deeply_nested_transaction_is_applied(bench: Bench, depth: int) -> None:
     decoded = requests.decode(requests.encode(requests.TXN, nested(depth), 77))
     assert (decoded.kind, decoded.request_id) == (requests.TXN, 77)
-    bench.store.begin_pass()
+    bench.store.begin_batch()
     answer = bench.applier.apply(decoded.kind, decoded.request)
     assert isinstance(answer, bytes)
     assert b"deep" in answer

@@ -127,7 +127,7 @@ def test_a_logged_txn_with_duplicate_puts_is_applied_unchanged(bench: Bench) -> 
     ]
     message = etcdserverpb.TxnRequest(success=puts).SerializeToString()
     decoded = requests.decode(requests.encode(requests.TXN, message, 300))
-    bench.store.begin_pass()
+    bench.store.begin_batch()
     assert isinstance(bench.applier.apply(requests.TXN, decoded.request), bytes)
-    [commit] = bench.store.end_pass(1, 1)
+    [commit] = bench.store.end_batch(1, 1)
     assert [keyvalue.value_of(change.kv) for change in commit.changes] == [b"1", b"2"]

@@ -34,7 +34,7 @@ def test_watchers_at_the_same_revision_share_one_read() -> None:
 
 
 def test_a_large_revision_is_read_incrementally_and_sent_in_one_response() -> None:
-    bounds = WatchBounds(long_revision_changes=10, long_slice_changes=4)
+    bounds = WatchBounds(large_revision_changes=10, large_slice_changes=4)
     scene, keys = Scene(fragment_bytes=200, bounds=bounds), [b"k%02d" % number for number in range(30)]
     scene.write(*[(key, b"v") for key in keys])
     wanted = [{}, {"prev_kv": True}, {"filters": [1]}, {"fragment": True}]

@@ -66,8 +66,8 @@ class WatchMachine(RuleBasedStateMachine):
             slice_changes=changes,
             slice_revisions=3,
             slice_watchers=watchers,
-            long_revision_changes=1 if is_long else 1000,
-            long_slice_changes=changes,
+            large_revision_changes=1 if is_long else 1000,
+            large_slice_changes=changes,
         )
         self.scene = Scene(fragment_bytes=100, bounds=bounds)
         self.streams = [self.scene.open() for _ in range(2)]

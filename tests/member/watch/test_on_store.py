@@ -25,7 +25,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 
 def a_pass(store: Store, hub: WatchHub, dice: random.Random) -> None:
-    store.begin_pass()
+    store.begin_batch()
     for _ in range(dice.randrange(1, 4)):
         store.begin_transaction()
         put = set()
@@ -39,7 +39,7 @@ def a_pass(store: Store, hub: WatchHub, dice: random.Random) -> None:
                 put.add(key)
                 store.put(key, b"v%d" % dice.randrange(100))
         store.commit_transaction()
-    hub.publish(store.end_pass(store.applied_index + 1, 1))
+    hub.publish(store.end_batch(store.applied_index + 1, 1))
 
 
 def events(fake: FakeStream) -> list[bytes]:
@@ -74,12 +74,12 @@ def test_live_and_catch_up_events_are_identical(store: Store, seed: int) -> None
 def test_a_compaction_cancels_watchers_that_are_too_far_behind(store: Store) -> None:
     hub = WatchHub(store, ResponseHeaders(1, 2).field, interval_seconds=lambda: 600.0)
     for _ in range(5):
-        store.begin_pass()
+        store.begin_batch()
         store.put(b"a", b"v")
-        hub.publish(store.end_pass(store.applied_index + 1, 1))
-    store.begin_pass()
+        hub.publish(store.end_batch(store.applied_index + 1, 1))
+    store.begin_batch()
     store.compact(4)
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
     fake = FakeStream()
     stream = hub.open_stream(fake)
     for start in (3, 4):

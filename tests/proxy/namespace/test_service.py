@@ -24,7 +24,7 @@ from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.large_responses import STEP_FIELDS
 from dualmode.proxy.namespace.routes import NamespaceRoutes
 from dualmode.rpc.grpc.framing import frame
-from dualmode.rpc.large_response import LONG_MESSAGE_BYTES
+from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
 from tests.edge.peers import until
 from tests.proxy.fake_upstreams import FakeUpstreams
 from tests.rpc.fake_link import Answer, FakeLink
@@ -138,7 +138,7 @@ async def test_a_unary_call_over_json() -> None:
 
 async def test_a_large_response_is_sent_incrementally(monkeypatch: pytest.MonkeyPatch) -> None:
     """Other tasks keep running while it is sent, over both gRPC and JSON."""
-    monkeypatch.setattr(service, "LONG_MESSAGE_BYTES", 10_000)
+    monkeypatch.setattr(service, "LARGE_MESSAGE_BYTES", 10_000)
     keys = [b"%06d" % number for number in range(10 * STEP_FIELDS)]
     async with case() as it:
         over_grpc = await it.grpc("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"0", range_end=b"1"))
@@ -361,9 +361,9 @@ async def test_a_client_that_does_not_read_leaves_its_large_responses_at_the_mem
 ) -> None:
     monkeypatch.setattr(large_response_turns, "PROXY_WAITING_RESPONSES", 1)
     response = frame(
-        pb.RangeResponse(kvs=[{"key": b"ns/a", "value": bytes(2 * LONG_MESSAGE_BYTES)}]).SerializeToString()
+        pb.RangeResponse(kvs=[{"key": b"ns/a", "value": bytes(2 * LARGE_MESSAGE_BYTES)}]).SerializeToString()
     )
-    start, rest = response[: LONG_MESSAGE_BYTES + 100], response[LONG_MESSAGE_BYTES + 100 :]
+    start, rest = response[: LARGE_MESSAGE_BYTES + 100], response[LARGE_MESSAGE_BYTES + 100 :]
     async with case() as proxy:
         proxy.link.unsent = 1 << 30
         upstreams, answers, credited = proxy.upstreams, [], []

@@ -56,7 +56,7 @@ def contents(store: Store) -> dict[bytes, bytes]:
 
 
 def fill(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.leases.save(7, 100, 50)
     store.leases.save((1 << 62) + 1, 200)
     for number in range(40):
@@ -74,7 +74,7 @@ def fill(store: Store) -> None:
     store.bucket_put(b"members_removed", b"2", b"removed")
     store.bucket_put(b"cluster", b"clusterVersion", b"3.6.0")
     store.bucket_put(b"dualmode", b"logSnapshot", b"{}")
-    store.end_pass(12, 3)
+    store.end_batch(12, 3)
 
 
 def test_dump_and_load_preserve_every_row(store: Store, tmp_path: Path) -> None:
@@ -87,9 +87,9 @@ def test_dump_and_load_preserve_every_row(store: Store, tmp_path: Path) -> None:
 
 def test_an_unfinished_compaction_resumes_after_a_load(store: Store, tmp_path: Path) -> None:
     fill(store)
-    store.begin_pass()
+    store.begin_batch()
     store.compact(30)
-    store.end_pass(13, 3)
+    store.end_batch(13, 3)
     halfway = loaded(dumped(store), tmp_path / "halfway")
     assert halfway.compacted == 30
     assert halfway.hash_by_revision() == store.hash_by_revision()
@@ -116,19 +116,19 @@ def test_any_history_round_trips(
 ) -> None:
     directory = tmp_path_factory.mktemp("stores")
     store = Store(Backend.open(directory / "store"))
-    store.begin_pass()
+    store.begin_batch()
     store.leases.save(1, 10)
     store.leases.save(2, 10)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     for index, (what, key, lease) in enumerate(operations, 2):
-        store.begin_pass()
+        store.begin_batch()
         if what == "put":
             store.put(key, b"v%d" % index, lease if lease < 3 else 0)
         elif what == "delete":
             store.delete_range(key, b"\xff")
         elif store.revision > store.compacted:
             store.compact(store.revision)
-        store.end_pass(index, 1)
+        store.end_batch(index, 1)
         if what == "compact" and lease:
             store.compaction_step(lease)
     copy = loaded(dumped(store), directory / "copy")
@@ -179,10 +179,10 @@ def test_a_dump_records_the_cluster_and_storage_versions(
     cluster: bytes | None,
     storage: bytes | None,
 ) -> None:
-    store.begin_pass()
+    store.begin_batch()
     if version is not None:
         store.bucket_put(b"cluster", b"clusterVersion", version)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     file = io.BytesIO()
     dump(store.backend.view(), CONF_STATE, Writer(file), readable_by=readable_by)
     tree = checked(file.getvalue())
@@ -192,9 +192,9 @@ def test_a_dump_records_the_cluster_and_storage_versions(
 
 def test_compacted_revisions_are_in_meta(store: Store) -> None:
     fill(store)
-    store.begin_pass()
+    store.begin_batch()
     store.compact(30)
-    store.end_pass(13, 3)
+    store.end_batch(13, 3)
     meta = EtcdMeta.read(BboltFile(dumped(store)))
     assert (meta.scheduled_compaction, meta.finished_compaction) == (30, -1)
     store.compaction_step(1000)
@@ -289,8 +289,8 @@ def test_a_deletion_that_is_being_prepared_is_neither_dumped_nor_counted(store: 
 
 
 def test_a_downgrade_above_the_declared_version_is_left_out(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.bucket_put(b"cluster", b"clusterVersion", b"3.6.0")
     store.bucket_put(b"cluster", b"downgrade", b'{"target-version":"3.6.0","enabled":true}')
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     assert dict(BboltFile(dumped(store)).items(b"cluster")) == {b"clusterVersion": b"3.5.0"}

@@ -22,7 +22,7 @@ from tests.storage.bbolt.trees import written
 def lived_in(directory: Path, dice: Random) -> Store:
     """Create a store with puts, updates and deletions, including large values and multi-key revisions."""
     store = Store(Backend.open(directory))
-    store.begin_pass()
+    store.begin_batch()
     for number in range(400):
         key = b"\0key%d" % dice.randrange(40)
         if number % 7 == 0:
@@ -33,7 +33,7 @@ def lived_in(directory: Path, dice: Random) -> Store:
         else:
             store.put(key, b"v" * (20_000 if number % 50 == 0 else number))
     store.put(b"large", b"v" * 20_000)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     return store
 
 

@@ -30,13 +30,13 @@ def test_the_file_hash_matches_the_store_at_every_revision_and_compaction(tmp_pa
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
     for index in range(1, 13):
-        store.begin_pass()
+        store.begin_batch()
         for _ in range(4):
             key = draw.choice((b"a", b"b", b"c", b"d"))
             store.delete_range(key) if draw.random() < 0.4 else store.put(key, b"%d" % index)
         if draw.random() < 0.4:
             store.compact(draw.randint(max(1, store.state.compacted + 1), store.revision))
-        store.end_pass(index, 1)
+        store.end_batch(index, 1)
         if draw.random() < 0.5:
             store.compaction_step(100)
         file, compacted = dumped(store), store.state.compacted

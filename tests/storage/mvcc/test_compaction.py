@@ -19,7 +19,7 @@ KEYS = [b"a", b"a\x00", b"a\x00\xff", b"b", b"c"]
 
 
 def write(store: Store, model: Model, dice: random.Random) -> None:
-    store.begin_pass()
+    store.begin_batch()
     for _ in range(dice.randrange(1, 40)):
         key = dice.choice(KEYS)
         store.begin_transaction()
@@ -38,7 +38,7 @@ def write(store: Store, model: Model, dice: random.Random) -> None:
         revision = dice.randrange(max(model.compacted, 1) + 1, model.revision + 1)
         store.compact(revision)
         model.compact(revision)
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
 
 
 def check(store: Store, model: Model) -> None:
@@ -84,11 +84,11 @@ def test_the_remaining_rows_match_the_model(tmp_path: Path, range_rows: int, mem
 def ten_large_versions(directory: Path, **bounds: int) -> Store:
     """Create a store with ten large versions of one key, and schedule a compaction of all but the last."""
     store = Store(Backend.open(directory / "store"), compaction_bounds=CompactionBounds(**bounds))
-    store.begin_pass()
+    store.begin_batch()
     for _ in range(10):
         store.put(b"a", bytes(1000))
     store.compact(11)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     return store
 
 
@@ -115,11 +115,11 @@ def test_removals_of_adjacent_steps_merge_into_one_range_deletion(tmp_path: Path
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
     rows_of_a_step = COMPACTION_RANGE_ROWS
-    store.begin_pass()
+    store.begin_batch()
     for _ in range(10 * rows_of_a_step):
         store.put(b"a", b"")
     store.compact(store.revision)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     before = store.state.record_count
     for _ in range(9):
         assert not store.compaction_step(rows_of_a_step)

@@ -18,17 +18,17 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 
 def test_a_tombstone_at_the_superseded_revision_is_removed(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"")
     store.delete_range(b"a")
     store.compact(3)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     # The step scanned only two records, so the tombstone at revision 3 remains for now.
     assert not store.compaction_step(2)
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"b", b"")
     store.compact(4)
-    store.end_pass(2, 1)
+    store.end_batch(2, 1)
     assert store.compaction_step(100)
     assert [rows.revision_of(row) for row in store.backend.keys(rows.REVISION, rows.REVISION_END)] == [(4, 0, False)]
     assert store.state.record_count == 1

@@ -25,18 +25,18 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 
 def write_history(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"1")
     store.put(b"b", b"2")
     store.put(b"a", b"3")
     store.delete_range(b"b")
-    store.end_pass(4, 1)
+    store.end_batch(4, 1)
 
 
 def compact(store: Store, revision: int) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.compact(revision)
-    store.end_pass(5, 1)
+    store.end_batch(5, 1)
 
 
 @pytest.mark.parametrize(("revision", "expected"), [(0, 1125682900), (5, 1125682900), (3, 1827592406), (2, 2587454935)])
@@ -58,12 +58,12 @@ def test_hashes_match_etcd_regardless_of_compaction_progress(store: Store) -> No
 
 
 def test_no_record_is_skipped_when_no_key_is_live(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"1")
     store.put(b"a", b"2")
     store.compact(3)
     store.delete_range(b"a")
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     before = store.hash_by_revision(4)
     (_, second), (_, third) = store.backend.rows(rows.revision_row(3, 0), rows.REVISION_END)
     records = rows.revision_row(3, 0)[1:] + second + rows.revision_row(4, 0)[1:] + b"t" + third
@@ -78,7 +78,7 @@ def test_a_key_deleted_and_put_in_one_revision_does_not_count_as_live(
     store: Store, put: bytes, expected: int, later: int
 ) -> None:
     """The expected hashes come from etcd 3.5.30; releases before 3.5.16 count the key as live."""
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"1")
     store.put(b"a", b"2")
     store.compact(3)
@@ -86,12 +86,12 @@ def test_a_key_deleted_and_put_in_one_revision_does_not_count_as_live(
     store.delete_range(b"\0", b"\0")
     store.put(put, b"3")
     store.commit_transaction()
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     assert store.compaction_step(100)
     assert store.hash_by_revision(4).hash == expected
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"z", b"4")
-    store.end_pass(2, 1)
+    store.end_batch(2, 1)
     assert store.hash_by_revision(5).hash == later
 
 
@@ -114,7 +114,7 @@ def complete(run: HashRun, budget_rows: int) -> None:
 
 def write_randomly(store: Store, model: Model, dice: random.Random, keys: list[bytes]) -> None:
     """Write up to 30 revisions, each of which changes a key at most once."""
-    store.begin_pass()
+    store.begin_batch()
     for _ in range(dice.randrange(30)):
         store.begin_transaction()
         model.begin()
@@ -132,7 +132,7 @@ def write_randomly(store: Store, model: Model, dice: random.Random, keys: list[b
                     model.put(key, value, 0)
         store.commit_transaction()
         model.commit()
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
 
 
 @pytest.mark.slow
@@ -165,11 +165,11 @@ def test_random_histories_hash_as_the_model_does(store: Store, seed: int) -> Non
 
 @pytest.mark.plain
 def test_compacted_records_rarely_need_a_seek(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    store.begin_pass()
+    store.begin_batch()
     for first in (*range(0, 2000, 20), *range(0, 1000, 20)):
         store.put_all([(b"%d" % number, b"v") for number in range(first, first + 20)])
     store.compact(store.revision)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     seeks: list[tuple[object, ...]] = []
     version_at = history.version_at
     monkeypatch.setattr(history, "version_at", lambda *arguments: seeks.append(arguments) or version_at(*arguments))
@@ -178,11 +178,11 @@ def test_compacted_records_rarely_need_a_seek(store: Store, monkeypatch: pytest.
 
 
 def test_the_search_for_a_live_key_is_incremental(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.put_all([(b"%d" % number, b"v") for number in range(1000)])
     store.delete_range(b"\0", b"\0")
     store.put(b"last", b"v")
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     run = store.start_hash()
     for _ in range(10):
         run.step(100)

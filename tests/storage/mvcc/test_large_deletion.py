@@ -19,13 +19,13 @@ KEYS = [b"a", b"k\x00", b"k\x00\xff", *(b"k%03d" % number for number in range(50
 
 def filled(directory: Path) -> Store:
     store = Store(Backend.open(directory))
-    store.begin_pass()
+    store.begin_batch()
     store.leases.save(7, 100)
     for number, key in enumerate(KEYS):
         value = b"v%d" % number
         store.put(key, value * 10_000 if number in (4, 5, 11) else value, 7 if number % 5 == 0 else 0)
     store.put(b"k007", b"again")
-    store.end_pass(60, 1)
+    store.end_batch(60, 1)
     return store
 
 
@@ -49,11 +49,11 @@ def test_an_incremental_deletion_equals_a_direct_one(
     tmp_path: Path, key: bytes, range_end: bytes, is_full: bool
 ) -> None:
     one, other = filled(tmp_path / "one"), filled(tmp_path / "other")
-    one.begin_pass()
+    one.begin_batch()
     removed = one.delete_range(key, range_end)
     if not removed:  # an empty deletion creates no revision
         return
-    one.end_pass(61, 1)
+    one.end_batch(61, 1)
     before = everything(other)
     deletion = other.prepare_deletion(key, range_end, keeps_previous=True)
     is_done = False
@@ -66,19 +66,19 @@ def test_an_incremental_deletion_equals_a_direct_one(
     assert everything(other) == before
     told: list[object] = []
     other.on_change = told.append
-    other.begin_pass()
+    other.begin_batch()
     other.delete_prepared(deletion)
     with full_disk(other.backend) if is_full else nullcontext():
-        [commit] = other.end_pass(61, 1)
+        [commit] = other.end_batch(61, 1)
     assert (commit.revision, commit.changes) == (other.revision, [])
     assert told == [None], "whoever remembers something forgets it"
     assert everything(other) == everything(one)
     assert (deletion.count, deletion.previous) == (len(removed), removed)
     assert other.backend.can_write
     for store in (one, other):
-        store.begin_pass()
+        store.begin_batch()
         store.put(b"k007", b"new")
-        store.end_pass(62, 1)
+        store.end_batch(62, 1)
     assert everything(other) == everything(one)
 
 
@@ -86,19 +86,19 @@ def test_an_incremental_deletion_equals_a_direct_one(
 def test_leased_keys_are_deleted_too(tmp_path: Path, is_full: bool) -> None:
     one, other = filled(tmp_path / "one"), filled(tmp_path / "other")
     keys = one.leases.keys_of(7)
-    one.begin_pass()
+    one.begin_batch()
     one.begin_transaction()
     for key in keys:
         one.delete_range(key)
     one.commit_transaction()
-    one.end_pass(61, 1)
+    one.end_batch(61, 1)
     deletion = other.prepare_lease_deletion(7)
     while not deletion.step(4):
         pass
-    other.begin_pass()
+    other.begin_batch()
     other.delete_prepared(deletion)
     with full_disk(other.backend) if is_full else nullcontext():
-        other.end_pass(61, 1)
+        other.end_batch(61, 1)
     assert everything(other) == everything(one)
     assert other.backend.can_write
     assert everything(other) == everything(one)
@@ -115,13 +115,13 @@ def test_a_deletion_is_redone_after_a_crash(tmp_path: Path) -> None:
     deletion = store.prepare_deletion(b"k", b"l")
     while not deletion.step(9):
         pass
-    store.begin_pass()
+    store.begin_batch()
     store.delete_prepared(deletion)
-    store.end_pass(61, 1)
+    store.end_batch(61, 1)
     control = filled(tmp_path / "control")
-    control.begin_pass()
+    control.begin_batch()
     control.delete_range(b"k", b"l")
-    control.end_pass(61, 1)
+    control.end_batch(61, 1)
     assert everything(store) == everything(control)
     marked = [row for row, _ in store.backend.rows(rows.REVISION, rows.REVISION_END) if row.endswith(b"t")]
     assert len(marked) == deletion.count

@@ -27,9 +27,9 @@ def write(backend: Backend, *puts: tuple[bytes, bytes]) -> Store:
     """Write each value in its own apply batch, through a store with empty caches."""
     for key, value in puts:
         store = Store(backend)
-        store.begin_pass()
+        store.begin_batch()
         store.put(key, value)
-        store.end_pass(1, 1)
+        store.end_batch(1, 1)
     return Store(backend)
 
 
@@ -67,10 +67,10 @@ def test_only_large_records_are_stored_by_reference() -> None:
 
 def test_a_page_of_long_keys_with_empty_values_reports_that_more_follow(tmp_path: Path) -> None:
     store = Store(Backend.open(tmp_path / "long-keys"))
-    store.begin_pass()
+    store.begin_batch()
     for number in range(74):
         store.put(b"%02d" % number + bytes(LARGE_RECORD_BYTES), b"")
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     head_bytes = sum(map(len, store.backend.values(b"K", b"L", 64)))
     found, has_more = store.select_page(b"0", b"\0", 1000, head_bytes)
     assert (len(found), has_more) == (64, True)

@@ -32,16 +32,16 @@ def test_an_empty_store(store: Store) -> None:
 
 
 def test_an_apply_batch_without_writes_only_advances_the_applied_index(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     assert store.delete_range(b"a", b"z") == []
     store.begin_transaction()
     store.commit_transaction()
-    assert store.end_pass(9, 2) == []
+    assert store.end_batch(9, 2) == []
     assert (store.revision, store.applied_index, store.applied_term) == (1, 9, 2)
 
 
 def test_a_transaction_is_one_revision_and_its_reads_see_its_writes(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"0")
     store.begin_transaction()
     assert store.current_revision == 2
@@ -52,7 +52,7 @@ def test_a_transaction_is_one_revision_and_its_reads_see_its_writes(store: Store
     assert [fields(kv).key for kv in store.select(b"a", b"z", revision=2)] == [b"a"]
     store.delete_range(b"a")
     store.commit_transaction()
-    commits = store.end_pass(1, 1)
+    commits = store.end_batch(1, 1)
     assert [(commit.revision, [change.key for change in commit.changes]) for commit in commits] == [
         (2, [b"a"]),
         (3, [b"b", b"a"]),
@@ -62,25 +62,25 @@ def test_a_transaction_is_one_revision_and_its_reads_see_its_writes(store: Store
 
 def test_a_huge_limit_means_no_limit(store: Store) -> None:
     """Clients request all keys with the maximum integer, and the caller adds 1 to find out whether more follow."""
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"0")
     store.put(b"b", b"1")
     for revision in (0, 2, 3):
         assert len(store.select(b"a", b"z", revision, limit=1 << 63)) == (revision or 3) - 1
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     for revision in (0, 2, 3):
         assert len(store.select(b"a", b"z", revision, limit=1 << 63)) == (revision or 3) - 1
 
 
 def test_the_same_key_twice_in_one_transaction(store: Store) -> None:
     """etcd's duplicate check misses a delete "from key" and a put; both are applied, in order."""
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"0")
     store.begin_transaction()
     store.delete_range(b"a", b"\x00")
     store.put(b"a", b"1")
     store.commit_transaction()
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     (now,) = store.select(b"a")
     assert fields(now) == (b"a", 3, 3, 1, b"1", 0)
     assert store.select(b"a", revision=3) == [now]
@@ -90,7 +90,7 @@ def test_the_same_key_twice_in_one_transaction(store: Store) -> None:
 
 def test_previous_values_are_the_same_in_live_and_replayed_events(store: Store) -> None:
     """The previous value is the one before the transaction, or none if the transaction created or recreated the key."""
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"0")
     store.put(b"b", b"0")
     store.begin_transaction()
@@ -100,7 +100,7 @@ def test_previous_values_are_the_same_in_live_and_replayed_events(store: Store) 
     store.put(b"c", b"1")
     store.delete_range(b"c")
     store.commit_transaction()
-    *_, at_once = store.end_pass(1, 1)
+    *_, at_once = store.end_batch(1, 1)
     (later,) = store.changes(4, 4, b"a", b"\x00", with_previous=True)
     told = [[change.previous and fields(change.previous).value for change in one.changes] for one in (at_once, later)]
     assert told == [[b"0", b"0", None, None, None, None]] * 2
@@ -115,18 +115,18 @@ def test_writes_outside_an_apply_batch_and_unclosed_batches_fail_an_assertion(st
         lambda: store.bucket_delete(b"alarm", b""),
         lambda: store.begin_transaction(),
         lambda: store.commit_transaction(),
-        lambda: store.end_pass(1, 1),
+        lambda: store.end_batch(1, 1),
     ):
         with pytest.raises(AssertionError):
             call()
-    store.begin_pass()
-    for call in (store.begin_pass, lambda: store.compaction_step(1), store.start_hash):
+    store.begin_batch()
+    for call in (store.begin_batch, lambda: store.compaction_step(1), store.start_hash):
         with pytest.raises(AssertionError):
             call()
 
 
 def test_buckets_are_separate_and_sorted(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.bucket_put(b"auth", b"authEnabled", b"\x01")
     store.bucket_put(b"authUsers", b"root", b"r")
     store.bucket_put(b"authUsers", b"\x00\xff", b"odd")
@@ -134,7 +134,7 @@ def test_buckets_are_separate_and_sorted(store: Store) -> None:
     store.bucket_delete(b"authUsers", b"gone")
     expected = [(b"\x00\xff", b"odd"), (b"root", b"r")]
     assert store.bucket_rows(b"authUsers") == expected
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     assert store.bucket_rows(b"authUsers") == expected
     assert store.bucket_rows(b"auth") == [(b"authEnabled", b"\x01")]
     assert store.bucket_get(b"authUsers", b"root") == b"r"
@@ -143,21 +143,21 @@ def test_buckets_are_separate_and_sorted(store: Store) -> None:
 
 def test_a_large_key_and_value(store: Store) -> None:
     key, value = b"\x00k" * (256 * 1024), bytes(1_000_000)
-    store.begin_pass()
+    store.begin_batch()
     store.put(key, value, 7)
     store.put(key, b"small")
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     assert [fields(kv).value for kv in store.select(key, revision=2)] == [value]
     assert store.leases.keys_of(7) == []
 
 
 def test_a_historical_read_seeks_past_a_key_with_many_versions(store: Store) -> None:
     for _ in range(10):
-        store.begin_pass()
+        store.begin_batch()
         for _ in range(10):
             store.put(b"a", b"x")
             store.put(b"b", b"x")
-        store.end_pass(1, 1)
+        store.end_batch(1, 1)
     for revision in (2, 3, 4, 50, 150, 199, 200):
         found = [fields(kv) for kv in store.select(b"a", b"\x00", revision)]
         assert [one.mod_revision for one in found] == [
@@ -168,24 +168,24 @@ def test_a_historical_read_seeks_past_a_key_with_many_versions(store: Store) -> 
 
 
 def test_a_history_of_many_keys_is_fetched_in_chunks(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     for number in range(1200):
         store.put(b"%05d" % number, b"old")
     revision = store.revision
     for number in range(1200):
         store.put(b"%05d" % number, b"new")
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     found = [fields(kv) for kv in store.select(b"\x00", b"\x00", revision)]
     assert [(one.key, one.value) for one in found] == [(b"%05d" % number, b"old") for number in range(1200)]
     assert len(store.select(b"\x00", b"\x00", revision, limit=1000)) == 1000
 
 
 def test_changes_below_the_compacted_revision_are_refused(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"1")
     store.put(b"a", b"2")
     store.compact(3)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     with pytest.raises(RpcError) as raised:
         list(store.changes(2, 9, b"a"))
     assert raised.value == errors.COMPACTED
@@ -195,11 +195,11 @@ def test_changes_below_the_compacted_revision_are_refused(store: Store) -> None:
 
 def test_compaction_resumes_after_a_restart(tmp_path: Path) -> None:
     store = Store(Backend.open(tmp_path / "store"))
-    store.begin_pass()
+    store.begin_batch()
     for number in range(100):
         store.put(b"%d" % (number % 10), b"x")
     store.compact(101)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     for _ in range(3):
         assert not store.compaction_step(10)
     left = store.state.record_count
@@ -216,34 +216,34 @@ def test_compaction_resumes_after_a_restart(tmp_path: Path) -> None:
 
 
 def test_a_deletion_at_the_compacted_revision_stays_until_the_next_compaction(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"1")
     store.put(b"b", b"1")
     store.delete_range(b"a")
     store.compact(4)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     assert store.compaction_step(10)
     assert [row[1:] for row, _ in store.backend.rows(b"R", b"S")] == [
         (3).to_bytes(8, "big") + b"_" + bytes(8),
         (4).to_bytes(8, "big") + b"_" + bytes(8) + b"t",
     ]
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"c", b"1")
     store.compact(5)
-    store.end_pass(2, 1)
+    store.end_batch(2, 1)
     assert store.compaction_step(10)
     assert store.state.record_count == store.backend.count(b"H", b"I") == 2
 
 
 def test_a_compaction_in_the_smallest_steps_skips_nothing(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     for _ in range(2):
         store.begin_transaction()
         for number in range(9):
             store.put(b"%d" % number, b"x")
         store.commit_transaction()
     store.compact(3)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     steps = 1
     while not store.compaction_step(1):
         steps += 1
@@ -252,11 +252,11 @@ def test_a_compaction_in_the_smallest_steps_skips_nothing(store: Store) -> None:
 
 
 def test_a_lost_record_raises_a_storage_error(store: Store) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.put(b"a", b"1")
     store.put(b"a", b"2")
     store.compact(3)
-    store.end_pass(1, 1)
+    store.end_batch(1, 1)
     batch = store.backend.new_batch()
     batch.delete(b"R" + (2).to_bytes(8, "big") + b"_" + bytes(8))
     store.backend.write(batch)
@@ -278,10 +278,10 @@ def test_rows_without_a_state_row_are_refused(tmp_path: Path) -> None:
 
 
 def numbered(store: Store, numbers: Iterable[int], value: bytes) -> None:
-    store.begin_pass()
+    store.begin_batch()
     for number in numbers:
         store.put(b"k%02d" % number, value)
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
 
 
 @pytest.mark.parametrize("limit", [0, 1, 5, 19, 20, 21])
@@ -290,11 +290,11 @@ def test_a_recent_revision_is_readable_and_later_changes_are_listed(store: Store
     numbered(store, range(0, 40, 2), b"old")
     revision, then = store.revision, store.select(b"k", b"l")
     numbered(store, [0, 1, 0, 7, 38, 39], b"new")
-    store.begin_pass()
+    store.begin_batch()
     store.delete_range(b"k04", b"k08")
     store.delete_range(b"k38")
     store.put(b"elsewhere", b"new")
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
     assert len(then) == 20
     assert store.select(b"k", b"l", revision, limit) == then[: limit or None]
     assert store.select(b"k05", b"k35", revision, limit) == then[3:18][: limit or None]
@@ -326,9 +326,9 @@ def test_a_historical_read_skips_irrelevant_versions(store: Store, newer: int) -
 
 
 def write_all(store: Store, puts: list[tuple[bytes, bytes]]) -> None:
-    store.begin_pass()
+    store.begin_batch()
     store.put_all(puts)
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
 
 
 def test_a_historical_read_detects_a_missing_record(store: Store) -> None:

@@ -68,7 +68,7 @@ class StoreMachine(RuleBasedStateMachine):
         self.generation = 0
         self.store = Store(Backend.open(self.folder / "0"), head_cache_bytes=50_000)
         self.model = Model()
-        self.in_pass = False
+        self.in_batch = False
         self.applied = 0
         self.commits_before_pass = 0
         self.flushed = 0
@@ -82,12 +82,12 @@ class StoreMachine(RuleBasedStateMachine):
 
     # --- Passes and transactions
 
-    @precondition(lambda self: not self.in_pass)
+    @precondition(lambda self: not self.in_batch)
     @rule(writes=WRITES)
     def whole_pass(self, writes: list[tuple[Any, ...]]) -> None:
-        self.begin_pass()
+        self.begin_batch()
         self._write(writes)
-        self.end_pass()
+        self.end_batch()
 
     def _write(self, writes: list[tuple[Any, ...]]) -> None:
         for name, *arguments in writes:
@@ -98,28 +98,28 @@ class StoreMachine(RuleBasedStateMachine):
             else:
                 getattr(self, name)(*arguments)
 
-    @precondition(lambda self: not self.in_pass)
+    @precondition(lambda self: not self.in_batch)
     @rule()
-    def begin_pass(self) -> None:
+    def begin_batch(self) -> None:
         assert self.store.backend.can_write
-        self.store.begin_pass()
-        self.in_pass = True
+        self.store.begin_batch()
+        self.in_batch = True
         self.commits_before_pass = self.model.revision
 
-    @precondition(lambda self: self.in_pass and self.model.transaction is None)
+    @precondition(lambda self: self.in_batch and self.model.transaction is None)
     @rule(is_full=SELDOM)
-    def end_pass(self, is_full: bool = False) -> None:
+    def end_batch(self, is_full: bool = False) -> None:
         """End the apply batch. On a full disk, its write is deferred until the next batch or flush."""
         self.applied += 1
         with full_disk(self.store.backend) if is_full else contextlib.nullcontext():
-            commits = self.store.end_pass(self.applied, 3)
+            commits = self.store.end_batch(self.applied, 3)
             assert self.store.backend.can_write is not is_full
-        self.in_pass = False
+        self.in_batch = False
         expected = [commit for commit in self.model.published if commit[0] > self.commits_before_pass]
         assert [(commit.revision, list(map(seen, commit.changes))) for commit in commits] == expected
         self.passes[self.applied] = copy.deepcopy(self.model)
 
-    @precondition(lambda self: self.in_pass and self.model.transaction is None)
+    @precondition(lambda self: self.in_batch and self.model.transaction is None)
     @rule()
     def begin_transaction(self) -> None:
         self.store.begin_transaction()
@@ -133,12 +133,12 @@ class StoreMachine(RuleBasedStateMachine):
 
     # --- Writes
 
-    @precondition(lambda self: self.in_pass)
+    @precondition(lambda self: self.in_batch)
     @rule(key=KEYS, value=VALUES, lease=LEASES)
     def put(self, key: bytes, value: bytes, lease: int) -> None:
         assert read(self.store.put(key, value, lease)) == self.model.put(key, value, lease)
 
-    @precondition(lambda self: self.in_pass and self.model.transaction is None)
+    @precondition(lambda self: self.in_batch and self.model.transaction is None)
     @rule(values=VALUES_BY_KEY)
     def put_all(self, values: dict[bytes, bytes]) -> None:
         """Put several keys, which the model treats as an ordinary transaction."""
@@ -148,7 +148,7 @@ class StoreMachine(RuleBasedStateMachine):
             self.model.put(key, value, 0)
         self.model.commit()
 
-    @precondition(lambda self: self.in_pass)
+    @precondition(lambda self: self.in_batch)
     @rule(key=KEYS, range_end=RANGE_ENDS)
     def delete(self, key: bytes, range_end: bytes) -> None:
         assert list(map(fields, self.store.delete_range(key, range_end))) == self.model.delete_range(key, range_end)
@@ -171,7 +171,7 @@ class StoreMachine(RuleBasedStateMachine):
         assert found == (expected[:limit] if limit else expected)
         assert self.store.count(key, range_end, revision) == len(expected)
 
-    @precondition(lambda self: not self.in_pass)
+    @precondition(lambda self: not self.in_batch)
     @rule(key=KEYS, back=st.integers(0, 12))
     def record_before(self, key: bytes, back: int) -> None:
         revision = self.model.revision - back
@@ -186,7 +186,7 @@ class StoreMachine(RuleBasedStateMachine):
             return errors.FUTURE_REVISION
         return errors.COMPACTED if revision < self.model.compacted else None
 
-    @precondition(lambda self: not self.in_pass)
+    @precondition(lambda self: not self.in_batch)
     @rule(key=KEYS, range_end=RANGE_ENDS, low=st.integers(0, 12), length=st.integers(0, 12))
     def read_changes(self, key: bytes, range_end: bytes, low: int, length: int) -> None:
         assert self.store.backend.can_write
@@ -199,7 +199,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     # --- Compaction and hashes
 
-    @precondition(lambda self: self.in_pass and self.model.transaction is None)
+    @precondition(lambda self: self.in_batch and self.model.transaction is None)
     @rule(back=st.integers(-1, 6))
     def compact(self, back: int) -> None:
         revision = self.model.revision - back
@@ -212,13 +212,13 @@ class StoreMachine(RuleBasedStateMachine):
             self.store.compact(revision)
             self.model.compact(revision)
 
-    @precondition(lambda self: not self.in_pass)
+    @precondition(lambda self: not self.in_batch)
     @rule(budget=st.integers(1, 4))
     def compaction_step(self, budget: int) -> None:
         assert self.store.backend.can_write
         self.store.compaction_step(budget)
 
-    @precondition(lambda self: not self.in_pass)
+    @precondition(lambda self: not self.in_batch)
     @rule(back=st.integers(0, 5), step=st.integers(1, 9))
     def hash(self, back: int, step: int) -> None:
         revision = self.model.revision - back
@@ -229,7 +229,7 @@ class StoreMachine(RuleBasedStateMachine):
             pass
         assert run.result() == (self.model.hash(revision), self.model.compacted, self.model.revision)
 
-    @precondition(lambda self: not self.in_pass)
+    @precondition(lambda self: not self.in_batch)
     @rule()
     def sums(self) -> None:
         assert self.store.backend.can_write
@@ -246,7 +246,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     # --- Disks
 
-    @precondition(lambda self: not self.in_pass)
+    @precondition(lambda self: not self.in_batch)
     @rule()
     def flush(self) -> None:
         assert self.store.backend.can_write
@@ -264,12 +264,12 @@ class StoreMachine(RuleBasedStateMachine):
         copy_files(before, after)
         self.store.backend.close()
         self.store = Store(Backend.open(after), head_cache_bytes=2000)
-        self.in_pass = False
+        self.in_batch = False
         assert self.flushed <= self.store.applied_index <= self.applied
         self.applied = self.store.applied_index
         self.model = copy.deepcopy(self.passes[self.applied])
 
-    @precondition(lambda self: not self.in_pass)
+    @precondition(lambda self: not self.in_batch)
     @rule(really=SELDOM)
     def close_and_open(self, really: bool) -> None:
         if not really:

@@ -27,10 +27,10 @@ from dualmode.storage.wal import LogEntry, WriteAheadLog
 log, recovered = WriteAheadLog.open(sys.argv[1] + "/wal", segment_bytes=int(sys.argv[2]))
 store = Store(Backend.open(sys.argv[1] + "/store"))
 def apply(entries):
-    store.begin_pass()
+    store.begin_batch()
     for entry in entries:
         store.put(b"key%d" % (entry.index % 17), entry.data)
-    store.end_pass(entries[-1].index, 1)
+    store.end_batch(entries[-1].index, 1)
 missed = [entry for entry in recovered.entries if entry.index > store.applied_index]
 if missed:
     apply(missed)

@@ -217,14 +217,14 @@ def _known(given: authpb.Permission) -> authpb.Permission:
     return authpb.Permission(permType=given.permType, key=given.key, range_end=given.range_end)
 
 
-def check_grant(request: etcdserverpb.AuthRoleGrantPermissionRequest, may_be_of_no_key: bool = False) -> None:
-    """Check that a grant has a permission and, unless `may_be_of_no_key`, that its range is not empty.
+def check_grant(request: etcdserverpb.AuthRoleGrantPermissionRequest, allows_empty_range: bool = False) -> None:
+    """Check that a grant has a permission and, unless `allows_empty_range`, that its range is not empty.
 
     This is also checked before proposing, because an entry without a permission crashes etcd 3.4 permanently.
     """
     if not request.HasField("perm"):
         raise errors.PERMISSION_NOT_GIVEN
-    if not may_be_of_no_key and not is_permission_range(request.perm.key, request.perm.range_end):
+    if not allows_empty_range and not is_permission_range(request.perm.key, request.perm.range_end):
         raise errors.INVALID_AUTH_MANAGEMENT
 
 

@@ -60,11 +60,11 @@ class Group:
         self.change(lambda: [self.membership.put(one) for one in (ONE, TWO)])
 
     def change(self, work: Callable[[], object]) -> object:
-        self.store.begin_pass()
+        self.store.begin_batch()
         try:
             return work()
         finally:
-            self.store.end_pass(self._index, 1)
+            self.store.end_batch(self._index, 1)
 
     def apply(self, change: ConfChange) -> tuple[RpcError | None, tuple[int, ...]]:
         self._index += 1

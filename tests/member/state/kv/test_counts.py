@@ -63,14 +63,14 @@ def store(tmp_path: Path) -> Iterator[CountingStore]:
 
 def write(store: CountingStore, *keys: bytes, delete: bytes = b"", delete_end: bytes = b"") -> None:
     """Apply one transaction in its own batch."""
-    store.begin_pass()
+    store.begin_batch()
     store.begin_transaction()
     if delete:
         store.delete_range(delete, delete_end)
     for key in keys:
         store.put(key, b"v")
     store.commit_transaction()
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
 
 
 def test_cached_counts_are_summed(store: CountingStore) -> None:
@@ -129,9 +129,9 @@ def test_a_large_historical_count_is_incremental_and_then_cached(store: Counting
 @pytest.mark.parametrize(("revision", "error"), [(4, errors.COMPACTED), (200, errors.FUTURE_REVISION)])
 def test_counting_an_unreadable_revision_fails(store: CountingStore, revision: int, error: RpcError) -> None:
     counts = store.counts(deltas=0)
-    store.begin_pass()
+    store.begin_batch()
     store.compact(5)
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
     with pytest.raises(RpcError) as caught:
         counts.total(store, *ALL, revision)
     assert caught.value is error
@@ -163,9 +163,9 @@ def test_counts_stay_exact_after_a_compaction(store: CountingStore) -> None:
     write(store, b"new")
     write(store, delete=b"new")
     write(store, b"other")
-    store.begin_pass()
+    store.begin_batch()
     store.compact(store.revision)
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
     while not store.compaction_step(1000):
         pass
     assert counts.total(store, *ALL, 0) == 101
@@ -186,9 +186,9 @@ def test_a_compacted_page_is_refused(store: CountingStore) -> None:
     counts = store.counts()
     counts.note_page(b"050", b"\0", 101, 50)
     write(store, b"new")
-    store.begin_pass()
+    store.begin_batch()
     store.compact(store.revision)
-    store.end_pass(store.applied_index + 1, 1)
+    store.end_batch(store.applied_index + 1, 1)
     with pytest.raises(RpcError) as caught:
         counts.total(store, b"050", b"\0", 101)
     assert caught.value == errors.COMPACTED
@@ -217,9 +217,9 @@ def test_counts_stay_exact_under_random_operations(store: CountingStore, seed: i
         if dice.random() < 0.05:
             write(store, delete=b"%03d" % dice.randrange(150), delete_end=b"%03d" % dice.randrange(150))
         if dice.random() < 0.05 and store.revision > store.compacted:
-            store.begin_pass()
+            store.begin_batch()
             store.compact(dice.randint(max(store.compacted, 0) + 1, store.revision))
-            store.end_pass(store.applied_index + 1, 1)
+            store.end_batch(store.applied_index + 1, 1)
             store.compaction_step(dice.randrange(1, 300))
         interval = dice.choice([ALL, (b"05", b"\0"), (b"%03d" % dice.randrange(150), b"%03d" % dice.randrange(150))])
         assert count(counts, store, *interval) == store.itself.count(*interval)

@@ -20,9 +20,9 @@ def store(tmp_path: Path) -> Iterator[Store]:
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
     for number in range(20):
-        store.begin_pass()
+        store.begin_batch()
         store.put(b"%02d" % number, b"v" * number, lease=number % 3)
-        store.end_pass(number + 1, 1)
+        store.end_batch(number + 1, 1)
     yield store
     backend.close()
 
@@ -41,9 +41,9 @@ def test_pages_cover_the_range_and_report_the_remaining_count(store: Store, limi
         page = answer(store, counts, key=key, range_end=b"\0", limit=limit, revision=21)
         assert page.count == 20 - len(found)
         found += page.kvs
-        store.begin_pass()
+        store.begin_batch()
         store.put(b"%02dnew" % len(found), b"")
-        store.end_pass(store.applied_index + 1, 1)
+        store.end_batch(store.applied_index + 1, 1)
         if not page.more:
             break
         key = page.kvs[-1].key + b"\0"

@@ -141,11 +141,11 @@ def test_both_paths_have_the_same_effects(bench: Bench, other_bench: Bench) -> N
         found = []
         for one, transaction in ((bench, usual), (other_bench, parse_transaction(request))):
             one.index += 1
-            one.store.begin_pass()
+            one.store.begin_batch()
             if step % 9 == 8:  # a put without a lease detaches the key
                 one.store.put(names[0], b"leased", 5)
             answer = one.applier.apply(requests.TXN, transaction)
-            found.append((answer, repr(one.store.end_pass(one.index, 1)), one.store.state))
+            found.append((answer, repr(one.store.end_batch(one.index, 1)), one.store.state))
         assert found[0] == found[1]
     assert list(bench.store.backend.scan(b"", b"\xff")) == list(other_bench.store.backend.scan(b"", b"\xff"))
 
