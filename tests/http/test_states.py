@@ -48,21 +48,21 @@ def test_the_rule_for_each_state_is_applied(state: int, kind: int) -> None:
     scope, code = states.RECEIVED[state][kind]
     if scope == "connection":
         with pytest.raises(Http2ConnectionError) as caught:
-            made.judge(kind, stream_id)
+            made.check_frame(kind, stream_id)
         assert caught.value.code == code
         assert states.NAMES[state] in str(caught.value)
     elif scope == "stream":
         with pytest.raises(Http2StreamError) as fault:
-            made.judge(kind, stream_id)
+            made.check_frame(kind, stream_id)
         assert (fault.value.stream_id, fault.value.code) == (stream_id, code)
     else:
-        assert made.judge(kind, stream_id) == (scope == "accept")
+        assert made.check_frame(kind, stream_id) == (scope == "accept")
 
 
 def test_skipped_stream_ids_are_distinguished_from_closed_ones() -> None:
     made = table(states.CLOSED)
     with pytest.raises(Http2ConnectionError, match="opened after"):
-        made.judge(HEADERS, 3)
+        made.check_frame(HEADERS, 3)
     with pytest.raises(Http2ConnectionError, match="closed"):
-        made.judge(HEADERS, 5)
+        made.check_frame(HEADERS, 5)
     assert made.state_of(2) == states.IDLE
