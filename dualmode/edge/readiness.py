@@ -7,7 +7,7 @@ from urllib.parse import parse_qs
 
 from dualmode.edge.mux import FixedRoute, is_grpc, plain, text_route
 from dualmode.http.interface import Fields, RequestHead
-from dualmode.http.routing import Link, Mux, PeerIdentity, Route, Sink
+from dualmode.http.routing import BodylessRoute, Link, Mux, PeerIdentity, Route, Sink
 
 _GRPC_CHECK: Final = b"/grpc.health.v1.Health/Check"
 _GRPC_HEAD: Final = Fields((b":status", b"200"), (b"content-type", b"application/grpc"))
@@ -58,14 +58,11 @@ class _ReadinessRoute:
         (self._failure if self._readiness.is_draining else self._route).refuse_body(link, stream_id, head, start)
 
 
-class _NotServingRoute:
+class _NotServingRoute(BodylessRoute):
     body_limit = 0
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.respond(stream_id, _GRPC_HEAD, _GRPC_NOT_SERVING, _GRPC_OK)
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        self.serve(link, stream_id, head, b"")
 
 
 def _failure_for(head: RequestHead) -> Route | None:

@@ -93,6 +93,14 @@ class Route(Protocol):
         """Respond to a request whose body exceeded `body_limit`. `start` is as in `BodyTooLarge`."""
 
 
+class BodylessRoute(Route):
+    """A base for routes that ignore or stream the request body, and so have no reason to refuse a large one."""
+
+    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
+        """Serve the request without its body."""
+        self.serve(link, stream_id, head, b"")
+
+
 class Mux(Protocol):
     """A router that finds a route for every request, if only one that responds with 404.
 

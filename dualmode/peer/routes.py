@@ -15,7 +15,7 @@ from dualmode.api import etcdserverpb, leasepb
 from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import PeerError, RpcError, UnknownMessageError
 from dualmode.http.interface import Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, Mux, Route, Sink
+from dualmode.http.routing import BodylessRoute, Link, Mux, Route, Sink
 from dualmode.peer import renewal_batches
 from dualmode.peer.codec import decode_message
 from dualmode.peer.data_dir_identity import MISMATCH
@@ -67,7 +67,7 @@ def peer_mux(transport: PeerTransport, service: PeerService, more: Mapping[str, 
     return builder.build()
 
 
-class StreamRoute:
+class StreamRoute(BodylessRoute):
     """The route on which a peer requests a stream of this member's messages."""
 
     body_limit = 0
@@ -114,10 +114,6 @@ class StreamRoute:
         )
         peer.attach(self._kind, attached)
         return _Detach(lambda: peer.detach(self._kind, attached))
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Serve the request without its body, which has no meaning here."""
-        self.serve(link, stream_id, head, b"")
 
 
 class _Detach:

@@ -17,7 +17,7 @@ import trio
 
 from dualmode.errors import DualmodeError, PeerError
 from dualmode.http.interface import STREAMED, Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, Sink
+from dualmode.http.routing import BodylessRoute, Link, Sink
 from dualmode.peer.codec import decode_message
 from dualmode.peer.identity_headers import response_fields
 from dualmode.peer.responses import JSON, REMOVED_BODY, check_sender, error, respond
@@ -37,7 +37,7 @@ class _UnusableError(Exception):
     """The database was received completely but cannot be used."""
 
 
-class SnapshotRoute:
+class SnapshotRoute(BodylessRoute):
     """The route of `POST /raft/snapshot`."""
 
     body_limit = STREAMED
@@ -51,9 +51,6 @@ class SnapshotRoute:
         incoming = _IncomingSnapshot(self._transport, link, stream_id)
         link.spawn(incoming.run)
         return incoming
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Do nothing. This is never called, because the body is streamed."""
 
 
 class _IncomingSnapshot:

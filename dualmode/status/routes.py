@@ -13,7 +13,7 @@ from typing import Any
 
 from dualmode.errors import RpcError
 from dualmode.http.interface import RequestHead
-from dualmode.http.routing import Link, PeerIdentity, Route, Sink
+from dualmode.http.routing import BodylessRoute, Link, PeerIdentity, Route, Sink
 from dualmode.rpc.calls import Metadata
 from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.gateway.responses import refuse
@@ -26,7 +26,7 @@ _GET = (b"GET",)
 _ANY_READ = (b"GET", b"HEAD")
 
 
-class PageRoute:
+class PageRoute(BodylessRoute):
     """A route whose response is computed immediately. Other HTTP methods than `methods` get status 405."""
 
     body_limit = 0
@@ -40,12 +40,8 @@ class PageRoute:
         link.respond(stream_id, response.head, response.body)  # the engine omits the body for HEAD
         return None
 
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Serve the request, ignoring its body."""
-        self.serve(link, stream_id, head, b"")
 
-
-class AwaitedPageRoute:
+class AwaitedPageRoute(BodylessRoute):
     """A route whose response is computed in a task, because it queries the store or the cluster."""
 
     body_limit = 0
@@ -66,10 +62,6 @@ class AwaitedPageRoute:
             refused = not_allowed(*self._methods)
             link.respond(stream_id, refused.head, refused.body)
         return None
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Serve the request, ignoring its body."""
-        self.serve(link, stream_id, head, b"")
 
 
 class StatusRoutes:
@@ -141,7 +133,7 @@ class PageCall:
     peer: PeerIdentity
 
 
-class CallerPageRoute:
+class CallerPageRoute(BodylessRoute):
     """A GET route that returns JSON. `check` raises RpcError if the caller may not read it."""
 
     body_limit = 0
@@ -167,7 +159,3 @@ class CallerPageRoute:
         else:
             link.spawn(respond)
         return None
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Serve the request, ignoring its body."""
-        self.serve(link, stream_id, head, b"")

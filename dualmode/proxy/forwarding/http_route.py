@@ -21,7 +21,7 @@ from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
 from dualmode.errors import DEADLINE_EXCEEDED, HTTP_STATUS, REQUEST_CANCELED, Code, PeerError, RpcError, reason_of
 from dualmode.http.interface import STREAMED, RequestHead
-from dualmode.http.routing import Link, Sink
+from dualmode.http.routing import BodylessRoute, Link, Sink
 from dualmode.proxy.endpoints.connecting import HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.health_checks import health
@@ -49,7 +49,7 @@ _log = log.get("proxy")
 _NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout, PeerError)
 
 
-class HttpForwardRoute:
+class HttpForwardRoute(BodylessRoute):
     """The route of all forwarded requests other than gRPC."""
 
     body_limit = STREAMED
@@ -65,9 +65,6 @@ class HttpForwardRoute:
         exchange = Exchange(link, stream_id, head)
         link.spawn(self._admit, exchange)
         return exchange
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Do nothing; this route has no body limit."""
 
     async def _admit(self, exchange: Exchange) -> None:
         client = id(exchange.link.peer)

@@ -17,7 +17,7 @@ from dualmode.api.methods import READING
 from dualmode.edge.mux import is_grpc, plain
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields, RequestHead
-from dualmode.http.routing import Link, PeerIdentity, Route, Sink
+from dualmode.http.routing import BodylessRoute, Link, PeerIdentity, Route, Sink
 from dualmode.proxy.forwarding.buffered_body import parsed_body, pass_on
 from dualmode.proxy.forwarding.operation_limit import check_operations, most_operations
 from dualmode.rpc.gateway.json_decode import check_value_count, decode
@@ -91,7 +91,7 @@ class ReadOnlyGuard:
         return self._http
 
 
-class RefusingRoute:
+class RefusingRoute(BodylessRoute):
     """A route that refuses every request. Plain HTTP gets status 501, as from etcd's read-only proxy."""
 
     body_limit = 0
@@ -105,10 +105,6 @@ class RefusingRoute:
         else:
             link.respond(stream_id, Fields((b":status", b"501"), (b"content-length", b"0")), b"")
         return None
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Refuse the request as read-only, whatever the size of its body."""
-        self.serve(link, stream_id, head, b"")
 
 
 class _InspectingRoute:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from dualmode.http.interface import RequestHead
-from dualmode.http.routing import Link, Route
+from dualmode.http.routing import BodylessRoute, Link, Route
 from dualmode.rpc.calls import Kind
 from dualmode.rpc.gateway.json_paths import with_aliases
 from dualmode.rpc.gateway.responses import NOT_FOUND, refuse
@@ -41,14 +41,10 @@ def upgraded(route: Route) -> Route | None:
     return WebSocketRoute(route)
 
 
-class JsonNotFoundRoute:
+class JsonNotFoundRoute(BodylessRoute):
     """The route for unknown paths under the gateway's prefixes, which responds with a JSON 404."""
 
     body_limit = 0
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        refuse(link, stream_id, NOT_FOUND)
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Respond with 404, ignoring the request body."""
         refuse(link, stream_id, NOT_FOUND)
