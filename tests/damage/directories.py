@@ -13,7 +13,7 @@ from random import Random
 from typing import Any, Final
 
 from dualmode.storage.bbolt.files import open_mapped
-from tests.formats.facts import Asker, all_facts
+from tests.formats.facts import MemberConnection, all_facts
 from tests.formats.make import fill, fill_more
 from tests.interop.clusters.cluster import Cluster
 from tests.interop.processes import ServerProcess, free_port, is_http_ok
@@ -54,14 +54,14 @@ def copy_sparse(source: Path, target: Path) -> None:
     subprocess.run(["cp", "-a", "--sparse=always", source, target], check=True)
 
 
-def read_facts(asker: Asker) -> dict[str, Any]:
+def read_facts(connection: MemberConnection) -> dict[str, Any]:
     """Return the member's keys, history hash, leases, users and members."""
-    return all_facts(asker, [])
+    return all_facts(connection, [])
 
 
-def backup_digest(asker: Asker, file: Path) -> str:
+def backup_digest(connection: MemberConnection, file: Path) -> str:
     """Save a snapshot to `file` and return a digest of its records and leases."""
-    file.write_bytes(asker.snapshot())
+    file.write_bytes(connection.snapshot())
     digest = hashlib.sha256()
     with open_mapped(file) as mapped:
         mapped.check_hash()
@@ -73,16 +73,16 @@ def backup_digest(asker: Asker, file: Path) -> str:
 
 def _fresh(data_dir: Path) -> None:
     member = Member(data_dir)
-    with member.process, Asker(member.target) as asker:
-        fill(asker)
+    with member.process, MemberConnection(member.target) as connection:
+        fill(connection)
 
 
 def _restored(data_dir: Path) -> None:
     member, file = Member(data_dir.with_name("original")), data_dir.with_name("backup.db")
-    with member.process, Asker(member.target) as asker:
-        fill(asker)
-        _write(asker, "restored", 200)
-        file.write_bytes(asker.snapshot())
+    with member.process, MemberConnection(member.target) as connection:
+        fill(connection)
+        _write(connection, "restored", 200)
+        file.write_bytes(connection.snapshot())
     restore = [*DUALMODE, "ctl", "snapshot", "restore", str(file), f"--data-dir={data_dir}"]
     subprocess.run(restore, check=True, capture_output=True, timeout=120)
 
@@ -96,9 +96,9 @@ def _caught_up(data_dir: Path) -> None:
     """Create a member that received its store as a snapshot from a leader, which has since left the cluster."""
     with Cluster(data_dir.parent, _FLAGS) as cluster:
         cluster.start_new({"leader": "dualmode"})
-        with Asker(cluster.members["leader"].target) as asker:
-            fill(asker)
-            fill_more(asker, 100)
+        with MemberConnection(cluster.members["leader"].target) as connection:
+            fill(connection)
+            fill_more(connection, 100)
         cluster.add("m", "dualmode", learner=True)
         cluster.promote("m")
         cluster.move_leader("m")
@@ -116,18 +116,18 @@ ORIGINS: Final[dict[str, Callable[[Path], None]]] = {
 }
 
 
-def _write(asker: Asker, prefix: str, count: int) -> None:
+def _write(connection: MemberConnection, prefix: str, count: int) -> None:
     """Put keys with incompressible values, some of them large enough for blob files."""
     random = Random(prefix)
     for number in range(count):
         value = random.randbytes(20_000 if number % 25 == 0 else 300)
-        asker.ask("KV", "Put", key=f"{prefix}/{number}".encode(), value=value)
+        connection.call("KV", "Put", key=f"{prefix}/{number}".encode(), value=value)
 
 
-def _fill_segment(asker: Asker) -> None:
+def _fill_segment(connection: MemberConnection) -> None:
     """Make the log continue in a second segment, without enlarging the store."""
     for _ in range(5):
-        asker.ask("KV", "DeleteRange", key=b"x" * 1_000_000)
+        connection.call("KV", "DeleteRange", key=b"x" * 1_000_000)
 
 
 def build(origin: str, work: Path) -> list[Base]:
@@ -138,15 +138,15 @@ def build(origin: str, work: Path) -> list[Base]:
     bases = []
     for ending in ("killed", "stopped"):
         member = Member(data_dir)
-        with member.process, Asker(member.target) as asker:
+        with member.process, MemberConnection(member.target) as connection:
             # A restored member that was killed early still has the log from index 1, which makes an empty store look
             # plausible. The other directories get several log snapshots and segments.
             is_young = (origin, ending) == ("restored", "killed")
-            _write(asker, ending, 10 if is_young else 100)
+            _write(connection, ending, 10 if is_young else 100)
             if not is_young:
-                _fill_segment(asker)
-                _write(asker, f"{ending}-last", 15)
-            facts, digest = read_facts(asker), backup_digest(asker, work / origin / "backup.db")
+                _fill_segment(connection)
+                _write(connection, f"{ending}-last", 15)
+            facts, digest = read_facts(connection), backup_digest(connection, work / origin / "backup.db")
             if ending == "killed":
                 member.process.kill()
         copy_sparse(data_dir, work / origin / ending)

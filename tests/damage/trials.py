@@ -16,7 +16,7 @@ import grpc
 
 from dualmode.storage.failures import CORRUPTION_MARKER
 from tests.damage.directories import Base, Member, backup_digest, copy_sparse, read_facts
-from tests.formats.facts import Asker
+from tests.formats.facts import MemberConnection
 from tests.interop.clusters.cluster import eventually
 from tests.interop.processes import ServerFailedError
 
@@ -124,11 +124,11 @@ def _start_and_read(base: Base, data_dir: Path, name: str) -> str:
         if _markers(data_dir) == markers and not before.items() <= _data_files(data_dir).items():
             raise ViolationError(f"a refused start changed data files: {log}") from None
         return REFUSED
-    with member.process, Asker(member.target) as asker:
+    with member.process, MemberConnection(member.target) as connection:
         has_failed = False
         for what, read, expected in (
-            ("data", lambda: read_facts(asker), base.facts),
-            ("backup", lambda: backup_digest(asker, data_dir.with_name("backup.db")), base.backup_digest),
+            ("data", lambda: read_facts(connection), base.facts),
+            ("backup", lambda: backup_digest(connection, data_dir.with_name("backup.db")), base.backup_digest),
         ):
             try:
                 if read() != expected:

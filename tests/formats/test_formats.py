@@ -22,14 +22,14 @@ import pytest
 from dualmode.storage.backend import Backend
 from dualmode.storage.migration import FORMAT, STATE_ROW
 from dualmode.storage.rocksdb import open_families
-from tests.formats.facts import ROOT, Asker, all_facts
+from tests.formats.facts import ROOT, MemberConnection, all_facts
 from tests.interop.processes import ServerProcess, free_port, is_http_ok
 from tests.interop.servers import DUALMODE
 from tests.storage.killed_migration import STEPS
 
-FOLDER = Path(__file__).parent
+ARCHIVES = Path(__file__).parent
 #: The directories of single-member clusters.
-ALONE = [
+SINGLE_MEMBER = [
     *("format1/closed", "format1/killed", "format1/log-snapshots"),
     *("format2/closed", "format2/killed"),
     *("format3/closed", "format3/killed", "format3/upgraded"),
@@ -38,27 +38,27 @@ ALONE = [
 pytestmark = pytest.mark.interop
 
 
-def recorded(name: str) -> dict[str, Any]:
+def recorded_facts(name: str) -> dict[str, Any]:
     """Return the facts that the writing release reported for a directory."""
-    facts: dict[str, Any] = json.loads((FOLDER / f"{name}.json").read_text())
+    facts: dict[str, Any] = json.loads((ARCHIVES / f"{name}.json").read_text())
     return facts
 
 
-def past(facts: dict[str, Any]) -> list[int]:
+def covered_revisions(facts: dict[str, Any]) -> list[int]:
     """Return the past revisions that the facts cover."""
     return [int(revision) for revision in facts["past"]]
 
 
-def as_recorded(facts: dict[str, Any]) -> Any:
+def as_json(facts: dict[str, Any]) -> Any:
     """Return `facts` as JSON would store them, with lists for tuples."""
     return json.loads(json.dumps(facts))
 
 
-def launched(name: str, work: Path, probe: Callable[[int, ServerProcess], bool], *flags: str) -> Any:
+def unstarted_member(name: str, work: Path, probe: Callable[[int, ServerProcess], bool], *flags: str) -> Any:
     """Return an unstarted member on a copy of the directory, and its client port. `probe` tests readiness."""
-    data_dir, expected = work / name, recorded(name)
+    data_dir, expected = work / name, recorded_facts(name)
     work.mkdir(exist_ok=True)
-    with tarfile.open(FOLDER / f"{name}.tar.xz") as archive:
+    with tarfile.open(ARCHIVES / f"{name}.tar.xz") as archive:
         archive.extractall(data_dir, filter="data")
     own_name = next(member[1] for member in expected["members"] if member[0] == expected["member"])
     port, peer_url = free_port(), f"http://127.0.0.1:{free_port()}"
@@ -71,11 +71,11 @@ def launched(name: str, work: Path, probe: Callable[[int, ServerProcess], bool],
 
 
 @contextmanager
-def opened(name: str, work: Path, *flags: str) -> Iterator[Asker]:
+def running_member(name: str, work: Path, *flags: str) -> Iterator[MemberConnection]:
     """Run a member on a copy of the directory, and yield a connection to it."""
-    process, port = launched(name, work, lambda port, _: is_http_ok("127.0.0.1", port, "/version"), *flags)
-    with process, Asker(f"127.0.0.1:{port}") as asker:
-        yield asker
+    process, port = unstarted_member(name, work, lambda port, _: is_http_ok("127.0.0.1", port, "/version"), *flags)
+    with process, MemberConnection(f"127.0.0.1:{port}") as connection:
+        yield connection
 
 
 def has_tried_to_lead(port: int, process: ServerProcess) -> bool:
@@ -84,35 +84,35 @@ def has_tried_to_lead(port: int, process: ServerProcess) -> bool:
     return "became leader" in text or text.count("is starting a new election") > 1
 
 
-def leads_alone(name: str, work: Path) -> bool:
+def elects_itself(name: str, work: Path) -> bool:
     """Return whether a member of a larger cluster elects itself without the others."""
-    process, _ = launched(name, work, has_tried_to_lead)
+    process, _ = unstarted_member(name, work, has_tried_to_lead)
     with process:
         return "became leader" in process.log_path.read_text()
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ALONE)
+@pytest.mark.parametrize("name", SINGLE_MEMBER)
 def test_a_single_member_keeps_all_its_data(name: str, tmp_path: Path) -> None:
-    expected = recorded(name)
-    with opened(name, tmp_path) as asker:
+    expected = recorded_facts(name)
+    with running_member(name, tmp_path) as connection:
         if expected["users"]:
-            asker.log_in(*ROOT)
-        assert as_recorded(all_facts(asker, past(expected))) == expected
+            connection.log_in(*ROOT)
+        assert as_json(all_facts(connection, covered_revisions(expected))) == expected
         if expected["users"]:
-            asker.log_in("alice", "in wonderland")
-            assert asker.ask("KV", "Range", key=b"key/00").kvs[0].value == b"2 of 0"
+            connection.log_in("alice", "in wonderland")
+            assert connection.call("KV", "Range", key=b"key/00").kvs[0].value == b"2 of 0"
             with pytest.raises(grpc.RpcError, match="permission denied"):
-                asker.ask("KV", "Range", key=b"leased/0")
+                connection.call("KV", "Range", key=b"leased/0")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["format1/of-three", "format2/of-three", "format3/of-three"])
 def test_one_of_three_members_keeps_all_its_data(name: str, tmp_path: Path) -> None:
-    expected = recorded(name)
-    assert not leads_alone(name, tmp_path / "alone")
-    with opened(name, tmp_path / "forced", "--force-new-cluster") as asker:
-        found = as_recorded(all_facts(asker, past(expected)))
+    expected = recorded_facts(name)
+    assert not elects_itself(name, tmp_path / "alone")
+    with running_member(name, tmp_path / "forced", "--force-new-cluster") as connection:
+        found = as_json(all_facts(connection, covered_revisions(expected)))
     assert [one[0] for one in found.pop("members")] == [expected["member"]]
     assert found == {name: expected[name] for name in found}
 
@@ -122,7 +122,7 @@ def test_one_of_three_members_keeps_all_its_data(name: str, tmp_path: Path) -> N
 @pytest.mark.parametrize("name", ["format1/closed", "format2/closed", "format3/upgraded"])
 def test_a_migration_that_is_killed_at_any_step_starts_over(name: str, tmp_path: Path) -> None:
     """The last copy is migrated without interruption, which the tests above have shown to be complete."""
-    with tarfile.open(FOLDER / f"{name}.tar.xz") as archive:
+    with tarfile.open(ARCHIVES / f"{name}.tar.xz") as archive:
         archive.extractall(tmp_path, [one for one in archive if "/store" in one.name], filter="data")
     copies = [shutil.copytree(tmp_path / "member" / "store", tmp_path / str(step)) for step in range(STEPS)]
     command = [sys.executable, "-m", "tests.storage.killed_migration", *copies]
@@ -149,11 +149,11 @@ def all_rows(directory: Path) -> list[tuple[bytes, bytes]]:
 
 @pytest.mark.slow
 def test_a_member_starts_with_a_log_snapshot_that_has_no_wal_record(tmp_path: Path) -> None:
-    expected = recorded("format1/damaged-no-record")
-    with opened("format1/damaged-no-record", tmp_path) as asker:
-        assert as_recorded(all_facts(asker, past(expected))) == expected
+    expected = recorded_facts("format1/damaged-no-record")
+    with running_member("format1/damaged-no-record", tmp_path) as connection:
+        assert as_json(all_facts(connection, covered_revisions(expected))) == expected
 
 
 @pytest.mark.slow
 def test_a_member_whose_log_snapshot_lacks_its_peers_does_not_elect_itself(tmp_path: Path) -> None:
-    assert not leads_alone("format1/damaged-no-members", tmp_path)
+    assert not elects_itself("format1/damaged-no-members", tmp_path)

@@ -24,7 +24,7 @@ from typing import Any, Final
 import click
 import grpc
 
-from tests.formats.facts import Asker
+from tests.formats.facts import MemberConnection
 from tests.interop.clusters import cluster as clusters
 from tests.interop.forked import ForkedProcess
 from tests.interop.processes import free_port, is_http_ok
@@ -119,26 +119,26 @@ class Client(threading.Thread):
 
     def run(self) -> None:
         while not self.is_over.is_set():
-            with Asker(self._draw.choice(self._targets), timeout_seconds=2.0) as asker:
+            with MemberConnection(self._draw.choice(self._targets), timeout_seconds=2.0) as connection:
                 try:
                     while not self.is_over.wait(PAUSE_SECONDS):
-                        self._write(asker)
+                        self._write(connection)
                 except grpc.RpcError:
                     self.is_over.wait(0.02)
 
-    def _write(self, asker: Asker) -> None:
+    def _write(self, connection: MemberConnection) -> None:
         ledger = self._ledger
         if len(ledger.kept) > 50 and self._draw.random() < 0.3:
             number = self._draw.choice(list(ledger.kept))
             del ledger.kept[number]
             ledger.unsure.add(number)
-            asker.ask("KV", "DeleteRange", key=ledger.key(number))
+            connection.call("KV", "DeleteRange", key=ledger.key(number))
         else:
             number = ledger.next_number
             ledger.next_number += 1
             ledger.unsure.add(number)
             value = b"x" * self._draw.choice((1, 100, 2000))
-            ledger.kept[number] = asker.ask("KV", "Put", key=ledger.key(number), value=value).header.revision
+            ledger.kept[number] = connection.call("KV", "Put", key=ledger.key(number), value=value).header.revision
         ledger.unsure.discard(number)
         ledger.acknowledged += 1
 
@@ -199,15 +199,17 @@ class Crashes:
     def grow(self) -> None:
         """Add a member as a learner and promote it."""
         member = self._made[len(self.members)]
-        with Asker(self.members[0].target) as asker:
-            added = partial(_done, asker, "MemberAdd", "already exists", peerURLs=[member.peer_url], isLearner=True)
+        with MemberConnection(self.members[0].target) as connection:
+            added = partial(
+                _done, connection, "MemberAdd", "already exists", peerURLs=[member.peer_url], isLearner=True
+            )
             eventually(added, f"{member.name} is added")
             initial = ",".join(f"{one.name}={one.peer_url}" for one in [*self.members, member])
             member.start(self._snapshot_count(), initial)
             eventually(member.serves, f"{member.name} serves")
-            listed = asker.ask("Cluster", "MemberList").members
+            listed = connection.call("Cluster", "MemberList").members
             learner = next(one.ID for one in listed if member.peer_url in one.peerURLs)
-            promoted = partial(_done, asker, "MemberPromote", "can only promote a learner member", ID=learner)
+            promoted = partial(_done, connection, "MemberPromote", "can only promote a learner member", ID=learner)
             eventually(promoted, f"{member.name} is promoted")
         self.members.append(member)
         self.counts["members added"] += 1
@@ -216,12 +218,14 @@ class Crashes:
 
     def check(self) -> None:
         """Raise AssertionError if the members differ or an acknowledged write is missing."""
-        with Asker(self.members[0].target) as asker:
-            revision = eventually(lambda: _revision(asker), "the cluster responds")
+        with MemberConnection(self.members[0].target) as connection:
+            revision = eventually(lambda: _revision(connection), "the cluster responds")
         found: dict[str, Any] = {}
         for member in self.members:
-            with Asker(member.target) as asker:
-                found[member.name] = eventually(lambda asker=asker: _state(asker, revision), "a member catches up")
+            with MemberConnection(member.target) as connection:
+                found[member.name] = eventually(
+                    lambda connection=connection: _state(connection, revision), "a member catches up"
+                )
         first, *others = found.values()
         assert all(other == first for other in others), f"members differ: {[one[0] for one in found.values()]}"
         for ledger in self._ledgers:
@@ -243,33 +247,33 @@ class Crashes:
                 member.kill()
 
 
-def _done(asker: Asker, change: str, done_before: str, **fields: Any) -> bool:
+def _done(connection: MemberConnection, change: str, done_before: str, **fields: Any) -> bool:
     """Request a membership change and return whether it has been made.
 
     The error `done_before` means that an earlier attempt succeeded but its response was lost.
     """
     try:
-        asker.ask("Cluster", change, **fields)
+        connection.call("Cluster", change, **fields)
     except grpc.RpcError as error:
         return str(error.details()).endswith(done_before)
     return True
 
 
-def _revision(asker: Asker) -> int:
+def _revision(connection: MemberConnection) -> int:
     """Return the revision from a linearizable read, or 0 if the read fails."""
     try:
-        return int(asker.ask("KV", "Range", key=b"x").header.revision)
+        return int(connection.call("KV", "Range", key=b"x").header.revision)
     except grpc.RpcError:
         return 0
 
 
-def _state(asker: Asker, revision: int) -> tuple[int, dict[bytes, int]] | None:
+def _state(connection: MemberConnection, revision: int) -> tuple[int, dict[bytes, int]] | None:
     """Return the member's hash and its keys' mod revisions at `revision`, or None if it has not caught up."""
     try:
-        rows = asker.ask(
+        rows = connection.call(
             "KV", "Range", key=b"\0", range_end=b"\0", revision=revision, serializable=True, keys_only=True
         )
-        answer = asker.ask("Maintenance", "HashKV", revision=revision)
+        answer = connection.call("Maintenance", "HashKV", revision=revision)
     except grpc.RpcError:
         return None
     return answer.hash, {kv.key: kv.mod_revision for kv in rows.kvs}
