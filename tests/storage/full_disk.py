@@ -11,7 +11,7 @@ from dualmode.storage.backend import Backend
 _NO_SPACE = "IO error: No space left on device: While appending to file"
 
 
-class _Stopped:
+class _UnwritableDatabase:
     """A database that can be read but not written."""
 
     def __init__(self, database: Any) -> None:
@@ -37,11 +37,11 @@ class _Stopped:
 
 
 @contextmanager
-def full_disk(backend: Backend) -> Iterator[_Stopped]:
+def full_disk(backend: Backend) -> Iterator[_UnwritableDatabase]:
     """Make the backend refuse writes for the duration of the block."""
     database = backend._database
-    stopped = backend._database = backend.flushing._database = _Stopped(database)
+    unwritable = backend._database = backend.flushing._database = _UnwritableDatabase(database)
     try:
-        yield stopped
+        yield unwritable
     finally:
         backend._database = backend.flushing._database = database

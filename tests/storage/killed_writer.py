@@ -14,27 +14,27 @@ from dualmode.storage import memtable_flushing
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 
-SMALL_MEMORY_BYTES = 256 * 1024
+MEMTABLE_BYTES = 256 * 1024
 
 
-def main(directory: Path, dice: Random) -> None:
-    memtable_flushing.STORE_MEMTABLE_BYTES = SMALL_MEMORY_BYTES  # type: ignore[attr-defined, misc]
-    memtable_flushing.STORE_CHECK_BYTES = SMALL_MEMORY_BYTES // 4  # type: ignore[misc]
+def main(directory: Path, rng: Random) -> None:
+    memtable_flushing.STORE_MEMTABLE_BYTES = MEMTABLE_BYTES  # type: ignore[attr-defined, misc]
+    memtable_flushing.STORE_CHECK_BYTES = MEMTABLE_BYTES // 4  # type: ignore[misc]
     store = Store(Backend.open(directory))
-    threading.Thread(target=flush_again_and_again, args=(store.backend,), daemon=True).start()
-    print("begun", flush=True)
+    threading.Thread(target=flush_forever, args=(store.backend,), daemon=True).start()
+    print("started", flush=True)
     while True:
         store.begin_batch()
-        if dice.random() < 0.1:
-            store.delete_range(b"%03d" % dice.randrange(300))
-        store.put_all([(b"%03d" % key, dice.randbytes(100)) for key in dice.sample(range(300), 20)])
-        if dice.random() < 0.01 and store.revision - 500 > store.compacted:
+        if rng.random() < 0.1:
+            store.delete_range(b"%03d" % rng.randrange(300))
+        store.put_all([(b"%03d" % key, rng.randbytes(100)) for key in rng.sample(range(300), 20)])
+        if rng.random() < 0.01 and store.revision - 500 > store.compacted:
             store.compact(store.revision - 500)
         store.end_batch(store.applied_index + 1, 1)
         store.compaction_step(100)
 
 
-def flush_again_and_again(backend: Backend) -> None:
+def flush_forever(backend: Backend) -> None:
     while True:
         backend.flush()
 

@@ -43,7 +43,7 @@ def main(disk: Path) -> None:
     while not backend.flushing.can_write:
         with contextlib.suppress(NoSpaceError):
             backend.flush()  # as the log compactor does repeatedly
-        assert time.monotonic() < deadline, "the store does not go on, though there is room"
+        assert time.monotonic() < deadline, "the store did not recover after disk space was freed"
         time.sleep(0.1)
     write(backend, b"after")
     backend.close()

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-_ALONE = ("unshare", "--map-root-user", "--mount")
+_UNSHARE = ("unshare", "--map-root-user", "--mount")
 
 
-def run_with_own_mounts(module: str, folder: Path) -> None:
+def run_with_own_mounts(module: str, directory: Path) -> None:
     """Run the module, or skip the test if unprivileged namespaces are not available."""
     if (
-        shutil.which(_ALONE[0]) is None
-        or subprocess.run([*_ALONE, "true"], check=False, capture_output=True).returncode
+        shutil.which(_UNSHARE[0]) is None
+        or subprocess.run([*_UNSHARE, "true"], check=False, capture_output=True).returncode
     ):
-        pytest.skip("this machine gives nobody a disk in memory: it needs `unshare --map-root-user --mount`")
-    program = [*_ALONE, sys.executable, "-m", module, folder]
-    ended = subprocess.run(program, capture_output=True, text=True, check=False)
-    assert ended.returncode == 0, ended.stderr[-5000:]
+        pytest.skip("mounting an in-memory disk needs `unshare --map-root-user --mount`")
+    command = [*_UNSHARE, sys.executable, "-m", module, directory]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr[-5000:]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -26,14 +25,7 @@ from tests.storage.own_mounts import run_with_own_mounts
 KEYS = st.binary(max_size=3).map(lambda key: b"K" + key)
 
 
-@pytest.fixture
-def backend(tmp_path: Path) -> Iterator[Backend]:
-    backend = Backend.open(tmp_path / "store")
-    yield backend
-    backend.close()
-
-
-def fill(backend: Backend, rows: dict[bytes, bytes]) -> None:
+def put_rows(backend: Backend, rows: dict[bytes, bytes]) -> None:
     batch = backend.new_batch()
     for key, value in rows.items():
         batch.put(key, value)
@@ -48,7 +40,7 @@ def test_scans_are_slices_of_the_sorted_rows(
     batch = backend.new_batch()
     batch.delete_range(b"K", b"L")
     backend.write(batch)
-    fill(backend, rows)
+    put_rows(backend, rows)
     expected = sorted((key, value) for key, value in rows.items() if low <= key < high)
     assert list(backend.scan(low, high)) == expected
     assert list(backend.keys(low, high)) == [key for key, _ in expected]
@@ -80,11 +72,11 @@ def test_a_batch_is_applied_in_order(backend: Backend) -> None:
 
 def test_a_view_does_not_see_later_writes(backend: Backend) -> None:
     before = {b"%04d" % number: b"old" for number in range(700)}
-    fill(backend, before)
+    put_rows(backend, before)
     view = backend.view()
     scan = view.scan(b"", b"R")
     assert next(scan) == (b"0000", b"old")
-    fill(backend, {b"%04d" % number: b"new" for number in range(300, 900)})
+    put_rows(backend, {b"%04d" % number: b"new" for number in range(300, 900)})
     batch = backend.new_batch()
     batch.delete_range(b"0001", b"0300")
     backend.write(batch)
@@ -103,15 +95,15 @@ def test_a_view_does_not_see_later_writes(backend: Backend) -> None:
 def test_a_view_is_read_in_chunks(backend: Backend) -> None:
     """Chunks are limited by rows or bytes, and other reads are allowed between them."""
     content = {b"%02d" % number: bytes(number) for number in range(20)}
-    fill(backend, content)
+    put_rows(backend, content)
     view = backend.view()
     found: list[tuple[bytes, bytes]] = []
     sizes = []
     low = b"00"
-    while piece := view.rows(low, b"15", limit=4, limit_bytes=20):
-        found += piece
-        sizes.append(len(piece))
-        low = piece[-1][0] + b"\x00"
+    while chunk := view.rows(low, b"15", limit=4, limit_bytes=20):
+        found += chunk
+        sizes.append(len(chunk))
+        low = chunk[-1][0] + b"\x00"
         if len(sizes) % 2:
             assert view.get(b"18") == bytes(18)
     assert found == list(content.items())[:15]
@@ -120,7 +112,7 @@ def test_a_view_is_read_in_chunks(backend: Backend) -> None:
 
 
 def test_a_view_is_read_in_another_thread(backend: Backend) -> None:
-    fill(backend, {b"A": b"1"})
+    put_rows(backend, {b"A": b"1"})
     with ThreadPoolExecutor(1) as pool:
         view = backend.view()
         assert pool.submit(lambda: list(view.scan(b"", b"R"))).result() == [(b"A", b"1")]
@@ -129,7 +121,7 @@ def test_a_view_is_read_in_another_thread(backend: Backend) -> None:
 
 def test_rows_are_durable_after_a_close_or_a_flush(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
-    fill(backend, {b"a": b"1"})
+    put_rows(backend, {b"a": b"1"})
     assert backend.size_bytes() > 0
     backend.flush()
     backend.compact(b"", b"\xff")
@@ -137,7 +129,7 @@ def test_rows_are_durable_after_a_close_or_a_flush(tmp_path: Path) -> None:
     reader = Backend.open(tmp_path / "store", read_only=True)
     assert reader.get(b"a") == b"1"
     with pytest.raises(StorageError, match="cannot write"):
-        fill(reader, {b"b": b"1"})
+        put_rows(reader, {b"b": b"1"})
     reader.close()
 
 
@@ -168,10 +160,10 @@ def largest_table(directory: Path) -> Path:
     return max(directory.glob("*.sst"), key=lambda path: path.stat().st_size)
 
 
-def damaged(directory: Path) -> Backend:
+def open_damaged_store(directory: Path) -> Backend:
     """Create a store of 3,000 rows and overwrite some bytes in the middle of its only table file."""
     backend = Backend.open(directory)
-    fill(backend, {b"%06d" % number: b"%06d" % number * 30 for number in range(3000)})
+    put_rows(backend, {b"%06d" % number: b"%06d" % number * 30 for number in range(3000)})
     backend.flush()
     backend.close()
     table = largest_table(directory)
@@ -182,7 +174,7 @@ def damaged(directory: Path) -> Backend:
 
 
 def test_a_damaged_block_is_an_error_and_never_a_partial_result(tmp_path: Path) -> None:
-    backend = damaged(tmp_path / "store")
+    backend = open_damaged_store(tmp_path / "store")
     low, high = b"", b"R"
     view = backend.view()
     for read in (
@@ -209,7 +201,7 @@ def test_a_damaged_block_is_an_error_and_never_a_partial_result(tmp_path: Path) 
 
 
 def test_corruption_that_a_reader_finds_reaches_the_owner_of_the_store(tmp_path: Path) -> None:
-    backend = damaged(tmp_path / "store")
+    backend = open_damaged_store(tmp_path / "store")
     assert backend.has_recovered
     with ThreadPoolExecutor(1) as pool:
         assert pool.submit(backend.view().rows, b"", b"R").exception()
@@ -219,16 +211,16 @@ def test_corruption_that_a_reader_finds_reaches_the_owner_of_the_store(tmp_path:
 
 
 def test_corruption_that_a_compaction_finds_is_not_a_full_disk(tmp_path: Path) -> None:
-    backend = damaged(tmp_path / "store")
-    for ask in (lambda: backend.compact(b"", b"R"), lambda: backend.has_recovered, backend.flush):
+    backend = open_damaged_store(tmp_path / "store")
+    for operation in (lambda: backend.compact(b"", b"R"), lambda: backend.has_recovered, backend.flush):
         with pytest.raises(CorruptionError, match=largest_table(tmp_path / "store").name):
-            ask()
+            operation()
     with suppress(CorruptionError):
         backend.close()
 
 
 def test_no_store_is_created_over_the_table_files_of_another(tmp_path: Path) -> None:
-    damaged(tmp_path / "store").close()
+    open_damaged_store(tmp_path / "store").close()
     (tmp_path / "store" / "CURRENT").unlink()
     before = sorted(os.listdir(tmp_path / "store"))
     with pytest.raises(CorruptionError, match="CURRENT: the file is missing"):
@@ -238,7 +230,7 @@ def test_no_store_is_created_over_the_table_files_of_another(tmp_path: Path) -> 
 
 def test_a_missing_blob_file_is_detected_immediately(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
-    fill(backend, {b"R1": bytes(20_000)})
+    put_rows(backend, {b"R1": bytes(20_000)})
     backend.close()
     next((tmp_path / "store").glob("*.blob")).unlink()
     with pytest.raises(CorruptionError, match="blob files hold 0 of"):
@@ -250,7 +242,7 @@ def test_a_missing_blob_file_is_detected_immediately(tmp_path: Path) -> None:
 
 def test_compacting_reclaims_blob_files_that_hold_one_live_value(backend: Backend) -> None:
     for number in range(8):
-        fill(backend, {b"R%d-live" % number: os.urandom(20_000), b"R%d-dead" % number: os.urandom(500_000)})
+        put_rows(backend, {b"R%d-live" % number: os.urandom(20_000), b"R%d-dead" % number: os.urandom(500_000)})
         backend.flush()
     batch = backend.new_batch()
     for number in range(8):
@@ -265,7 +257,7 @@ def test_compacting_reclaims_blob_files_that_hold_one_live_value(backend: Backen
 def test_a_store_of_many_files_keeps_few_of_them_open(backend: Backend) -> None:
     before = open_descriptor_count()
     for number in range(100):
-        fill(backend, {b"R%03d" % number: bytes(20_000)})
+        put_rows(backend, {b"R%03d" % number: bytes(20_000)})
         backend.flush()
     assert len(backend.rows(b"R", b"S")) == 100
     assert len(os.listdir(backend.directory)) > 2 * STORE_OPEN_FILES
@@ -297,7 +289,7 @@ def test_table_files_are_copied_where_they_cannot_be_linked(backend: Backend, tm
 def test_values_are_the_same_with_and_without_row_of(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     rows = {b"%02d" % number: b"%02d" % number for number in range(20)}
-    fill(backend, rows)
+    put_rows(backend, rows)
     for low, high in ((b"", b"R"), (b"05", b"05"), (b"05", b"08"), (b"19", b"99"), (b"30", b"99")):
         for limit in (0, 1, 3, 100, 2**63):
             found = backend.values(low, high, limit, row_of=lambda value: value)
@@ -307,7 +299,7 @@ def test_values_are_the_same_with_and_without_row_of(tmp_path: Path) -> None:
 
 def test_a_missing_file_is_detected_immediately(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
-    fill(backend, {b"a": b"1"})
+    put_rows(backend, {b"a": b"1"})
     backend.flush()
     backend.close()
     largest_table(tmp_path / "store").unlink()
@@ -319,7 +311,7 @@ def test_creating_a_store_syncs_its_parent_directory(tmp_path: Path, monkeypatch
     synced, fsync = set(), os.fsync
     monkeypatch.setattr(os, "fsync", lambda descriptor: (fsync(descriptor), synced.add(os.fstat(descriptor).st_ino)))
     Backend.open(tmp_path / "store").close()
-    assert tmp_path.stat().st_ino in synced, "its name"
+    assert tmp_path.stat().st_ino in synced
 
 
 @pytest.mark.slow

@@ -25,7 +25,7 @@ ENTRIES_IN_MEMORY = "rocksdb.num-entries-active-mem-table"
 KEYS = st.binary(max_size=2) | st.sampled_from([b"Q\xff", b"R", b"R\0", b"S"])
 
 
-def check(store: Store) -> None:
+def assert_consistent(store: Store) -> None:
     """Check that all counters and rows belong to the same apply batch."""
     backend, state = store.backend, store.state
     records = list(backend.scan(rows.REVISION, rows.REVISION_END))
@@ -45,17 +45,17 @@ def check(store: Store) -> None:
 
 @pytest.mark.slow
 def test_both_families_are_consistent_after_any_kill(tmp_path: Path) -> None:
-    dice = Random(1)
+    rng = Random(1)
     revision = 0
     for kill in range(KILLS):
         command = [sys.executable, "-m", "tests.storage.killed_writer", str(tmp_path / "store"), str(kill)]
         with subprocess.Popen(command, stdout=subprocess.PIPE) as writer:
             assert writer.stdout is not None
-            assert writer.stdout.readline() == b"begun\n"
-            time.sleep(dice.uniform(0.05, 0.5))  # kill at a random point
+            assert writer.stdout.readline() == b"started\n"
+            time.sleep(rng.uniform(0.05, 0.5))  # kill at a random point
             writer.kill()
         store = Store(Backend.open(tmp_path / "store"))
-        check(store)
+        assert_consistent(store)
         assert store.revision >= revision
         revision = store.revision
         store.backend.close()
@@ -99,8 +99,8 @@ def test_families_are_written_together_and_scanned_separately(
     low: bytes,
     high: bytes,
     limit: int,
-    gone_low: bytes,
-    gone_high: bytes,
+    deleted_low: bytes,
+    deleted_high: bytes,
 ) -> None:
     assume(not low < RECORDS_FROM < high)
     backend = Backend.open(tmp_path_factory.mktemp("families") / "store")
@@ -110,17 +110,17 @@ def test_families_are_written_together_and_scanned_separately(
     backend.write(batch)
     view = backend.view((low, high))
     batch = backend.new_batch()
-    if gone_low < gone_high:
-        batch.delete_range(gone_low, gone_high)
+    if deleted_low < deleted_high:
+        batch.delete_range(deleted_low, deleted_high)
     batch.delete(high)
     backend.write(batch)
     before = [row for row in sorted(content.items()) if low <= row[0] < high]
     assert view.rows(low, high, limit) == (before[:limit] if limit else before)
     assert list(view.scan(low, high)) == before
-    left = [row for row in before if not gone_low <= row[0] < gone_high]
-    assert backend.rows(low, high, limit) == (left[:limit] if limit else left)
-    assert list(backend.keys(low, high)) == [key for key, _ in left]
-    assert backend.count(low, high) == len(left)
-    assert backend.get_many([key for key, _ in before]) == [dict(left).get(key) for key, _ in before]
+    remaining = [row for row in before if not deleted_low <= row[0] < deleted_high]
+    assert backend.rows(low, high, limit) == (remaining[:limit] if limit else remaining)
+    assert list(backend.keys(low, high)) == [key for key, _ in remaining]
+    assert backend.count(low, high) == len(remaining)
+    assert backend.get_many([key for key, _ in before]) == [dict(remaining).get(key) for key, _ in before]
     view.close()
     backend.close()

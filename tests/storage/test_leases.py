@@ -1,22 +1,11 @@
 """Lease rows."""
 
-from collections.abc import Iterator
-from pathlib import Path
-
 import pytest
 
 from dualmode.api import leasepb
 from dualmode.errors import StorageError
-from dualmode.storage.backend import Backend
 from dualmode.storage.leases import LeaseRow, decode_lease, encode_lease
 from dualmode.storage.mvcc.store import Store
-
-
-@pytest.fixture
-def store(tmp_path: Path) -> Iterator[Store]:
-    backend = Backend.open(tmp_path / "store")
-    yield Store(backend)
-    backend.close()
 
 
 @pytest.mark.parametrize("lease", [LeaseRow(1, 60), LeaseRow(7587848943239472905, 9_000_000_000, 5), LeaseRow(-2, 3)])
@@ -32,7 +21,7 @@ def test_damaged_leases_are_refused(damaged: bytes) -> None:
         decode_lease(damaged)
 
 
-def test_leases_and_their_keys(store: Store) -> None:
+def test_lease_attachments_follow_puts_and_deletions(store: Store) -> None:
     leases = store.leases
     store.begin_batch()
     leases.save(9, 60)

@@ -13,11 +13,11 @@ from dualmode.storage.memtable_flushing import STORE_AMPLE_SPACE_BYTES, FlushCon
 from dualmode.storage.rocksdb import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
 
 MIB = 1 << 20
-PLENTY = 100 * STORE_AMPLE_SPACE_BYTES
+DISK_BYTES = 100 * STORE_AMPLE_SPACE_BYTES
 
 
-class Database:
-    """What `FlushControl` sees of RocksDB."""
+class FakeDatabase:
+    """The part of RocksDB that `FlushControl` uses."""
 
     def __init__(self) -> None:
         self.memory_bytes = self.running_flushes = self.errors = self.flushes = 0
@@ -42,16 +42,18 @@ class Database:
             raise RuntimeError("IO error: No space left on device")
 
 
-class Scene:
+class FlushHarness:
+    """A `FlushControl` with a fake database and a disk whose free space the test sets."""
+
     def __init__(self) -> None:
-        self.free_bytes = PLENTY
-        self.database = Database()
+        self.free_bytes = DISK_BYTES
+        self.database = FakeDatabase()
         self.flushing = FlushControl(
             self.database, Path("/store"), FailureLatch(Path("/store"), persists=False), self.statvfs
         )
 
     def statvfs(self, path: Path) -> os.statvfs_result:
-        return os.statvfs_result((1, 1, PLENTY, 0, self.free_bytes, 0, 0, 0, 0, 255))
+        return os.statvfs_result((1, 1, DISK_BYTES, 0, self.free_bytes, 0, 0, 0, 0, 255))
 
     def write(self, size_bytes: int) -> None:
         for _ in range(size_bytes // MIB):
@@ -61,57 +63,57 @@ class Scene:
 
 
 def test_a_large_memtable_is_flushed_while_writes_continue() -> None:
-    scene = Scene()
-    scene.write(STORE_MEMTABLE_BYTES - MIB)
-    assert scene.database.flushes == 0
-    scene.write(2 * MIB)
-    assert scene.database.flushes == 1
-    assert scene.flushing.can_write
+    harness = FlushHarness()
+    harness.write(STORE_MEMTABLE_BYTES - MIB)
+    assert harness.database.flushes == 0
+    harness.write(2 * MIB)
+    assert harness.database.flushes == 1
+    assert harness.flushing.can_write
 
 
 def test_writes_pause_during_a_flush_on_a_nearly_full_disk() -> None:
-    scene = Scene()
-    scene.free_bytes = STORE_AMPLE_SPACE_BYTES - 1
-    scene.write(STORE_MEMTABLE_BYTES)
-    assert scene.database.flushes == 1
-    assert not scene.flushing.can_write
-    scene.database.running_flushes = 0
-    assert scene.flushing.can_write
+    harness = FlushHarness()
+    harness.free_bytes = STORE_AMPLE_SPACE_BYTES - 1
+    harness.write(STORE_MEMTABLE_BYTES)
+    assert harness.database.flushes == 1
+    assert not harness.flushing.can_write
+    harness.database.running_flushes = 0
+    assert harness.flushing.can_write
 
 
 def test_without_disk_space_the_memtable_grows_to_a_limit_and_is_flushed_later() -> None:
-    scene = Scene()
-    scene.free_bytes = 0
-    scene.write(STORE_HELD_MEMTABLE_BYTES // 2)
-    assert scene.database.flushes == 0
+    harness = FlushHarness()
+    harness.free_bytes = 0
+    harness.write(STORE_HELD_MEMTABLE_BYTES // 2)
+    assert harness.database.flushes == 0
     with pytest.raises(NoSpaceError, match="0 are available"):
-        scene.flushing.check_for_flush()
-    assert not scene.flushing.can_write
-    scene.free_bytes = PLENTY
-    assert scene.flushing.can_write
-    assert scene.database.flushes == 1
+        harness.flushing.check_for_flush()
+    assert not harness.flushing.can_write
+    harness.free_bytes = DISK_BYTES
+    assert harness.flushing.can_write
+    assert harness.database.flushes == 1
 
 
 def test_after_a_failed_flush_writes_wait_for_rocksdb_to_recover() -> None:
-    scene = Scene()
-    scene.free_bytes = STORE_AMPLE_SPACE_BYTES - 1
-    scene.write(STORE_MEMTABLE_BYTES)
-    scene.free_bytes = scene.database.running_flushes = 0
-    scene.database.errors, scene.database.is_stopped = 1, True
-    assert not scene.flushing.can_write
-    scene.free_bytes = PLENTY
-    assert not scene.flushing.can_write
-    scene.database.is_stopped = False
-    assert scene.flushing.can_write
+    harness = FlushHarness()
+    harness.free_bytes = STORE_AMPLE_SPACE_BYTES - 1
+    harness.write(STORE_MEMTABLE_BYTES)
+    harness.free_bytes = harness.database.running_flushes = 0
+    harness.database.errors, harness.database.is_stopped = 1, True
+    assert not harness.flushing.can_write
+    harness.free_bytes = DISK_BYTES
+    assert not harness.flushing.can_write
+    harness.database.is_stopped = False
+    assert harness.flushing.can_write
 
 
 def test_no_flush_is_requested_while_the_store_waits_for_disk_space() -> None:
     """Each flush request would prevent RocksDB from recovering."""
-    scene = Scene()
-    scene.database.errors, scene.database.is_stopped = 1, True
-    assert not scene.flushing.has_recovered
+    harness = FlushHarness()
+    harness.database.errors, harness.database.is_stopped = 1, True
+    assert not harness.flushing.has_recovered
     with pytest.raises(NoSpaceError, match="an earlier flush ran out of disk space"):
-        scene.flushing.check_for_flush()
-    scene.database.is_stopped = False
-    assert scene.flushing.has_recovered
-    scene.flushing.check_for_flush()
+        harness.flushing.check_for_flush()
+    harness.database.is_stopped = False
+    assert harness.flushing.has_recovered
+    harness.flushing.check_for_flush()

@@ -46,20 +46,20 @@ def write_single_family(directory: Path, content: Rows, found_format: int = 2) -
     main.close()
 
 
-def write_mixed(directory: Path, content: Rows, boundary_place: int = 20) -> None:
+def write_mixed(directory: Path, content: Rows, boundary_index: int = 20) -> None:
     """Write the store as the first release of format 3 left an upgraded one: 20 records stay in the main family."""
     records = [row for row in content if row >= RECORDS_FROM]
     families = open_families(directory, read_only=False)
     families.create_missing()
     for row, value in content.items():
         (families.records if row >= records[20] else families.main).put(row, value)
-    families.marks.put(b"boundary", records[boundary_place])
+    families.marks.put(b"boundary", records[boundary_index])
     flush_atomically(families.marks)
 
 
-def write_hidden(directory: Path, content: Rows) -> None:
+def write_past_boundary(directory: Path, content: Rows) -> None:
     """Write a store to which a format 2 release added records after the boundary had been chosen."""
-    write_mixed(directory, content, boundary_place=10)
+    write_mixed(directory, content, boundary_index=10)
 
 
 def assert_migrates_to(directory: Path, content: Rows) -> None:
@@ -73,7 +73,7 @@ def format_of(directory: Path) -> int:
     return int(open_families(directory, read_only=True).main.get(rows.STATE)[0])
 
 
-@pytest.mark.parametrize("write", [write_single_family, write_mixed, write_hidden])
+@pytest.mark.parametrize("write", [write_single_family, write_mixed, write_past_boundary])
 def test_all_records_move_to_their_family(tmp_path: Path, content: Rows, write: Writer) -> None:
     write(tmp_path, content)
     assert_migrates_to(tmp_path, content)
@@ -120,7 +120,7 @@ def test_an_unmigrated_store_does_not_look_empty_to_a_reader(tmp_path: Path, con
     backend.close()
 
 
-def test_a_newer_format_is_left_alone(tmp_path: Path, content: Rows) -> None:
+def test_a_newer_format_is_refused_and_not_modified(tmp_path: Path, content: Rows) -> None:
     write_single_family(tmp_path, content, FORMAT + 1)
     with pytest.raises(StorageError, match="use the release that wrote it"):
         Backend.open(tmp_path)

@@ -10,18 +10,23 @@ from dualmode.raft import Entry, EntryType
 from dualmode.storage.raft_entries import drop_cached_encodings, encode_entries, encode_entry
 
 numbers = st.one_of(st.integers(0, 300), st.sampled_from([0x3FFF, 0x4000, 0x4001]), st.integers(0, 2**64 - 1))
-some_entries = st.lists(
+entry_lists = st.lists(
     st.builds(Entry, st.sampled_from(EntryType), numbers, numbers, st.binary(max_size=200)), max_size=6
 )
 
 
-@given(some_entries)
+@given(entry_lists)
 def test_batch_encoding_matches_single_entry_encoding(entries: list[Entry]) -> None:
     found = encode_entries(entries)
     assert found == [encode_entry(entry) for entry in entries]
     for encoded, entry in zip(found, entries, strict=True):
-        read = raftpb.Entry.FromString(encoded)
-        assert (read.Type, read.Term, read.Index, read.Data) == (entry.type, entry.term, entry.index, entry.data)
+        decoded = raftpb.Entry.FromString(encoded)
+        assert (decoded.Type, decoded.Term, decoded.Index, decoded.Data) == (
+            entry.type,
+            entry.term,
+            entry.index,
+            entry.data,
+        )
 
 
 @given(st.integers(0, 2**40), st.integers(1, 40))
@@ -35,9 +40,9 @@ def test_encoded_bytes_are_cached_until_released() -> None:
     entries = [Entry(term=1, index=5, data=b"data"), Entry(term=1, index=6)]
     encode_entries(entries, keeps=False)
     assert [entry.encoded for entry in entries] == [b"", b""]
-    made = encode_entries(entries)
-    assert [entry.encoded for entry in entries] == made
-    assert all(again is before for again, before in zip(encode_entries(entries), made, strict=True))
+    encodings = encode_entries(entries)
+    assert [entry.encoded for entry in entries] == encodings
+    assert all(again is before for again, before in zip(encode_entries(entries), encodings, strict=True))
     drop_cached_encodings(entries)
     assert [entry.encoded for entry in entries] == [b"", b""]
 

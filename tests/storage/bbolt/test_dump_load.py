@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -18,41 +17,15 @@ from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
+from tests.storage.bbolt.dumps import CONF_STATE, dump_store, snapshot_rows
 from tests.storage.bbolt.trees import Tree, checked, written
 
-CONF_STATE = b'{"voters":[1],"auto_leave":false}'
 
-
-@pytest.fixture
-def store(tmp_path: Path) -> Iterator[Store]:
-    backend = Backend.open(tmp_path / "store")
-    yield Store(backend)
-    backend.close()
-
-
-def dumped(store: Store) -> bytes:
-    file = io.BytesIO()
-    view = store.backend.view()
-    dump(view, CONF_STATE, Writer(file))
-    view.close()
-    return file.getvalue()
-
-
-def loaded(data: bytes, directory: Path, bump: int = 0) -> Store:
+def load_store(data: bytes, directory: Path, bump: int = 0) -> Store:
     backend = Backend.open(directory)
     found = load(BboltFile(data), backend, bump_revision=bump)
     found.write_state(backend, found.meta.consistent_index, found.meta.term)
     return Store(backend)
-
-
-def contents(store: Store) -> dict[bytes, bytes]:
-    """Return all rows except those that a snapshot does not include."""
-    return {
-        row: value
-        for row, value in store.backend.scan(b"", b"\xff")
-        if not row.startswith((b"Bdualmode", b"Bmembers", b"Bcluster"))
-        and (row, value) != (b"Bauth\x00authRevision", (1).to_bytes(8, "big"))  # A snapshot adds this default.
-    }
 
 
 def fill(store: Store) -> None:
@@ -79,8 +52,8 @@ def fill(store: Store) -> None:
 
 def test_dump_and_load_preserve_every_row(store: Store, tmp_path: Path) -> None:
     fill(store)
-    copy = loaded(dumped(store), tmp_path / "copy")
-    assert contents(copy) == contents(store)
+    copy = load_store(dump_store(store), tmp_path / "copy")
+    assert snapshot_rows(copy) == snapshot_rows(store)
     assert copy.hash_by_revision() == store.hash_by_revision()
     copy.backend.close()
 
@@ -90,14 +63,14 @@ def test_an_unfinished_compaction_resumes_after_a_load(store: Store, tmp_path: P
     store.begin_batch()
     store.compact(30)
     store.end_batch(13, 3)
-    halfway = loaded(dumped(store), tmp_path / "halfway")
+    halfway = load_store(dump_store(store), tmp_path / "halfway")
     assert halfway.compacted == 30
     assert halfway.hash_by_revision() == store.hash_by_revision()
     assert store.compaction_step(1000)
     assert halfway.compaction_step(1000)
-    assert contents(halfway) == contents(store)
-    done = loaded(dumped(store), tmp_path / "done")
-    assert contents(done) == contents(store)
+    assert snapshot_rows(halfway) == snapshot_rows(store)
+    done = load_store(dump_store(store), tmp_path / "done")
+    assert snapshot_rows(done) == snapshot_rows(store)
     halfway.backend.close()
     done.backend.close()
 
@@ -120,29 +93,29 @@ def test_any_history_round_trips(
     store.leases.save(1, 10)
     store.leases.save(2, 10)
     store.end_batch(1, 1)
-    for index, (what, key, lease) in enumerate(operations, 2):
+    for index, (operation, key, lease) in enumerate(operations, 2):
         store.begin_batch()
-        if what == "put":
+        if operation == "put":
             store.put(key, b"v%d" % index, lease if lease < 3 else 0)
-        elif what == "delete":
+        elif operation == "delete":
             store.delete_range(key, b"\xff")
         elif store.revision > store.compacted:
             store.compact(store.revision)
         store.end_batch(index, 1)
-        if what == "compact" and lease:
+        if operation == "compact" and lease:
             store.compaction_step(lease)
-    copy = loaded(dumped(store), directory / "copy")
+    copy = load_store(dump_store(store), directory / "copy")
     assert copy.hash_by_revision() == store.hash_by_revision()
     while not (store.compaction_step(100) and copy.compaction_step(100)):
         pass
-    assert contents(copy) == contents(store)
+    assert snapshot_rows(copy) == snapshot_rows(store)
     store.backend.close()
     copy.backend.close()
 
 
 def test_the_buckets_match_etcd_3_5(store: Store) -> None:
     fill(store)
-    tree = checked(dumped(store))
+    tree = checked(dump_store(store))
     assert sorted(tree) == [
         b"alarm", b"auth", b"authRoles", b"authUsers", b"cluster",
         b"key", b"lease", b"members", b"members_removed", b"meta",
@@ -195,17 +168,17 @@ def test_compacted_revisions_are_in_meta(store: Store) -> None:
     store.begin_batch()
     store.compact(30)
     store.end_batch(13, 3)
-    meta = EtcdMeta.read(BboltFile(dumped(store)))
+    meta = EtcdMeta.read(BboltFile(dump_store(store)))
     assert (meta.scheduled_compaction, meta.finished_compaction) == (30, -1)
     store.compaction_step(1000)
-    meta = EtcdMeta.read(BboltFile(dumped(store)))
+    meta = EtcdMeta.read(BboltFile(dump_store(store)))
     assert (meta.scheduled_compaction, meta.finished_compaction) == (30, 30)
     assert (meta.consistent_index, meta.term, meta.conf_state) == (13, 3, CONF_STATE)
 
 
 def test_a_bumped_revision_compacts_everything_before_it(store: Store, tmp_path: Path) -> None:
     fill(store)
-    copy = loaded(dumped(store), tmp_path / "copy", bump=1000)
+    copy = load_store(dump_store(store), tmp_path / "copy", bump=1000)
     assert copy.revision == store.revision + 1000
     assert copy.compacted == copy.revision
     before = copy.select(b"\0", b"\0")
@@ -214,7 +187,7 @@ def test_a_bumped_revision_compacts_everything_before_it(store: Store, tmp_path:
     assert copy.compaction_step(10_000)
     assert copy.hash_by_revision() == early
     # Once more, from a file that has such a record already.
-    again = loaded(dumped(copy), tmp_path / "again", bump=1)
+    again = load_store(dump_store(copy), tmp_path / "again", bump=1)
     assert again.revision == copy.revision + 1
     assert again.compaction_step(10_000)
     assert again.select(b"\0", b"\0") == before
@@ -223,14 +196,14 @@ def test_a_bumped_revision_compacts_everything_before_it(store: Store, tmp_path:
 
 
 def test_an_empty_store_has_revision_one(tmp_path: Path) -> None:
-    store = loaded(written({}), tmp_path / "store")
+    store = load_store(written({}), tmp_path / "store")
     assert (store.revision, store.compacted, store.applied_index) == (1, -1, 0)
     store.backend.close()
 
 
 def test_a_store_without_applied_entries_cannot_be_dumped(store: Store) -> None:
     with pytest.raises(StorageError, match="no entry was ever applied"):
-        dumped(store)
+        dump_store(store)
 
 
 def test_missing_leases_of_attached_keys_are_reported(tmp_path: Path) -> None:
@@ -246,7 +219,7 @@ REVISION = rows.revision_row(2, 0)[1:]
 
 
 @pytest.mark.parametrize(
-    ("tree", "complaint"),
+    ("tree", "message"),
     [
         ({b"key": {b"short": b""}}, "is not a valid revision"),
         ({b"key": {REVISION + b"x": b""}}, "is not a valid revision"),
@@ -261,9 +234,9 @@ REVISION = rows.revision_row(2, 0)[1:]
         ({b"meta": {b"scheduledCompactRev": b""}}, "is not a valid revision"),
     ],
 )
-def test_records_that_etcd_would_not_write_are_refused(tmp_path: Path, tree: Tree, complaint: str) -> None:
+def test_records_that_etcd_would_not_write_are_refused(tmp_path: Path, tree: Tree, message: str) -> None:
     backend = Backend.open(tmp_path / "store")
-    with pytest.raises(StorageError, match=complaint):
+    with pytest.raises(StorageError, match=message):
         load(BboltFile(written(tree)), backend)
     backend.close()
 
@@ -283,9 +256,9 @@ def test_a_store_that_lacks_records_yields_no_snapshot(store: Store, lost: tuple
 
 def test_a_deletion_that_is_being_prepared_is_neither_dumped_nor_counted(store: Store) -> None:
     fill(store)
-    before = dumped(store)
+    before = dump_store(store)
     assert store.prepare_deletion(b"key", b"kez", False).step(1000)
-    assert dumped(store) == before
+    assert dump_store(store) == before
 
 
 def test_a_downgrade_above_the_declared_version_is_left_out(store: Store) -> None:
@@ -293,4 +266,4 @@ def test_a_downgrade_above_the_declared_version_is_left_out(store: Store) -> Non
     store.bucket_put(b"cluster", b"clusterVersion", b"3.6.0")
     store.bucket_put(b"cluster", b"downgrade", b'{"target-version":"3.6.0","enabled":true}')
     store.end_batch(1, 1)
-    assert dict(BboltFile(dumped(store)).items(b"cluster")) == {b"clusterVersion": b"3.5.0"}
+    assert dict(BboltFile(dump_store(store)).items(b"cluster")) == {b"clusterVersion": b"3.5.0"}

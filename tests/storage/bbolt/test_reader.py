@@ -23,7 +23,7 @@ TREE: Tree = {
 }
 
 
-def outcome(data: bytes) -> Tree | str:
+def tree_or_error(data: bytes) -> Tree | str:
     try:
         return checked(data)
     except StorageError as error:
@@ -37,12 +37,12 @@ def test_every_flipped_byte_is_refused_or_harmless() -> None:
     bbolt has no checksum over keys, values or item counts; the snapshot's hash covers those.
     """
     data = written(TREE, PAGE, with_freelist=True)
-    draw = random.Random(1)
+    rng = random.Random(1)
     refused = 0
-    for place in range(len(data)):
+    for offset in range(len(data)):
         damaged = bytearray(data)
-        damaged[place] ^= draw.choice((0x01, 0xFF, draw.randrange(1, 256)))
-        found = outcome(bytes(damaged))
+        damaged[offset] ^= rng.choice((0x01, 0xFF, rng.randrange(1, 256)))
+        found = tree_or_error(bytes(damaged))
         if isinstance(found, str):
             refused += 1
             assert "page " in found
@@ -62,9 +62,9 @@ def test_overwritten_bytes_yield_a_tree_or_a_storage_error(data: st.DataObject) 
     file = bytearray(written(TREE, PAGE))
     for _ in range(data.draw(st.integers(1, 4))):
         start = data.draw(st.integers(2 * PAGE, len(file) - 1))
-        piece = data.draw(st.binary(min_size=1, max_size=24))
-        file[start : start + len(piece)] = piece
-    outcome(bytes(file))
+        chunk = data.draw(st.binary(min_size=1, max_size=24))
+        file[start : start + len(chunk)] = chunk
+    tree_or_error(bytes(file))
 
 
 def test_a_file_truncated_anywhere_is_refused() -> None:
@@ -84,7 +84,7 @@ def test_the_second_meta_page_is_used_when_the_first_is_damaged(page_size: int) 
         BboltFile(bytes(data))
 
 
-def page_of(data: bytes, flags: int) -> int:
+def first_page_with(data: bytes, flags: int) -> int:
     file = BboltFile(data)
     for page in range(2, file.meta.high_water):
         number, found, *_ = pages.PAGE_HEADER.unpack_from(data, page * PAGE)
@@ -95,7 +95,7 @@ def page_of(data: bytes, flags: int) -> int:
 
 def test_a_branch_cycle_is_detected() -> None:
     data = bytearray(written(TREE, PAGE))
-    branch = page_of(bytes(data), pages.BRANCH)
+    branch = first_page_with(bytes(data), pages.BRANCH)
     struct.pack_into("<Q", data, branch * PAGE + 16 + 8, branch)
     with pytest.raises(StorageError, match=f"page {branch}: multiple references"):
         checked(bytes(data))
@@ -103,7 +103,7 @@ def test_a_branch_cycle_is_detected() -> None:
 
 def test_a_page_shared_by_two_buckets_is_detected() -> None:
     data = bytearray(written({b"a": {b"k": b"v" * 300}, b"b": {b"k": b"v" * 300}}, PAGE))
-    assert outcome(bytes(data)) != ""
+    assert tree_or_error(bytes(data)) != ""
     root = BboltFile(bytes(data)).meta.root
     first = data.find(struct.pack("<QQ", 2, 0), root * PAGE)
     second = data.find(struct.pack("<QQ", 3, 0), root * PAGE)
@@ -114,7 +114,7 @@ def test_a_page_shared_by_two_buckets_is_detected() -> None:
 
 
 @pytest.mark.parametrize(
-    ("offset", "replacement", "complaint"),
+    ("offset", "replacement", "message"),
     [
         (0, struct.pack("<Q", 99), "its header has page ID 99"),
         (8, struct.pack("<H", 7), "flags 0x7"),
@@ -130,10 +130,10 @@ def test_a_page_shared_by_two_buckets_is_detected() -> None:
         (36, struct.pack("<II", 16 * 5, 1), "out of order|invalid offset"),
     ],
 )
-def test_each_leaf_field_is_bounds_checked(offset: int, replacement: bytes, complaint: str) -> None:
+def test_each_leaf_field_is_bounds_checked(offset: int, replacement: bytes, message: str) -> None:
     data = bytearray(written({b"key": {b"%03d" % n: b"v" * 40 for n in range(5)}}, PAGE))
     data[2 * PAGE + offset : 2 * PAGE + offset + len(replacement)] = replacement
-    with pytest.raises(StorageError, match=f"page 2: .*({complaint})"):
+    with pytest.raises(StorageError, match=f"page 2: .*({message})"):
         checked(bytes(data))
 
 
@@ -141,8 +141,8 @@ def test_child_keys_must_be_within_the_range_of_their_branch() -> None:
     data = bytearray(written({b"key": {b"%03d" % n: b"v" * 40 for n in range(30)}}, PAGE))
     second_leaf = data.find(b"v%03d" % 0, 0)
     assert second_leaf < 0
-    place = data.find(b"000" + b"v" * 40)
-    data[place : place + 3] = b"\xff\xff\xff"
+    offset = data.find(b"000" + b"v" * 40)
+    data[offset : offset + 3] = b"\xff\xff\xff"
     with pytest.raises(StorageError, match=r"page 2: key [01] is out of order"):
         checked(bytes(data))
 
@@ -171,13 +171,13 @@ def freelist(data: bytes, ids: list[int], count: int | None = None) -> bytes:
 
 def test_the_freelist_is_checked_against_the_tree() -> None:
     data = written(TREE, PAGE, with_freelist=True)
-    for ids, complaint in (
+    for ids, message in (
         ([3], "page 3: multiple references"),
         ([2], "page 2: reachable freed"),
         ([99], "page 99: out of bounds"),
         ([1], "page 1: out of bounds"),
     ):
-        with pytest.raises(StorageError, match=complaint):
+        with pytest.raises(StorageError, match=message):
             checked(freelist(data, ids))
     with pytest.raises(StorageError, match="page 2: 65534 free pages exceed"):
         checked(freelist(data, [], 0xFFFE))
@@ -215,8 +215,8 @@ def test_a_missing_bucket_has_no_items() -> None:
 def branch_page(page: int, children: list[tuple[bytes, int]]) -> bytes:
     body = b""
     for number, (key, child) in enumerate(children):
-        place = 16 * (len(children) - number) + sum(len(one) for one, _ in children[:number])
-        body += pages.BRANCH_ELEMENT.pack(place, len(key), child)
+        offset = 16 * (len(children) - number) + sum(len(one) for one, _ in children[:number])
+        body += pages.BRANCH_ELEMENT.pack(offset, len(key), child)
     body += b"".join(key for key, _ in children)
     return (pages.PAGE_HEADER.pack(page, pages.BRANCH, len(children), 0) + body).ljust(PAGE, b"\0")
 
@@ -224,13 +224,13 @@ def branch_page(page: int, children: list[tuple[bytes, int]]) -> bytes:
 def leaf_page(page: int, items: list[tuple[bytes, bytes]], flags: int = 0) -> bytes:
     body = b""
     for number, (key, value) in enumerate(items):
-        place = 16 * (len(items) - number) + sum(len(one) + len(other) for one, other in items[:number])
-        body += pages.LEAF_ELEMENT.pack(flags, place, len(key), len(value))
+        offset = 16 * (len(items) - number) + sum(len(one) + len(other) for one, other in items[:number])
+        body += pages.LEAF_ELEMENT.pack(flags, offset, len(key), len(value))
     body += b"".join(key + value for key, value in items)
     return (pages.PAGE_HEADER.pack(page, pages.LEAF, len(items), 0) + body).ljust(PAGE, b"\0")
 
 
-def file_of(*bodies: bytes) -> bytes:
+def file_with_pages(*bodies: bytes) -> bytes:
     """Build a file with these pages from page 2 onwards; the first is the root of bucket `b`."""
     root = 2 + len(bodies)
     top = leaf_page(root, [(b"b", struct.pack("<QQ", 2, 0))], pages.IS_BUCKET)
@@ -243,13 +243,13 @@ def file_of(*bodies: bytes) -> bytes:
 
 def test_manually_built_pages_are_read() -> None:
     leaves = [leaf_page(3, [(b"a", b"1"), (b"b", b"2")]), leaf_page(4, [(b"c", b"3")])]
-    assert checked(file_of(branch_page(2, [(b"a", 3), (b"c", 4)]), *leaves)) == {
+    assert checked(file_with_pages(branch_page(2, [(b"a", 3), (b"c", 4)]), *leaves)) == {
         b"b": {b"a": b"1", b"b": b"2", b"c": b"3"}
     }
 
 
 @pytest.mark.parametrize(
-    ("bodies", "complaint"),
+    ("bodies", "message"),
     [
         ([branch_page(2, [])], "page 2: an empty branch"),
         ([branch_page(2, [(b"a", 3)]), leaf_page(3, [])], "page 3: an empty leaf below a branch"),
@@ -271,13 +271,13 @@ def test_manually_built_pages_are_read() -> None:
         ),
     ],
 )
-def test_malformed_trees_are_refused(bodies: list[bytes], complaint: str) -> None:
-    with pytest.raises(StorageError, match=complaint):
-        checked(file_of(*bodies))
+def test_malformed_trees_are_refused(bodies: list[bytes], message: str) -> None:
+    with pytest.raises(StorageError, match=message):
+        checked(file_with_pages(*bodies))
 
 
 @pytest.mark.parametrize(
-    ("value", "complaint"),
+    ("value", "message"),
     [
         (b"", "a bucket of only 0 bytes"),
         (bytes(15), "a bucket of only 15 bytes"),
@@ -289,10 +289,10 @@ def test_malformed_trees_are_refused(bodies: list[bytes], complaint: str) -> Non
         (bytes(16) + pages.PAGE_HEADER.pack(0, pages.LEAF, 0, 0) + b"x", "an inline bucket has 1 trailing bytes"),
     ],
 )
-def test_malformed_bucket_values_are_refused(value: bytes, complaint: str) -> None:
+def test_malformed_bucket_values_are_refused(value: bytes, message: str) -> None:
     top = leaf_page(2, [(b"b", value)], pages.IS_BUCKET)
     metas = [pages.Meta(PAGE, 2, pages.NO_FREELIST, 3, 2 - number).encode(number) for number in (0, 1)]
-    with pytest.raises(StorageError, match=f"page 2: {complaint}"):
+    with pytest.raises(StorageError, match=f"page 2: {message}"):
         checked(b"".join((*metas, top)))
 
 
@@ -304,11 +304,11 @@ def test_the_top_level_holds_buckets_only() -> None:
 
 def test_a_meta_page_with_an_unsupported_format_or_page_size_is_refused() -> None:
     data = bytearray(written({}))
-    for offset, number, complaint in ((4, 3, "bbolt format 3, this program reads 2"), (8, 1000, "page size of 1000")):
+    for offset, number, message in ((4, 3, "bbolt format 3, this program reads 2"), (8, 1000, "page size of 1000")):
         changed = bytearray(data)
         struct.pack_into("<I", changed, 16 + offset, number)
         struct.pack_into("<Q", changed, 16 + 56, pages.fnv1a(bytes(changed[16 : 16 + 56])))
-        with pytest.raises(StorageError, match=f"page 0: .*{complaint}"):
+        with pytest.raises(StorageError, match=f"page 0: .*{message}"):
             pages.decode_meta(bytes(changed[:128]), 0)
 
 

@@ -15,16 +15,16 @@ from dualmode.storage.bbolt.load import load
 from dualmode.storage.bbolt.record_tables import RunTables, write_runs
 from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.store import Store
-from tests.storage.bbolt.test_dump_load import contents, dumped
+from tests.storage.bbolt.dumps import dump_store, snapshot_rows
 from tests.storage.bbolt.trees import written
 
 
-def lived_in(directory: Path, dice: Random) -> Store:
+def store_with_history(directory: Path, rng: Random) -> Store:
     """Create a store with puts, updates and deletions, including large values and multi-key revisions."""
     store = Store(Backend.open(directory))
     store.begin_batch()
     for number in range(400):
-        key = b"\0key%d" % dice.randrange(40)
+        key = b"\0key%d" % rng.randrange(40)
         if number % 7 == 0:
             store.begin_transaction()
             store.delete_range(key)
@@ -37,7 +37,7 @@ def lived_in(directory: Path, dice: Random) -> Store:
     return store
 
 
-def filled(directory: Path, file: Path, runs: list[RunTables]) -> Store:
+def load_runs(directory: Path, file: Path, runs: list[RunTables]) -> Store:
     backend = Backend.open(directory)
     with open_mapped(file) as mapped:
         load(mapped.bbolt, backend, runs).write_state(backend, 1, 1)
@@ -46,17 +46,17 @@ def filled(directory: Path, file: Path, runs: list[RunTables]) -> Store:
 
 @pytest.mark.parametrize("max_records", [1, 10, 100, 10_000])
 def test_any_run_length_restores_the_same_store(tmp_path: Path, max_records: int) -> None:
-    store = lived_in(tmp_path / "store", Random(max_records))
-    file, folder = tmp_path / "snapshot", tmp_path / "copy"
-    file.write_bytes(dumped(store))
-    folder.mkdir()
+    store = store_with_history(tmp_path / "store", Random(max_records))
+    file, copy_dir = tmp_path / "snapshot", tmp_path / "copy"
+    file.write_bytes(dump_store(store))
+    copy_dir.mkdir()
     with open_mapped(file) as mapped:
-        runs = list(write_runs(mapped.bbolt, folder, max_records))
+        runs = list(write_runs(mapped.bbolt, copy_dir, max_records))
     assert (len(runs) > 1) == (max_records <= 100)
-    copy = filled(folder, file, runs)
-    assert contents(copy) == contents(store)
+    copy = load_runs(copy_dir, file, runs)
+    assert snapshot_rows(copy) == snapshot_rows(store)
     assert copy.hash_by_revision() == store.hash_by_revision()
-    assert not list(folder.glob("*.table"))
+    assert not list(copy_dir.glob("*.table"))
     copy.backend.close()
     store.backend.close()
 
@@ -71,18 +71,18 @@ def mapped_bytes(file: Path) -> int:
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_converting_keeps_little_of_the_file_resident(tmp_path: Path) -> None:
-    dice = Random(1)
+    rng = Random(1)
     records = {
-        rows.revision_row(main, 0)[1:]: keyvalue.encode(dice.randbytes(8), main, main, 1, dice.randbytes(8000), 0)
+        rows.revision_row(main, 0)[1:]: keyvalue.encode(rng.randbytes(8), main, main, 1, rng.randbytes(8000), 0)
         for main in range(2, 3000)
     }
-    file, folder = tmp_path / "snapshot", tmp_path / "copy"
+    file, copy_dir = tmp_path / "snapshot", tmp_path / "copy"
     file.write_bytes(written({b"key": dict(records)}))
-    folder.mkdir()
+    copy_dir.mkdir()
     with open_mapped(file) as mapped:
-        runs = list(write_runs(mapped.bbolt, folder))
+        runs = list(write_runs(mapped.bbolt, copy_dir))
         assert mapped_bytes(file) < 8 << 20
-    copy = filled(folder, file, runs)
+    copy = load_runs(copy_dir, file, runs)
     heads = [head for _, head in copy.backend.scan(rows.HEAD, rows.HEAD_END)]
     assert heads == sorted(records.values(), key=keyvalue.key_of)
     copy.backend.close()

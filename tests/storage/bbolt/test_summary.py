@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import random
 from pathlib import Path
 
@@ -10,36 +9,27 @@ import pytest
 
 from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
-from dualmode.storage.bbolt.dump import dump
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.summary import hash_history, summarise
-from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc.store import Store
-
-
-def dumped(store: Store) -> BboltFile:
-    file = io.BytesIO()
-    view = store.backend.view()
-    dump(view, b'{"voters":[1],"auto_leave":false}', Writer(file))
-    view.close()
-    return BboltFile(file.getvalue())
+from tests.storage.bbolt.dumps import dump_store
 
 
 def test_the_file_hash_matches_the_store_at_every_revision_and_compaction(tmp_path: Path) -> None:
-    draw = random.Random(5)
+    rng = random.Random(5)
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
     for index in range(1, 13):
         store.begin_batch()
         for _ in range(4):
-            key = draw.choice((b"a", b"b", b"c", b"d"))
-            store.delete_range(key) if draw.random() < 0.4 else store.put(key, b"%d" % index)
-        if draw.random() < 0.4:
-            store.compact(draw.randint(max(1, store.state.compacted + 1), store.revision))
+            key = rng.choice((b"a", b"b", b"c", b"d"))
+            store.delete_range(key) if rng.random() < 0.4 else store.put(key, b"%d" % index)
+        if rng.random() < 0.4:
+            store.compact(rng.randint(max(1, store.state.compacted + 1), store.revision))
         store.end_batch(index, 1)
-        if draw.random() < 0.5:
+        if rng.random() < 0.5:
             store.compaction_step(100)
-        file, compacted = dumped(store), store.state.compacted
+        file, compacted = BboltFile(dump_store(store)), store.state.compacted
         for revision in range(max(1, compacted), store.revision + 1):
             expected = store.hash_by_revision(revision)
             assert hash_history(file, revision) == (expected.hash, revision, compacted)

@@ -49,7 +49,7 @@ SIZES = st.integers(0, 200) | st.integers(900, 1200) | st.integers(0, 20_000) | 
 @settings(max_examples=100, deadline=None)
 def test_the_page_estimate_is_a_tight_upper_bound(sizes: list[tuple[int, int]]) -> None:
     """The estimate is never too low, and not much higher than the items need."""
-    file = Counting()
+    file = NullFile()
     writer = Writer(file)
     items_bytes = number = 0
     with writer.bucket(b"key") as bucket:
@@ -60,12 +60,12 @@ def test_the_page_estimate_is_a_tight_upper_bound(sizes: list[tuple[int, int]]) 
             number += count
             items_bytes += count * (size + 18 + 16)
     writer.finish()
-    most = max_pages(items_bytes, 18)
-    assert writer.page_count <= most - 8  # the top-level root has its own page
-    assert most <= items_bytes / 4096 * 1.03 + 25
+    estimate = max_pages(items_bytes, 18)
+    assert writer.page_count <= estimate - 8  # the top-level root has its own page
+    assert estimate <= items_bytes / 4096 * 1.03 + 25
 
 
-class Counting:
+class NullFile:
     def write(self, data: bytes) -> None: ...
 
     def seek(self, offset: int) -> None: ...
@@ -73,12 +73,12 @@ class Counting:
 
 def test_an_undersized_file_reports_how_many_pages_are_missing() -> None:
     tree: Tree = {b"key": {b"%03d" % number: bytes(5000) for number in range(30)}}
-    needed = next(count for count in range(40, 100) if not missing(tree, count))
-    assert missing(tree, 30) == needed - 30
+    needed = next(count for count in range(40, 100) if not missing_pages(tree, count))
+    assert missing_pages(tree, 30) == needed - 30
     assert checked(written(tree, page_count=needed)) == tree
 
 
-def missing(tree: Tree, page_count: int) -> int:
+def missing_pages(tree: Tree, page_count: int) -> int:
     try:
         written(tree, page_count=page_count)
     except MiscountError as error:

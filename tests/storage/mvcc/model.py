@@ -9,7 +9,7 @@ import google_crc32c
 from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.keyvalue import Fields
 
-ChangeSeen = tuple[bytes, Fields, bool, Fields | None]  # Key, KeyValue as a watcher sees it, is deletion, previous.
+ChangeTuple = tuple[bytes, Fields, bool, Fields | None]  # Key, KeyValue as a watcher sees it, is deletion, previous.
 
 
 def matches(key: bytes, range_end: bytes, candidate: bytes) -> bool:
@@ -27,8 +27,8 @@ class Version:
     fields: Fields | None  # None for a deletion.
 
 
-def _creates(seen: Fields, is_delete: bool) -> bool:
-    return not is_delete and seen.create_revision == seen.mod_revision
+def _creates(kv: Fields, is_delete: bool) -> bool:
+    return not is_delete and kv.create_revision == kv.mod_revision
 
 
 @dataclass
@@ -37,9 +37,9 @@ class Model:
     compacted: int = -1
     versions: dict[bytes, list[Version]] = field(default_factory=dict)
     #: The changes that compaction has left, by revision and sub-revision.
-    commits: dict[int, dict[int, ChangeSeen]] = field(default_factory=dict)
-    published: list[tuple[int, list[ChangeSeen]]] = field(default_factory=list)  # Never compacted.
-    transaction: list[ChangeSeen] | None = None
+    commits: dict[int, dict[int, ChangeTuple]] = field(default_factory=dict)
+    published: list[tuple[int, list[ChangeTuple]]] = field(default_factory=list)  # Never compacted.
+    transaction: list[ChangeTuple] | None = None
 
     # --- Writing
 
@@ -55,10 +55,10 @@ class Model:
         return old
 
     def delete_range(self, key: bytes, range_end: bytes) -> list[Fields]:
-        gone = self.select(key, range_end)
+        deleted = self.select(key, range_end)
         main = self.revision + 1
-        self._write([(one.key, Fields(one.key, 0, main, 0, b"", 0), True, one) for one in gone])
-        return gone
+        self._write([(one.key, Fields(one.key, 0, main, 0, b"", 0), True, one) for one in deleted])
+        return deleted
 
     def begin(self) -> None:
         self.transaction = []
@@ -71,23 +71,23 @@ class Model:
             # Watchers receive the value from before the transaction, and none if a put creates its key.
             before: dict[bytes, Fields | None] = {}
             first = [before.setdefault(key, old) for key, _, _, old in changes]
-            told = [
-                (key, seen, gone, None if _creates(seen, gone) else old)
-                for (key, seen, gone, _), old in zip(changes, first, strict=True)
+            events = [
+                (key, kv, is_delete, None if _creates(kv, is_delete) else old)
+                for (key, kv, is_delete, _), old in zip(changes, first, strict=True)
             ]
-            self.published.append((self.revision, told))
+            self.published.append((self.revision, events))
 
-    def _write(self, changes: list[ChangeSeen]) -> None:
-        alone = self.transaction is None
-        if alone:
+    def _write(self, changes: list[ChangeTuple]) -> None:
+        is_implicit = self.transaction is None
+        if is_implicit:
             self.begin()
         assert self.transaction is not None
         for change in changes:
-            key, seen, is_delete, _ = change
-            version = Version(self.revision + 1, len(self.transaction), None if is_delete else seen)
+            key, kv, is_delete, _ = change
+            version = Version(self.revision + 1, len(self.transaction), None if is_delete else kv)
             self.versions.setdefault(key, []).append(version)
             self.transaction.append(change)
-        if alone:
+        if is_implicit:
             self.commit()
 
     # --- Reading
@@ -113,19 +113,19 @@ class Model:
         old = [version for version in self.versions[key] if version.main <= revision]
         return old[-1] if old else None
 
-    def changes(self, low: int, high: int, key: bytes, range_end: bytes) -> list[tuple[int, list[ChangeSeen]]]:
+    def changes(self, low: int, high: int, key: bytes, range_end: bytes) -> list[tuple[int, list[ChangeTuple]]]:
         found = []
         for revision, changes in self.commits.items():
             touched = [change for change in changes.values() if matches(key, range_end, change[0])]
             if low <= revision <= high and touched:
-                found.append((revision, [self._seen_late(revision, change) for change in touched]))
+                found.append((revision, [self._replayed(revision, change) for change in touched]))
         return found
 
-    def _seen_late(self, revision: int, change: ChangeSeen) -> ChangeSeen:
+    def _replayed(self, revision: int, change: ChangeTuple) -> ChangeTuple:
         """Return changes as history has them: the previous value is that before the revision, unless compacted."""
-        key, seen, is_delete, _ = change
+        key, kv, is_delete, _ = change
         before = self._newest(key, revision - 1) if revision > self.compacted else None
-        return key, seen, is_delete, before.fields if before and not _creates(seen, is_delete) else None
+        return key, kv, is_delete, before.fields if before and not _creates(kv, is_delete) else None
 
     # --- Compaction
 
@@ -144,7 +144,7 @@ class Model:
             for main, changes in self.commits.items()
         }
 
-    # --- Sums
+    # --- Records and hashes
 
     def records(self) -> list[tuple[int, int, bytes, bytes]]:
         """Return (main, sub, revision key, record) for each item of etcd's bucket `key`."""

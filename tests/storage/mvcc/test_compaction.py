@@ -18,30 +18,30 @@ from tests.storage.mvcc.model import Model
 KEYS = [b"a", b"a\x00", b"a\x00\xff", b"b", b"c"]
 
 
-def write(store: Store, model: Model, dice: random.Random) -> None:
+def write_random_batch(store: Store, model: Model, rng: random.Random) -> None:
     store.begin_batch()
-    for _ in range(dice.randrange(1, 40)):
-        key = dice.choice(KEYS)
+    for _ in range(rng.randrange(1, 40)):
+        key = rng.choice(KEYS)
         store.begin_transaction()
         model.begin()
-        for _ in range(dice.choice((1, 1, 1, 2, 3))):  # now and then a key is written twice at one revision
-            if dice.random() < 0.25:
+        for _ in range(rng.choice((1, 1, 1, 2, 3))):  # now and then a key is written twice at one revision
+            if rng.random() < 0.25:
                 store.delete_range(key)
                 model.delete_range(key, b"")
             else:
-                value = b"v" * dice.randrange(9)
+                value = b"v" * rng.randrange(9)
                 store.put(key, value)
                 model.put(key, value, 0)
         store.commit_transaction()
         model.commit()
-    if dice.random() < 0.5 and model.revision > max(model.compacted, 1):
-        revision = dice.randrange(max(model.compacted, 1) + 1, model.revision + 1)
+    if rng.random() < 0.5 and model.revision > max(model.compacted, 1):
+        revision = rng.randrange(max(model.compacted, 1) + 1, model.revision + 1)
         store.compact(revision)
         model.compact(revision)
     store.end_batch(store.applied_index + 1, 1)
 
 
-def check(store: Store, model: Model) -> None:
+def assert_matches_model(store: Store, model: Model) -> None:
     records = model.records()
     found = [(row[1:], record) for row, record in store.backend.rows(b"R", b"S")]
     assert found == [(name, record) for _, _, name, record in records]
@@ -56,27 +56,27 @@ def check(store: Store, model: Model) -> None:
 @pytest.mark.parametrize("memory_bytes", [0, 2_000, 1_000_000])
 def test_the_remaining_rows_match_the_model(tmp_path: Path, range_rows: int, memory_bytes: int) -> None:
     bounds = CompactionBounds(range_rows=range_rows, memory_bytes=memory_bytes, ranges_in_memory=3)
-    dice = random.Random(range_rows * 7 + memory_bytes)
+    rng = random.Random(range_rows * 7 + memory_bytes)
     backend = Backend.open(tmp_path / "store")
     store, model = Store(backend, compaction_bounds=bounds), Model()
     flushes = 0
     for _ in range(80):
-        write(store, model, dice)
-        for _ in range(dice.randrange(6)):
-            if dice.random() < 0.2:
+        write_random_batch(store, model, rng)
+        for _ in range(rng.randrange(6)):
+            if rng.random() < 0.2:
                 with full_disk(backend), suppress(NoSpaceError):
-                    store.compaction_step(dice.randrange(1, 25))
-            store.compaction_step(dice.randrange(1, 25))
+                    store.compaction_step(rng.randrange(1, 25))
+            store.compaction_step(rng.randrange(1, 25))
             if store.compaction.wants_flush:
                 backend.flush()
                 store.compaction.flushed()
                 flushes += 1
-        if dice.random() < 0.2:  # simulate a restart: rows remain, caches are lost
+        if rng.random() < 0.2:  # simulate a restart: rows remain, caches are lost
             store = Store(backend, compaction_bounds=bounds)
-        if dice.random() < 0.3:
-            while not store.compaction_step(dice.randrange(1, 50)):
+        if rng.random() < 0.3:
+            while not store.compaction_step(rng.randrange(1, 50)):
                 pass
-            check(store, model)
+            assert_matches_model(store, model)
     assert (flushes > 0) == (range_rows < 1000)
     backend.close()
 
@@ -114,17 +114,17 @@ def test_pending_removals_are_written_at_the_byte_limit(tmp_path: Path) -> None:
 def test_removals_of_adjacent_steps_merge_into_one_range_deletion(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
-    rows_of_a_step = COMPACTION_RANGE_ROWS
+    step_rows = COMPACTION_RANGE_ROWS
     store.begin_batch()
-    for _ in range(10 * rows_of_a_step):
+    for _ in range(10 * step_rows):
         store.put(b"a", b"")
     store.compact(store.revision)
     store.end_batch(1, 1)
     before = store.state.record_count
     for _ in range(9):
-        assert not store.compaction_step(rows_of_a_step)
+        assert not store.compaction_step(step_rows)
     assert store.state.record_count == before  # a restart would scan them again
-    while not store.compaction_step(rows_of_a_step):
+    while not store.compaction_step(step_rows):
         pass
     assert store.state.record_count == 1
     assert store.compaction.ranges_in_memory == 2

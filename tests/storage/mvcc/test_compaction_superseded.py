@@ -1,20 +1,7 @@
 """A compaction that is superseded by a later one before it has finished."""
 
-from collections.abc import Iterator
-from pathlib import Path
-
-import pytest
-
-from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
-
-
-@pytest.fixture
-def store(tmp_path: Path) -> Iterator[Store]:
-    backend = Backend.open(tmp_path / "store")
-    yield Store(backend)
-    backend.close()
 
 
 def test_a_tombstone_at_the_superseded_revision_is_removed(store: Store) -> None:

@@ -1,27 +1,17 @@
 """HashKV compared with values from etcd and with its definition, and the work that it takes."""
 
 import random
-from collections.abc import Iterator
-from pathlib import Path
 
 import google_crc32c
 import pytest
 
 from dualmode import errors
 from dualmode.errors import RpcError
-from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import history, rows
 from dualmode.storage.mvcc.hashing import HashRun
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 from tests.storage.mvcc.model import Model
-
-
-@pytest.fixture
-def store(tmp_path: Path) -> Iterator[Store]:
-    backend = Backend.open(tmp_path / "store")
-    yield Store(backend)
-    backend.close()
 
 
 def write_history(store: Store) -> None:
@@ -112,22 +102,22 @@ def complete(run: HashRun, budget_rows: int) -> None:
         pass
 
 
-def write_randomly(store: Store, model: Model, dice: random.Random, keys: list[bytes]) -> None:
+def write_randomly(store: Store, model: Model, rng: random.Random, keys: list[bytes]) -> None:
     """Write up to 30 revisions, each of which changes a key at most once."""
     store.begin_batch()
-    for _ in range(dice.randrange(30)):
+    for _ in range(rng.randrange(30)):
         store.begin_transaction()
         model.begin()
-        if dice.random() < 0.03:
+        if rng.random() < 0.03:
             store.delete_range(b"\0", b"\0")
             model.delete_range(b"\0", b"\0")
         else:
-            for key in dice.sample(keys, min(len(keys), dice.choice([1, 1, 2, 12]))):
-                if dice.random() < 0.25:
+            for key in rng.sample(keys, min(len(keys), rng.choice([1, 1, 2, 12]))):
+                if rng.random() < 0.25:
                     store.delete_range(key)
                     model.delete_range(key, b"")
                 else:
-                    value = dice.randbytes(LARGE_RECORD_BYTES if dice.random() < 0.03 else dice.randrange(4))
+                    value = rng.randbytes(LARGE_RECORD_BYTES if rng.random() < 0.03 else rng.randrange(4))
                     store.put(key, value)
                     model.put(key, value, 0)
         store.commit_transaction()
@@ -138,28 +128,28 @@ def write_randomly(store: Store, model: Model, dice: random.Random, keys: list[b
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_random_histories_hash_as_the_model_does(store: Store, seed: int) -> None:
-    dice, model = random.Random(seed), Model()
-    keys = sorted({bytes(dice.choices(b"\0\1a\xff", k=dice.randint(1, 4))) for _ in range(dice.choice([2, 10, 150]))})
+    rng, model = random.Random(seed), Model()
+    keys = sorted({bytes(rng.choices(b"\0\1a\xff", k=rng.randint(1, 4))) for _ in range(rng.choice([2, 10, 150]))})
     for _ in range(8):
-        write_randomly(store, model, dice, keys)
-        if model.revision > model.compacted and dice.random() < 0.6:
-            model.compact(dice.randint(max(1, model.compacted + 1), model.revision))
+        write_randomly(store, model, rng, keys)
+        if model.revision > model.compacted and rng.random() < 0.6:
+            model.compact(rng.randint(max(1, model.compacted + 1), model.revision))
             compact(store, model.compacted)
-        for _ in range(dice.choice([0, 2, 100])):  # not begun, unfinished or finished
+        for _ in range(rng.choice([0, 2, 100])):  # not begun, unfinished or finished
             store.compaction_step(10)
-        if dice.random() < 0.1:
+        if rng.random() < 0.1:
             store.backend.flush()
         oldest = max(1, model.compacted)
         runs = [
             # A record count of 0 leaves so little memory that many verdicts are lost.
             (HashRun(store.backend, revision, model.compacted, model.revision, count), model.hash(revision))
-            for revision in (oldest, dice.randint(oldest, model.revision), model.revision)
+            for revision in (oldest, rng.randint(oldest, model.revision), model.revision)
             for count in (0, store.state.record_count)
         ]
-        write_randomly(store, model, dice, keys)  # a run must not see later changes
-        store.compaction_step(dice.randint(1, 10))
+        write_randomly(store, model, rng, keys)  # a run must not see later changes
+        store.compaction_step(rng.randint(1, 10))
         for run, expected in runs:
-            complete(run, dice.choice([1, 3, 50, 1000]))
+            complete(run, rng.choice([1, 3, 50, 1000]))
             assert run.result().hash == expected
 
 

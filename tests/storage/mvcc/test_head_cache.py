@@ -14,16 +14,16 @@ STEPS = st.lists(st.tuples(st.sampled_from(["remember", "forget", "get"]), ROWS,
 @given(STEPS)
 def test_get_returns_the_latest_value_or_none(steps: list[tuple[str, bytes, int]]) -> None:
     cache = HeadCache(2 * (ENTRY_OVERHEAD_BYTES + 400))
-    truth: dict[bytes, bytes | None] = {}
+    latest: dict[bytes, bytes | None] = {}
     for number, (step, row, size) in enumerate(steps):
         if step == "remember":
-            truth[row] = b"%d " % number + bytes(size)
-            cache.remember(row, truth[row] or b"")
+            latest[row] = b"%d " % number + bytes(size)
+            cache.remember(row, latest[row] or b"")
         elif step == "forget":
-            truth[row] = None
+            latest[row] = None
             cache.forget(row)
         else:
-            assert cache.get(row) in (None, truth.get(row))
+            assert cache.get(row) in (None, latest.get(row))
 
 
 def test_unused_entries_are_evicted_and_used_ones_kept() -> None:

@@ -17,7 +17,9 @@ from dualmode.storage.mvcc.interval import contains, interval
         (b"d", b"b", [], [b"a", b"b", b"c", b"d"]),
     ],
 )
-def test_interval(key: bytes, range_end: bytes, inside: list[bytes], outside: list[bytes]) -> None:
+def test_key_and_range_end_select_the_expected_keys(
+    key: bytes, range_end: bytes, inside: list[bytes], outside: list[bytes]
+) -> None:
     bounds = interval(key, range_end)
     assert [contains(*bounds, one) for one in inside] == [True] * len(inside)
     assert [contains(*bounds, one) for one in outside] == [False] * len(outside)

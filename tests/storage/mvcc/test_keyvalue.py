@@ -31,27 +31,27 @@ def test_encode_matches_protobuf_and_fields_decodes_it(
     assert keyvalue.fields(encoded) == (key, create, mod, version, value, lease)
 
 
-def all_or_fault(record: bytes) -> object:
+def full_decode_or_error(record: bytes) -> object:
     try:
         found = keyvalue.fields(record)
-    except StorageError as fault:
-        return str(fault)
+    except StorageError as error:
+        return str(error)
     return found.key, varint(found.mod_revision), found.lease
 
 
 @pytest.mark.slow
 @given(st.one_of(st.just(b""), KEYS), REVISIONS, REVISIONS, VALUES, INT64, st.integers(0, 400), st.binary(max_size=2))
 def test_key_revision_and_lease_agrees_with_a_full_decode(
-    key: bytes, create: int, mod: int, value: bytes, lease: int, cut: int, tail: bytes
+    key: bytes, create: int, mod: int, value: bytes, lease: int, length: int, tail: bytes
 ) -> None:
     """The two also agree on truncated records and on records with trailing bytes."""
     encoded = keyvalue.encode(key, create, mod, 1, value, lease)
-    for record in (encoded, encoded[:cut], encoded + tail, tail):
+    for record in (encoded, encoded[:length], encoded + tail, tail):
         try:
             found: object = keyvalue.key_revision_and_lease(record)
-        except StorageError as fault:
-            found = str(fault)
-        assert found == all_or_fault(record)
+        except StorageError as error:
+            found = str(error)
+        assert found == full_decode_or_error(record)
 
 
 @given(KEYS, REVISIONS, VALUES, INT64)
@@ -92,7 +92,7 @@ def test_single_fields_are_read_without_the_rest(
 
 
 @given(KEYS, REVISIONS)
-def test_tombstones(key: bytes, revision: int) -> None:
+def test_stored_and_published_deletions_match_protobuf(key: bytes, revision: int) -> None:
     stored = keyvalue.encode_tombstone(key)
     assert stored == protobuf(key, 0, 0, 0, b"", 0)
     assert keyvalue.number_of(stored, keyvalue.MOD_REVISION_TAG) == 0
@@ -104,16 +104,16 @@ def test_truncated_records_are_refused_or_end_at_a_field_boundary(
     key: bytes, revision: int, value: bytes, data: st.DataObject
 ) -> None:
     encoded = protobuf(key, revision, revision, 1, value, 7)
-    cut = data.draw(st.integers(0, len(encoded) - 1))
+    length = data.draw(st.integers(0, len(encoded) - 1))
     try:
-        read = keyvalue.fields(encoded[:cut])
+        read = keyvalue.fields(encoded[:length])
     except StorageError:
         return
-    assert keyvalue.encode(*read) == encoded[:cut]
+    assert keyvalue.encode(*read) == encoded[:length]
 
 
 @pytest.mark.parametrize(
-    ("record", "complaint"),
+    ("record", "message"),
     [
         (b"\x10\x01\x0a\x01k", "out of order"),
         (b"\x0a\x01k\x0a\x01k", "out of order"),
@@ -123,12 +123,14 @@ def test_truncated_records_are_refused_or_end_at_a_field_boundary(
         (b"\x10" + b"\xff" * 11, "invalid number"),
     ],
 )
-def test_a_malformed_key_value_is_refused(record: bytes, complaint: str) -> None:
-    with pytest.raises(StorageError, match=complaint):
+def test_a_malformed_key_value_is_refused(record: bytes, message: str) -> None:
+    with pytest.raises(StorageError, match=message):
         keyvalue.fields(record)
 
 
 @given(KEYS, REVISIONS, REVISIONS, REVISIONS, VALUES, INT64)
-def test_without_value(key: bytes, create: int, mod: int, version: int, value: bytes, lease: int) -> None:
+def test_without_value_removes_only_the_value(
+    key: bytes, create: int, mod: int, version: int, value: bytes, lease: int
+) -> None:
     kv = protobuf(key, create, mod, version, value, lease)
     assert keyvalue.without_value(kv) == protobuf(key, create, mod, version, b"", lease)

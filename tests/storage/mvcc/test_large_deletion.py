@@ -17,7 +17,7 @@ from tests.storage.full_disk import full_disk
 KEYS = [b"a", b"k\x00", b"k\x00\xff", *(b"k%03d" % number for number in range(50)), b"z"]
 
 
-def filled(directory: Path) -> Store:
+def filled_store(directory: Path) -> Store:
     store = Store(Backend.open(directory))
     store.begin_batch()
     store.leases.save(7, 100)
@@ -29,10 +29,13 @@ def filled(directory: Path) -> Store:
     return store
 
 
-def everything(store: Store) -> tuple[object, ...]:
+def readable_state(store: Store) -> tuple[object, ...]:
     """Return everything that can be read from the store, at every revision."""
     history = [store.select(b"\x00", b"\x00", revision) for revision in range(1, store.revision + 1)]
-    changes = [(one.revision, [(c.key, c.kv) for c in one.changes]) for one in store.changes(1, 1000, b"\x00", b"\x00")]
+    changes = [
+        (commit.revision, [(c.key, c.kv) for c in commit.changes])
+        for commit in store.changes(1, 1000, b"\x00", b"\x00")
+    ]
     run = BucketsRun(store.backend.view())
     while not run.step(1000):
         pass
@@ -48,80 +51,80 @@ def everything(store: Store) -> tuple[object, ...]:
 def test_an_incremental_deletion_equals_a_direct_one(
     tmp_path: Path, key: bytes, range_end: bytes, is_full: bool
 ) -> None:
-    one, other = filled(tmp_path / "one"), filled(tmp_path / "other")
-    one.begin_batch()
-    removed = one.delete_range(key, range_end)
+    direct, incremental = filled_store(tmp_path / "direct"), filled_store(tmp_path / "incremental")
+    direct.begin_batch()
+    removed = direct.delete_range(key, range_end)
     if not removed:  # an empty deletion creates no revision
         return
-    one.end_batch(61, 1)
-    before = everything(other)
-    deletion = other.prepare_deletion(key, range_end, keeps_previous=True)
+    direct.end_batch(61, 1)
+    before = readable_state(incremental)
+    deletion = incremental.prepare_deletion(key, range_end, keeps_previous=True)
     is_done = False
     while not is_done:
-        assert everything(other) == before
+        assert readable_state(incremental) == before
         if is_full:
-            with full_disk(other.backend), suppress(NoSpaceError):
+            with full_disk(incremental.backend), suppress(NoSpaceError):
                 deletion.step(7)
         is_done = deletion.step(7)
-    assert everything(other) == before
-    told: list[object] = []
-    other.on_change = told.append
-    other.begin_batch()
-    other.delete_prepared(deletion)
-    with full_disk(other.backend) if is_full else nullcontext():
-        [commit] = other.end_batch(61, 1)
-    assert (commit.revision, commit.changes) == (other.revision, [])
-    assert told == [None], "whoever remembers something forgets it"
-    assert everything(other) == everything(one)
+    assert readable_state(incremental) == before
+    notifications: list[object] = []
+    incremental.on_change = notifications.append
+    incremental.begin_batch()
+    incremental.delete_prepared(deletion)
+    with full_disk(incremental.backend) if is_full else nullcontext():
+        [commit] = incremental.end_batch(61, 1)
+    assert (commit.revision, commit.changes) == (incremental.revision, [])
+    assert notifications == [None], "caches must be invalidated"
+    assert readable_state(incremental) == readable_state(direct)
     assert (deletion.count, deletion.previous) == (len(removed), removed)
-    assert other.backend.can_write
-    for store in (one, other):
+    assert incremental.backend.can_write
+    for store in (direct, incremental):
         store.begin_batch()
         store.put(b"k007", b"new")
         store.end_batch(62, 1)
-    assert everything(other) == everything(one)
+    assert readable_state(incremental) == readable_state(direct)
 
 
 @pytest.mark.parametrize("is_full", [False, True])
 def test_leased_keys_are_deleted_too(tmp_path: Path, is_full: bool) -> None:
-    one, other = filled(tmp_path / "one"), filled(tmp_path / "other")
-    keys = one.leases.keys_of(7)
-    one.begin_batch()
-    one.begin_transaction()
+    direct, incremental = filled_store(tmp_path / "direct"), filled_store(tmp_path / "incremental")
+    keys = direct.leases.keys_of(7)
+    direct.begin_batch()
+    direct.begin_transaction()
     for key in keys:
-        one.delete_range(key)
-    one.commit_transaction()
-    one.end_batch(61, 1)
-    deletion = other.prepare_lease_deletion(7)
+        direct.delete_range(key)
+    direct.commit_transaction()
+    direct.end_batch(61, 1)
+    deletion = incremental.prepare_lease_deletion(7)
     while not deletion.step(4):
         pass
-    other.begin_batch()
-    other.delete_prepared(deletion)
-    with full_disk(other.backend) if is_full else nullcontext():
-        other.end_batch(61, 1)
-    assert everything(other) == everything(one)
-    assert other.backend.can_write
-    assert everything(other) == everything(one)
-    assert other.leases.keys_of(7) == []
+    incremental.begin_batch()
+    incremental.delete_prepared(deletion)
+    with full_disk(incremental.backend) if is_full else nullcontext():
+        incremental.end_batch(61, 1)
+    assert readable_state(incremental) == readable_state(direct)
+    assert incremental.backend.can_write
+    assert readable_state(incremental) == readable_state(direct)
+    assert incremental.leases.keys_of(7) == []
 
 
 def test_a_deletion_is_redone_after_a_crash(tmp_path: Path) -> None:
-    store = filled(tmp_path / "store")
-    before = everything(store)
+    store = filled_store(tmp_path / "store")
+    before = readable_state(store)
     store.prepare_deletion(b"k", b"l").step(20)
     store.backend.close()  # earlier writes are on disk; the open apply batch is not
     store = Store(Backend.open(tmp_path / "store"))
-    assert everything(store) == before
+    assert readable_state(store) == before
     deletion = store.prepare_deletion(b"k", b"l")
     while not deletion.step(9):
         pass
     store.begin_batch()
     store.delete_prepared(deletion)
     store.end_batch(61, 1)
-    control = filled(tmp_path / "control")
+    control = filled_store(tmp_path / "control")
     control.begin_batch()
     control.delete_range(b"k", b"l")
     control.end_batch(61, 1)
-    assert everything(store) == everything(control)
+    assert readable_state(store) == readable_state(control)
     marked = [row for row, _ in store.backend.rows(rows.REVISION, rows.REVISION_END) if row.endswith(b"t")]
     assert len(marked) == deletion.count

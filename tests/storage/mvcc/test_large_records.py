@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,13 +13,6 @@ from dualmode.storage.mvcc.store import Store
 from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 
 LARGE = b"v" * LARGE_RECORD_BYTES
-
-
-@pytest.fixture
-def backend(tmp_path: Path) -> Iterator[Backend]:
-    backend = Backend.open(tmp_path / "store")
-    yield backend
-    backend.close()
 
 
 def write(backend: Backend, *puts: tuple[bytes, bytes]) -> Store:

@@ -1,4 +1,4 @@
-"""A pass sees the backend with its own writes on top."""
+"""An apply batch sees its own writes on top of the backend's rows."""
 
 import pytest
 from hypothesis import given

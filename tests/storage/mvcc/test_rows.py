@@ -34,12 +34,12 @@ def test_a_history_prefix_holds_the_rows_of_its_key_and_no_others(key: bytes, ve
     assert (prefix <= rows.history_row(*version) < prefix_end(prefix)) == (key == version[0])
 
 
-def test_a_key_of_the_largest_size_has_rows() -> None:
+def test_the_history_row_of_the_largest_key_round_trips() -> None:
     key = b"\x00" * (1536 * 1024)
     assert rows.history_of(rows.history_row(key, 2, 0)) == (rows.history_prefix(key), 2, 0)
 
 
-def test_revision_rows_are_etcds_keys() -> None:
+def test_revision_row_keys_match_etcd() -> None:
     row = rows.revision_row(2, 1)
     assert row[1:] == bytes.fromhex("00000000000000025f0000000000000001")
     assert rows.revision_of(row) == (2, 1, False)

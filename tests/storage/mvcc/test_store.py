@@ -1,6 +1,6 @@
 """The store's individual methods, limits, long histories and restarts."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
@@ -12,14 +12,7 @@ from dualmode.storage.mvcc.keyvalue import fields
 from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store
 
 
-@pytest.fixture
-def store(tmp_path: Path) -> Iterator[Store]:
-    backend = Backend.open(tmp_path / "store")
-    yield Store(backend)
-    backend.close()
-
-
-def test_an_empty_store(store: Store) -> None:
+def test_an_empty_store_has_revision_one_and_no_keys(store: Store) -> None:
     assert (store.revision, store.compacted, store.applied_index, store.total_size) == (
         1,
         -1,
@@ -72,7 +65,7 @@ def test_a_huge_limit_means_no_limit(store: Store) -> None:
         assert len(store.select(b"a", b"z", revision, limit=1 << 63)) == (revision or 3) - 1
 
 
-def test_the_same_key_twice_in_one_transaction(store: Store) -> None:
+def test_a_transaction_can_delete_a_key_and_put_it_again(store: Store) -> None:
     """etcd's duplicate check misses a delete "from key" and a put; both are applied, in order."""
     store.begin_batch()
     store.put(b"a", b"0")
@@ -100,10 +93,12 @@ def test_previous_values_are_the_same_in_live_and_replayed_events(store: Store) 
     store.put(b"c", b"1")
     store.delete_range(b"c")
     store.commit_transaction()
-    *_, at_once = store.end_batch(1, 1)
-    (later,) = store.changes(4, 4, b"a", b"\x00", with_previous=True)
-    told = [[change.previous and fields(change.previous).value for change in one.changes] for one in (at_once, later)]
-    assert told == [[b"0", b"0", None, None, None, None]] * 2
+    *_, live = store.end_batch(1, 1)
+    (replayed,) = store.changes(4, 4, b"a", b"\x00", with_previous=True)
+    previous = [
+        [change.previous and fields(change.previous).value for change in one.changes] for one in (live, replayed)
+    ]
+    assert previous == [[b"0", b"0", None, None, None, None]] * 2
 
 
 def test_writes_outside_an_apply_batch_and_unclosed_batches_fail_an_assertion(store: Store) -> None:
@@ -141,7 +136,7 @@ def test_buckets_are_separate_and_sorted(store: Store) -> None:
     assert store.bucket_get(b"authUsers", b"gone") is None
 
 
-def test_a_large_key_and_value(store: Store) -> None:
+def test_a_large_key_and_value_are_readable_from_history(store: Store) -> None:
     key, value = b"\x00k" * (256 * 1024), bytes(1_000_000)
     store.begin_batch()
     store.put(key, value, 7)
@@ -277,7 +272,7 @@ def test_rows_without_a_state_row_are_refused(tmp_path: Path) -> None:
     backend.close()
 
 
-def numbered(store: Store, numbers: Iterable[int], value: bytes) -> None:
+def put_numbered_keys(store: Store, numbers: Iterable[int], value: bytes) -> None:
     store.begin_batch()
     for number in numbers:
         store.put(b"k%02d" % number, value)
@@ -287,21 +282,29 @@ def numbered(store: Store, numbers: Iterable[int], value: bytes) -> None:
 @pytest.mark.parametrize("limit", [0, 1, 5, 19, 20, 21])
 def test_a_recent_revision_is_readable_and_later_changes_are_listed(store: Store, limit: int) -> None:
     """The revision is read from history, and `changed_since` reports each key that has changed."""
-    numbered(store, range(0, 40, 2), b"old")
-    revision, then = store.revision, store.select(b"k", b"l")
-    numbered(store, [0, 1, 0, 7, 38, 39], b"new")
+    put_numbered_keys(store, range(0, 40, 2), b"old")
+    revision, old_kvs = store.revision, store.select(b"k", b"l")
+    put_numbered_keys(store, [0, 1, 0, 7, 38, 39], b"new")
     store.begin_batch()
     store.delete_range(b"k04", b"k08")
     store.delete_range(b"k38")
     store.put(b"elsewhere", b"new")
     store.end_batch(store.applied_index + 1, 1)
-    assert len(then) == 20
-    assert store.select(b"k", b"l", revision, limit) == then[: limit or None]
-    assert store.select(b"k05", b"k35", revision, limit) == then[3:18][: limit or None]
-    was = {b"k00": then[0], b"k01": b"", b"k04": then[2], b"k06": then[3], b"k07": b"", b"k38": then[19], b"k39": b""}
-    told = store.changed_since(b"k", b"l", revision, 1000, 10_000)
-    assert told is not None
-    assert list(told[0].items()) == list(was.items())
+    assert len(old_kvs) == 20
+    assert store.select(b"k", b"l", revision, limit) == old_kvs[: limit or None]
+    assert store.select(b"k05", b"k35", revision, limit) == old_kvs[3:18][: limit or None]
+    expected = {
+        b"k00": old_kvs[0],
+        b"k01": b"",
+        b"k04": old_kvs[2],
+        b"k06": old_kvs[3],
+        b"k07": b"",
+        b"k38": old_kvs[19],
+        b"k39": b"",
+    }
+    changed = store.changed_since(b"k", b"l", revision, 1000, 10_000)
+    assert changed is not None
+    assert list(changed[0].items()) == list(expected.items())
 
 
 @pytest.mark.parametrize("newer", [1, 30, 700])
@@ -310,15 +313,15 @@ def test_a_historical_read_skips_irrelevant_versions(store: Store, newer: int) -
     keys = [b"a", b"a\0\xff", b"b"]
     for number in range(600):
         write_all(store, [(key, b"%d" % number) for key in keys])
-    revision, then = store.revision, store.select(b"a", b"c")
+    revision, old_kvs = store.revision, store.select(b"a", b"c")
     for number in range(newer):
         write_all(store, [(key, b"new%d" % number) for key in (*keys, b"aa")])
-    told = store.changed_since(b"a", None, revision, 100_000, 10_000)
-    assert told is not None
-    assert told[0] == {b"a": then[0], b"a\0\xff": then[1], b"aa": b"", b"b": then[2]}
-    assert store.changed_since(b"a", None, revision, told[1], 10_000) is not None
-    assert store.changed_since(b"a", None, revision, told[1] - 1, 10_000) is None
-    assert store.changed_since(b"a", None, revision, told[1], 10) is None
+    changed = store.changed_since(b"a", None, revision, 100_000, 10_000)
+    assert changed is not None
+    assert changed[0] == {b"a": old_kvs[0], b"a\0\xff": old_kvs[1], b"aa": b"", b"b": old_kvs[2]}
+    assert store.changed_since(b"a", None, revision, changed[1], 10_000) is not None
+    assert store.changed_since(b"a", None, revision, changed[1] - 1, 10_000) is None
+    assert store.changed_since(b"a", None, revision, changed[1], 10) is None
     assert store.has_changed_since(b"a", None, revision, 100_000)
     assert not store.has_changed_since(b"a", None, store.revision, 100_000)
     assert store.has_changed_since(b"a", None, store.revision, 10)  # the scan limit was reached
@@ -332,8 +335,8 @@ def write_all(store: Store, puts: list[tuple[bytes, bytes]]) -> None:
 
 
 def test_a_historical_read_detects_a_missing_record(store: Store) -> None:
-    numbered(store, range(20), b"old")
-    numbered(store, [3], b"new")
+    put_numbered_keys(store, range(20), b"old")
+    put_numbered_keys(store, [3], b"new")
     batch = store.backend.new_batch()
     batch.delete(b"R" + (5).to_bytes(8, "big") + b"_" + bytes(8))
     store.backend.write(batch)

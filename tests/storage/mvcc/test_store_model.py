@@ -22,7 +22,7 @@ from dualmode.storage.mvcc.keyvalue import Fields, fields
 from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store
 from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 from tests.storage.full_disk import full_disk
-from tests.storage.mvcc.model import ChangeSeen, Model
+from tests.storage.mvcc.model import ChangeTuple, Model
 
 ALL_KEYS = [b"\x00", b"a", b"a\x00", b"a\x00\xff", b"a\x01", b"ab", b"b", b"b\xff", b"\xff\xff"]
 KEYS = st.sampled_from(ALL_KEYS)
@@ -36,18 +36,18 @@ PUTS = st.tuples(st.just("put"), KEYS, VALUES, LEASES)
 DELETIONS = st.tuples(st.just("delete"), KEYS, RANGE_ENDS)
 TRANSACTIONS = st.tuples(st.just("transaction"), st.lists(st.one_of(PUTS, DELETIONS), max_size=4))
 COMPACTIONS = st.tuples(st.just("compact"), st.integers(-1, 4))
-PUTS_OF_ALL = st.tuples(st.just("put_all"), VALUES_BY_KEY)
-WRITES = st.lists(st.one_of(PUTS, PUTS, DELETIONS, TRANSACTIONS, PUTS_OF_ALL, COMPACTIONS), max_size=10)
+MULTI_PUTS = st.tuples(st.just("put_all"), VALUES_BY_KEY)
+WRITES = st.lists(st.one_of(PUTS, PUTS, DELETIONS, TRANSACTIONS, MULTI_PUTS, COMPACTIONS), max_size=10)
 #: Destructive rules are drawn as often as the others, but usually do nothing.
-SELDOM = st.sampled_from([False] * 6 + [True])
+RARELY_TRUE = st.sampled_from([False] * 6 + [True])
 
 
-def read(kv: bytes | None) -> Fields | None:
+def decode(kv: bytes | None) -> Fields | None:
     return None if kv is None else fields(kv)
 
 
-def seen(change: Change) -> ChangeSeen:
-    return change.key, fields(change.kv), change.is_delete, read(change.previous)
+def as_tuple(change: Change) -> ChangeTuple:
+    return change.key, fields(change.kv), change.is_delete, decode(change.previous)
 
 
 def copy_files(before: Path, after: Path) -> None:
@@ -64,27 +64,27 @@ def copy_files(before: Path, after: Path) -> None:
 class StoreMachine(RuleBasedStateMachine):
     @initialize()
     def open(self) -> None:
-        self.folder = Path(tempfile.mkdtemp(prefix="store-"))
+        self.directory = Path(tempfile.mkdtemp(prefix="store-"))
         self.generation = 0
-        self.store = Store(Backend.open(self.folder / "0"), head_cache_bytes=50_000)
+        self.store = Store(Backend.open(self.directory / "0"), head_cache_bytes=50_000)
         self.model = Model()
         self.in_batch = False
         self.applied = 0
-        self.commits_before_pass = 0
+        self.revision_before_batch = 0
         self.flushed = 0
         #: The state of the model at the end of each apply batch.
-        self.passes: dict[int, Model] = {0: Model()}
+        self.models: dict[int, Model] = {0: Model()}
 
     def teardown(self) -> None:
         if hasattr(self, "store"):
             self.store.backend.close()
-            shutil.rmtree(self.folder)
+            shutil.rmtree(self.directory)
 
-    # --- Passes and transactions
+    # --- Apply batches and transactions
 
     @precondition(lambda self: not self.in_batch)
     @rule(writes=WRITES)
-    def whole_pass(self, writes: list[tuple[Any, ...]]) -> None:
+    def apply_batch(self, writes: list[tuple[Any, ...]]) -> None:
         self.begin_batch()
         self._write(writes)
         self.end_batch()
@@ -104,10 +104,10 @@ class StoreMachine(RuleBasedStateMachine):
         assert self.store.backend.can_write
         self.store.begin_batch()
         self.in_batch = True
-        self.commits_before_pass = self.model.revision
+        self.revision_before_batch = self.model.revision
 
     @precondition(lambda self: self.in_batch and self.model.transaction is None)
-    @rule(is_full=SELDOM)
+    @rule(is_full=RARELY_TRUE)
     def end_batch(self, is_full: bool = False) -> None:
         """End the apply batch. On a full disk, its write is deferred until the next batch or flush."""
         self.applied += 1
@@ -115,9 +115,9 @@ class StoreMachine(RuleBasedStateMachine):
             commits = self.store.end_batch(self.applied, 3)
             assert self.store.backend.can_write is not is_full
         self.in_batch = False
-        expected = [commit for commit in self.model.published if commit[0] > self.commits_before_pass]
-        assert [(commit.revision, list(map(seen, commit.changes))) for commit in commits] == expected
-        self.passes[self.applied] = copy.deepcopy(self.model)
+        expected = [commit for commit in self.model.published if commit[0] > self.revision_before_batch]
+        assert [(commit.revision, list(map(as_tuple, commit.changes))) for commit in commits] == expected
+        self.models[self.applied] = copy.deepcopy(self.model)
 
     @precondition(lambda self: self.in_batch and self.model.transaction is None)
     @rule()
@@ -136,7 +136,7 @@ class StoreMachine(RuleBasedStateMachine):
     @precondition(lambda self: self.in_batch)
     @rule(key=KEYS, value=VALUES, lease=LEASES)
     def put(self, key: bytes, value: bytes, lease: int) -> None:
-        assert read(self.store.put(key, value, lease)) == self.model.put(key, value, lease)
+        assert decode(self.store.put(key, value, lease)) == self.model.put(key, value, lease)
 
     @precondition(lambda self: self.in_batch and self.model.transaction is None)
     @rule(values=VALUES_BY_KEY)
@@ -177,7 +177,7 @@ class StoreMachine(RuleBasedStateMachine):
         revision = self.model.revision - back
         if revision > 1:
             expected = self.model.select(key, b"", revision - 1) if revision > self.model.compacted else []
-            assert read(self.store.record_before(key, revision)) == (expected[0] if expected else None)
+            assert decode(self.store.record_before(key, revision)) == (expected[0] if expected else None)
 
     def _read_error(self, revision: int) -> RpcError | None:
         if revision <= 0:
@@ -194,7 +194,7 @@ class StoreMachine(RuleBasedStateMachine):
             pass
         start = max(self.model.compacted, 0) + low
         commits = self.store.changes(start, start + length, key, range_end, with_previous=True)
-        found = [(commit.revision, list(map(seen, commit.changes))) for commit in commits]
+        found = [(commit.revision, list(map(as_tuple, commit.changes))) for commit in commits]
         assert found == self.model.changes(start, start + length, key, range_end)
 
     # --- Compaction and hashes
@@ -206,8 +206,8 @@ class StoreMachine(RuleBasedStateMachine):
         if revision <= self.model.compacted or revision > self.model.revision:
             with pytest.raises(RpcError) as raised:
                 self.store.compact(revision)
-            past = revision <= self.model.compacted
-            assert raised.value == (errors.COMPACTED if past else errors.FUTURE_REVISION)
+            is_compacted = revision <= self.model.compacted
+            assert raised.value == (errors.COMPACTED if is_compacted else errors.FUTURE_REVISION)
         else:
             self.store.compact(revision)
             self.model.compact(revision)
@@ -231,7 +231,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     @precondition(lambda self: not self.in_batch)
     @rule()
-    def sums(self) -> None:
+    def check_records_and_sizes(self) -> None:
         assert self.store.backend.can_write
         while not self.store.compaction_step(5):
             pass
@@ -244,7 +244,7 @@ class StoreMachine(RuleBasedStateMachine):
         assert self.store.state.record_count == len(records)
         assert self.store.backend.count(b"H", b"I") == len(records)
 
-    # --- Disks
+    # --- Flushes and restarts
 
     @precondition(lambda self: not self.in_batch)
     @rule()
@@ -253,46 +253,46 @@ class StoreMachine(RuleBasedStateMachine):
         self.store.backend.flush()
         self.flushed = self.applied
 
-    @rule(really=SELDOM)
-    def crash(self, really: bool) -> None:
+    @rule(is_enabled=RARELY_TRUE)
+    def crash(self, is_enabled: bool) -> None:
         """Reopen from the files alone; the state must be the end of an apply batch no older than the last flush."""
-        if not really:
+        if not is_enabled:
             return
-        before = self.folder / str(self.generation)
+        before = self.directory / str(self.generation)
         self.generation += 1
-        after = self.folder / str(self.generation)
+        after = self.directory / str(self.generation)
         copy_files(before, after)
         self.store.backend.close()
         self.store = Store(Backend.open(after), head_cache_bytes=2000)
         self.in_batch = False
         assert self.flushed <= self.store.applied_index <= self.applied
         self.applied = self.store.applied_index
-        self.model = copy.deepcopy(self.passes[self.applied])
+        self.model = copy.deepcopy(self.models[self.applied])
 
     @precondition(lambda self: not self.in_batch)
-    @rule(really=SELDOM)
-    def close_and_open(self, really: bool) -> None:
-        if not really:
+    @rule(is_enabled=RARELY_TRUE)
+    def close_and_open(self, is_enabled: bool) -> None:
+        if not is_enabled:
             return
         assert self.store.backend.can_write
         self.store.backend.close()
-        self.store = Store(Backend.open(self.folder / str(self.generation)), head_cache_bytes=2000)
+        self.store = Store(Backend.open(self.directory / str(self.generation)), head_cache_bytes=2000)
         assert self.store.applied_index == self.applied
         self.flushed = self.applied
 
     @invariant()
-    def numbers_agree(self) -> None:
+    def revisions_and_keys_match_the_model(self) -> None:
         if hasattr(self, "model"):
             assert self.store.revision == self.model.revision
             assert self.store.current_revision == self.model.current_revision
             assert self.store.compacted == self.model.compacted
             alive = self.model.select(*ALL)
             assert list(map(fields, self.store.select(*ALL))) == alive
-            heads = [read(self.store.get(key)) for key in ALL_KEYS]  # through the cache
+            heads = [decode(self.store.get(key)) for key in ALL_KEYS]  # through the cache
             assert [head for head in heads if head] == alive
 
     @invariant()
-    def leases_agree(self) -> None:
+    def leases_match_the_model(self) -> None:
         if hasattr(self, "model"):
             alive = self.model.select(*ALL)
             for lease in (5, 300):

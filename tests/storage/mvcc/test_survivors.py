@@ -2,13 +2,13 @@
 
 from dualmode.storage.mvcc.survivors import ENTRY_OVERHEAD_BYTES, UNKNOWN, Survivor, Survivors
 
-ONE = Survivor(b"R1", 10)
+VERSION = Survivor(b"R1", 10)
 
 
 def test_no_survivor_is_distinct_from_unknown() -> None:
     survivors = Survivors(100_000)
-    survivors.remember({b"a": ONE, b"b": None})
-    assert survivors.get(b"a") == ONE
+    survivors.remember({b"a": VERSION, b"b": None})
+    assert survivors.get(b"a") == VERSION
     assert survivors.get(b"b") is None
     assert survivors.get(b"c") is UNKNOWN
     survivors.clear()
@@ -18,10 +18,10 @@ def test_no_survivor_is_distinct_from_unknown() -> None:
 
 def test_old_entries_are_evicted_and_newer_ones_take_precedence() -> None:
     survivors = Survivors(2 * 2 * (ENTRY_OVERHEAD_BYTES + 1))  # two generations of two
-    survivors.remember({b"a": ONE, b"b": ONE})
-    survivors.remember({b"c": ONE, b"a": None})
+    survivors.remember({b"a": VERSION, b"b": VERSION})
+    survivors.remember({b"c": VERSION, b"a": None})
     assert survivors.get(b"a") is None
-    assert survivors.get(b"b") == ONE
-    survivors.remember({b"d": ONE})
+    assert survivors.get(b"b") == VERSION
+    survivors.remember({b"d": VERSION})
     assert survivors.get(b"b") is UNKNOWN
     assert survivors.get(b"a") is None
