@@ -37,7 +37,7 @@ from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from tests.member.state.conftest import Bench
+from tests.member.state.harness import ApplierHarness
 
 RECORD: Final = Path(__file__).with_name("guard.json")
 ROOM: Final = 1.6
@@ -176,7 +176,7 @@ def applied_puts() -> Iterator[Callable[[], None]]:
     """Apply 10,000 Puts of 1,000 keys to a store, in batches of 100."""
     puts = [etcdserverpb.PutRequest(key=span_key(number % 1000), value=VALUE) for number in range(1000)]
     with _store() as store:
-        applier = Bench(store).applier
+        applier = ApplierHarness(store).applier
 
         def run() -> None:
             index = 0

@@ -29,7 +29,7 @@ from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.method_table import MethodTable
 from tests.member.cluster.group import until
-from tests.member.conftest import QUICK_DISK, StartMember, ask
+from tests.member.harness import QUICK_DISK, running_member, submit
 from tests.storage.wal.disk import TestedDisk, no_room
 
 PUT = Fields(
@@ -79,11 +79,9 @@ class GrpcClient:
 
 
 @pytest.mark.parametrize("others", [0, 5])
-async def test_a_write_read_together_with_its_cancellation_is_not_applied(
-    tmp_path: Path, start_member: StartMember, others: int
-) -> None:
+async def test_a_write_read_together_with_its_cancellation_is_not_applied(tmp_path: Path, others: int) -> None:
     """This happens when the event loop stalls and the client cancels in the meantime."""
-    async with start_member(tmp_path, environment=QUICK_DISK) as member, serving(member) as port:
+    async with running_member(tmp_path, environment=QUICK_DISK) as member, serving(member) as port:
         client = GrpcClient(port)
         client.put(b"first")
         client.send()
@@ -108,11 +106,9 @@ def json_put(port: int, key: bytes) -> socket.socket:
     return client
 
 
-async def test_json_writes_abandoned_while_the_member_is_frozen_are_not_applied(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_json_writes_abandoned_while_the_member_is_frozen_are_not_applied(tmp_path: Path) -> None:
     """A departed client looks like a shell client that half-closes and then reads, but its request is older."""
-    async with start_member(tmp_path, environment=QUICK_DISK) as member, serving(member) as port:
+    async with running_member(tmp_path, environment=QUICK_DISK) as member, serving(member) as port:
         for number in range(5):
             json_put(port, b"gone %d" % number).close()
         late = json_put(port, b"late")
@@ -133,12 +129,13 @@ async def test_json_writes_abandoned_while_the_member_is_frozen_are_not_applied(
         late.close()
 
 
-async def test_writes_abandoned_while_the_disk_is_full_are_not_applied(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_writes_abandoned_while_the_disk_is_full_are_not_applied(tmp_path: Path) -> None:
     disk = TestedDisk()
-    async with start_member(tmp_path, disk=disk.calls, disk_full_retry_seconds=0.01) as member, serving(member) as port:
-        await ask(member, requests.PUT, pb.PutRequest(key=b"a"))
+    async with (
+        running_member(tmp_path, disk=disk.calls, disk_full_retry_seconds=0.01) as member,
+        serving(member) as port,
+    ):
+        await submit(member, requests.PUT, pb.PutRequest(key=b"a"))
         disk.faults["write"] = no_room
         client, closes, resets = (GrpcClient(port) for _ in range(3))
         client.put(b"in the log")  # a proposed write cannot be withdrawn

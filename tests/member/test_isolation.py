@@ -21,7 +21,7 @@ from dualmode.member.state import requests
 from dualmode.member.watch.watcher import WatchBounds
 from dualmode.rpc.local_calls import AwaitableReply, LocalCall
 from dualmode.rpc.metadata import CallMetadata
-from tests.member.conftest import StartMember, ask, read_round
+from tests.member.harness import read_round, running_member, submit
 from tests.member.watch.fakes import FakeStream
 from tests.rpc.calling import call_unary
 
@@ -55,15 +55,15 @@ class SlowCall(Call):
 
 
 async def put(member: MemberServer) -> None:
-    await ask(member, requests.PUT, pb.PutRequest(key=b"a", value=bytes(500_000)))
+    await submit(member, requests.PUT, pb.PutRequest(key=b"a", value=bytes(500_000)))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("method", "message"), READS.values(), ids=READS)
 async def test_a_burst_of_reads_is_queued_and_another_client_overtakes_it(
-    tmp_path: Path, start_member: StartMember, method: str, message: bytes
+    tmp_path: Path, method: str, message: bytes
 ) -> None:
-    async with start_member(tmp_path) as member:
+    async with running_member(tmp_path) as member:
         await put(member)
         served: list[str] = []
         calls = [*(SlowCall("greedy", served) for _ in range(100)), Call("modest", served)]
@@ -78,8 +78,8 @@ async def test_a_burst_of_reads_is_queued_and_another_client_overtakes_it(
 
 
 @pytest.mark.slow
-async def test_reads_wait_while_their_connection_is_not_reading(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_reads_wait_while_their_connection_is_not_reading(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         await put(member)
         served: list[str] = []
         calls = [Call("stalled", served) for _ in range(4)]
@@ -108,19 +108,19 @@ async def test_an_exception_in_a_waiting_read_fails_only_that_read() -> None:
 
 
 @pytest.mark.slow
-async def test_nesting_cannot_multiply_operations_without_limit(tmp_path: Path, start_member: StartMember) -> None:
+async def test_nesting_cannot_multiply_operations_without_limit(tmp_path: Path) -> None:
     request = pb.TxnRequest()
     for _ in range(13):
         request = pb.TxnRequest(success=[{"request_txn": request}], failure=[{"request_txn": request}])
-    async with start_member(tmp_path) as member:
+    async with running_member(tmp_path) as member:
         with pytest.raises(RpcError) as caught:
             await call_unary(member.kv.txn, request.SerializeToString())
         assert caught.value == errors.TOO_MANY_OPERATIONS
 
 
 @pytest.mark.slow
-async def test_client_api_versions_are_limited(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_client_api_versions_are_limited(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         calls = ClientCalls(member.replica)
         for version in (b"3" * 100, b"3.5", *(b"%d" % number for number in range(100)), b"3.5"):
             calls.before(CallMetadata(((b"client-api-version", version),)), member.kv.methods()[0])
@@ -130,8 +130,8 @@ async def test_client_api_versions_are_limited(tmp_path: Path, start_member: Sta
 
 
 @pytest.mark.slow
-async def test_the_memory_of_watches_is_limited_per_connection(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, watch_bounds=WatchBounds(connection_bytes=50_000)) as member:
+async def test_the_memory_of_watches_is_limited_per_connection(tmp_path: Path) -> None:
+    async with running_member(tmp_path, watch_bounds=WatchBounds(connection_bytes=50_000)) as member:
         hub = member.watch_hub
 
         def is_created(address: str) -> bool:

@@ -5,20 +5,20 @@ from pathlib import Path
 import pytest
 
 from dualmode.member.metric_bindings import bindings
-from tests.member.conftest import StartMember
+from tests.member.harness import running_member
 
 
 @pytest.mark.parametrize(("quota_bytes", "shown"), [(1000, 1000), (None, -1)])
 async def test_a_disabled_quota_is_not_reported_as_a_full_store(
-    tmp_path: Path, start_member: StartMember, quota_bytes: int | None, shown: int
+    tmp_path: Path, quota_bytes: int | None, shown: int
 ) -> None:
     """Alerts divide the size by the quota, so a quota of 0 would exceed every threshold."""
-    async with start_member(tmp_path, quota_bytes=quota_bytes) as member:
+    async with running_member(tmp_path, quota_bytes=quota_bytes) as member:
         assert bindings(member)["etcd_server_quota_backend_bytes"]() == shown
 
 
-async def test_hashes_are_timed(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_hashes_are_timed(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         hasher, values = member.maintenance.hasher, bindings(member)
         await hasher.everything()
         await hasher.by_revision(0)

@@ -20,14 +20,14 @@ from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.wal.files import list_segments
-from tests.member.conftest import ask, running_member
+from tests.member.harness import running_member, submit
 
 SMALL_SEGMENTS = 1 << 16
 
 
 async def put_many(member: object, first: int, last: int) -> None:
     for number in range(first, last):
-        await ask(member, requests.PUT, pb.PutRequest(key=b"%d" % number, value=b"v" * 100))
+        await submit(member, requests.PUT, pb.PutRequest(key=b"%d" % number, value=b"v" * 100))
 
 
 @pytest.mark.slow
@@ -70,10 +70,10 @@ async def test_defragmentation_reclaims_deleted_data(tmp_path: Path) -> None:
     datadir.claim(tmp_path, Mode.MEMBER)
     async with running_member(tmp_path) as member:
         for number in range(10):
-            await ask(member, requests.PUT, pb.PutRequest(key=b"%d" % number, value=secrets.token_bytes(100_000)))
+            await submit(member, requests.PUT, pb.PutRequest(key=b"%d" % number, value=secrets.token_bytes(100_000)))
         newest = member.store.revision
-        await ask(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"\0", range_end=b"\0"))
-        await ask(member, requests.COMPACTION, pb.CompactionRequest(revision=newest + 1, physical=True))
+        await submit(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"\0", range_end=b"\0"))
+        await submit(member, requests.COMPACTION, pb.CompactionRequest(revision=newest + 1, physical=True))
         with pytest.raises(InUseError):
             offline.defragment(tmp_path)
     sizes = offline.defragment(tmp_path)
@@ -117,7 +117,7 @@ async def test_an_export_detects_a_truncated_log(tmp_path: Path) -> None:
     datadir.claim(running, Mode.MEMBER)
     async with running_member(running, segment_bytes=SMALL_SEGMENTS) as member:
         for _ in range(4):
-            await ask(member, requests.PUT, pb.PutRequest(key=b"k", value=bytes(SMALL_SEGMENTS)))
+            await submit(member, requests.PUT, pb.PutRequest(key=b"k", value=bytes(SMALL_SEGMENTS)))
         await put_many(member, 0, 3)
         shutil.copytree(running, killed)
     list_segments(killed / "member" / "wal")[-1][2].unlink()

@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from dualmode.member.server import MemberServer
-from tests.member.conftest import running_member
+from tests.member.harness import running_member
 from tests.soak.load import Load
 from tests.soak.measure import Figures
 

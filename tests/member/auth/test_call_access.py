@@ -16,23 +16,23 @@ from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import LocalCall
 from dualmode.rpc.metadata import CallMetadata
-from tests.member.auth.town import READ, WRITE, Town, permission
-from tests.member.state.conftest import Bench
+from tests.member.auth.harness import READ, WRITE, AuthHarness, permission
+from tests.member.state.harness import ApplierHarness
 
 DENIED = errors.PERMISSION_DENIED
 
 
 @pytest.fixture
-def town(bench: Bench) -> Town:
-    town = Town(bench)
-    town.settle(permission(READ, b"r", b"s"), permission(WRITE, b"w"))
-    town.enable()
-    return town
+def auth(harness: ApplierHarness) -> AuthHarness:
+    auth = AuthHarness(harness)
+    auth.add_user(permission(READ, b"r", b"s"), permission(WRITE, b"w"))
+    auth.enable()
+    return auth
 
 
-def access(town: Town, *, trusts_certificates: bool = True) -> Access:
-    tokens = town.bench.applier._management.tokens
-    return Access(town.accounts, tokens, town.bench.store.leases, trusts_certificates=trusts_certificates)
+def access(auth: AuthHarness, *, trusts_certificates: bool = True) -> Access:
+    tokens = auth.harness.applier._management.tokens
+    return Access(auth.accounts, tokens, auth.harness.store.leases, trusts_certificates=trusts_certificates)
 
 
 def call(name: str | None = None, **fields: str) -> LocalCall:
@@ -41,8 +41,8 @@ def call(name: str | None = None, **fields: str) -> LocalCall:
     return LocalCall(CallMetadata(pairs), PeerIdentity("peer", is_tls=True, common_name=name))
 
 
-def token(town: Town, name: str) -> str:
-    return town.bench.applier._management.tokens.assign(name, 1, name, 1)
+def token(auth: AuthHarness, name: str) -> str:
+    return auth.harness.applier._management.tokens.assign(name, 1, name, 1)
 
 
 def error_of(function: Any, *arguments: Any) -> RpcError | None:
@@ -53,41 +53,41 @@ def error_of(function: Any, *arguments: Any) -> RpcError | None:
     return None
 
 
-def test_a_token_identifies_the_caller(town: Town) -> None:
-    text = token(town, "alice")
-    alice = town.as_user("alice")
+def test_a_token_identifies_the_caller(auth: AuthHarness) -> None:
+    text = token(auth, "alice")
+    alice = auth.as_user("alice")
     for one in (call(token=text), call(authorization=text), call(authorization="Bearer " + text)):
-        assert access(town).caller_of(one) == alice
-    assert access(town).caller_of(call("root", token=text)) == alice, "before any certificate"
+        assert access(auth).caller_of(one) == alice
+    assert access(auth).caller_of(call("root", token=text)) == alice, "before any certificate"
 
 
 @pytest.mark.parametrize("text", ["", "x", "Bearer", "alice.2"])
-def test_an_invalid_token_is_rejected_despite_a_valid_certificate(town: Town, text: str) -> None:
-    token(town, "alice")
+def test_an_invalid_token_is_rejected_despite_a_valid_certificate(auth: AuthHarness, text: str) -> None:
+    token(auth, "alice")
     for one in (call("root", token=text), call("root", authorization=text)):
-        assert error_of(access(town).caller_of, one) == errors.INVALID_AUTH_TOKEN
+        assert error_of(access(auth).caller_of, one) == errors.INVALID_AUTH_TOKEN
 
 
-def test_a_certificate_identifies_the_caller_if_client_certificates_are_required(town: Town) -> None:
-    assert access(town).caller_of(call("alice")) == town.as_user("alice")
-    assert access(town, trusts_certificates=False).caller_of(call("alice")) is ANONYMOUS
-    assert access(town).caller_of(call(None)) is ANONYMOUS
+def test_a_certificate_identifies_the_caller_if_client_certificates_are_required(auth: AuthHarness) -> None:
+    assert access(auth).caller_of(call("alice")) == auth.as_user("alice")
+    assert access(auth, trusts_certificates=False).caller_of(call("alice")) is ANONYMOUS
+    assert access(auth).caller_of(call(None)) is ANONYMOUS
 
 
-def test_a_gateway_certificate_does_not_identify_the_caller(town: Town) -> None:
-    assert access(town).caller_of(call("root", grpcgateway_accept="*/*")) is ANONYMOUS
+def test_a_gateway_certificate_does_not_identify_the_caller(auth: AuthHarness) -> None:
+    assert access(auth).caller_of(call("root", grpcgateway_accept="*/*")) is ANONYMOUS
 
 
-def test_a_client_certificate_identifies_a_json_caller(town: Town) -> None:
+def test_a_client_certificate_identifies_a_json_caller(auth: AuthHarness) -> None:
     """This differs from etcd, whose gateway calls the server with its own certificate."""
     one = call("alice")
     one.metadata.is_gateway = True
-    assert access(town).caller_of(one) == town.as_user("alice")
+    assert access(auth).caller_of(one) == auth.as_user("alice")
 
 
-def test_nothing_is_checked_while_authentication_is_disabled(town: Town) -> None:
-    town.done(requests.AUTH_DISABLE)
-    off = access(town)
+def test_nothing_is_checked_while_authentication_is_disabled(auth: AuthHarness) -> None:
+    auth.must_change(requests.AUTH_DISABLE)
+    off = access(auth)
     stranger = call("eve", token="x")
     assert not off.is_on
     assert off.caller_of(stranger) is ANONYMOUS
@@ -117,13 +117,15 @@ def test_nothing_is_checked_while_authentication_is_disabled(town: Town) -> None
         ("root", None, None),
     ],
 )
-def test_user_and_root_checks(town: Town, name: str | None, user: RpcError | None, root: RpcError | None) -> None:
-    assert error_of(access(town).check_user, call(name)) == user
-    assert error_of(access(town).check_root, call(name)) == root
+def test_user_and_root_checks(
+    auth: AuthHarness, name: str | None, user: RpcError | None, root: RpcError | None
+) -> None:
+    assert error_of(access(auth).check_user, call(name)) == user
+    assert error_of(access(auth).check_root, call(name)) == root
 
 
-def test_reads_are_checked_against_current_permissions(town: Town) -> None:
-    on = access(town)
+def test_reads_are_checked_against_current_permissions(auth: AuthHarness) -> None:
+    on = access(auth)
     for key, range_end, expected in ((b"r", b"s", None), (b"r", b"t", DENIED), (b"r", b"\0", DENIED)):
         assert error_of(on.check_read, call("alice"), key, range_end) == expected
     assert error_of(on.check_read, call(), b"r", b"") == errors.USER_EMPTY
@@ -139,32 +141,32 @@ class Claims:
 
 
 @pytest.mark.parametrize(("token", "expected"), [("0", None), ("-1", True), ("1", True), ("-8", errors.USER_EMPTY)])
-def test_a_token_from_another_auth_revision(town: Town, token: str, expected: Any) -> None:
-    assert town.accounts.revision == 8
+def test_a_token_from_another_auth_revision(auth: AuthHarness, token: str, expected: Any) -> None:
+    assert auth.accounts.revision == 8
     claims: Any = Claims()
-    on = Access(town.accounts, claims, town.bench.store.leases, trusts_certificates=False)
+    on = Access(auth.accounts, claims, auth.harness.store.leases, trusts_certificates=False)
     expected = errors.AUTH_OLD_REVISION if expected is True else expected
     assert error_of(on.check_read, call(token=token), b"r", b"") == expected
     reading = parse_transaction(pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"r"))]))
     assert error_of(on.check_txn, call(token=token), reading) == expected
 
 
-def test_read_only_transactions_require_read_permission(town: Town) -> None:
+def test_read_only_transactions_require_read_permission(auth: AuthHarness) -> None:
     def reading(key: bytes) -> Any:
         inner = pb.TxnRequest(failure=[pb.RequestOp(request_range=pb.RangeRequest(key=key))])
         return parse_transaction(pb.TxnRequest(success=[pb.RequestOp(request_txn=inner)]))
 
-    on = access(town)
+    on = access(auth)
     assert error_of(on.check_txn, call("alice"), reading(b"r")) is None
     assert error_of(on.check_txn, call("alice"), reading(b"w")) == DENIED
     assert error_of(on.check_txn, call(), parse_transaction(pb.TxnRequest())) == errors.USER_EMPTY
 
 
-def test_lease_requests_require_permission_on_attached_keys(town: Town) -> None:
-    on = access(town)
+def test_lease_requests_require_permission_on_attached_keys(auth: AuthHarness) -> None:
+    on = access(auth)
     for lease_id, key in ((7, b"r"), (8, b"w")):
-        town.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease_id, TTL=9), "root")
-        town.apply(requests.PUT, pb.PutRequest(key=key, lease=lease_id), "root")
+        auth.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease_id, TTL=9), "root")
+        auth.apply(requests.PUT, pb.PutRequest(key=key, lease=lease_id), "root")
     assert error_of(on.check_renewal, call("alice"), 7) == DENIED
     assert error_of(on.check_renewal, call("alice"), 8) is None
     assert error_of(on.check_renewal, call("alice"), 9) is None
@@ -174,11 +176,11 @@ def test_lease_requests_require_permission_on_attached_keys(town: Town) -> None:
     assert error_of(on.check_readable, call("alice"), [b"r", b"w"]) == DENIED
     assert error_of(on.check_readable, call("root"), [b"r", b"w"]) is None
     assert (on.sees_every_lease(call("root")), on.sees_every_lease(call("alice"))) == (True, False)
-    assert on.root() == town.as_user("root")
+    assert on.root() == auth.as_user("root")
 
 
-def test_users_may_query_their_own_account(town: Town) -> None:
-    on = access(town)
+def test_users_may_query_their_own_account(auth: AuthHarness) -> None:
+    on = access(auth)
     assert error_of(on.check_user_get, call("alice"), "alice") is None
     assert error_of(on.check_user_get, call("alice"), "root") == DENIED
     assert error_of(on.check_user_get, call(), "root") == errors.USER_EMPTY

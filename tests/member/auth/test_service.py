@@ -32,8 +32,8 @@ from dualmode.rpc.local_calls import LOCAL, LocalCall
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.runtime import log
 from dualmode.runtime.log_limiter import LINES_PER_PERIOD
-from tests.member.auth.town import READ, READWRITE, WRITE, permission
-from tests.member.conftest import running_member
+from tests.member.auth.harness import READ, READWRITE, WRITE, permission
+from tests.member.harness import running_member
 from tests.member.watch.fakes import FakeStream
 
 CHEAP = AuthSettings(bcrypt_cost=4)

@@ -17,7 +17,7 @@ from dualmode.peer.member import Member
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import until
-from tests.member.conftest import ask, running_member
+from tests.member.harness import running_member, submit
 
 LEARNER = 77
 
@@ -46,7 +46,7 @@ async def test_a_learner_needs_90_of_100_entries(tmp_path: Path, promote) -> Non
         leader.replica.pending.propose_change(add_change(1, learner), added)
         await added.result()
         while leader.store.applied_index < 100:
-            await ask(leader, requests.PUT, pb.PutRequest(key=b"k"))
+            await submit(leader, requests.PUT, pb.PutRequest(key=b"k"))
         for match, voters in ((89, {node.id}), (90, {node.id, LEARNER})):
             response = Message(MessageType.APPEND_RESPONSE, to=node.id, sender=LEARNER, term=node.term, index=match)
             leader.replica.peer_messages.receive(response)

@@ -17,8 +17,8 @@ from dualmode.member.state.alarms import NOSPACE
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
-from tests.member.auth.town import CHANGES, hashed
-from tests.member.conftest import ask, running_member
+from tests.member.auth.harness import CHANGES, hashed
+from tests.member.harness import running_member, submit
 from tests.rpc.calling import call_unary
 
 
@@ -56,7 +56,7 @@ async def refusal(member: MemberServer, request: Any, token: str = "") -> RpcErr
 
 async def test_a_nested_put_is_rejected_under_a_nospace_alarm(member: MemberServer) -> None:
     await txn(member, NESTED_PUT)
-    await ask(member, requests.ALARM, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
+    await submit(member, requests.ALARM, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
     assert await refusal(member, NESTED_PUT) == errors.NO_SPACE
 
 
@@ -80,7 +80,7 @@ async def test_a_nested_put_without_permission_is_rejected(member: MemberServer)
         (requests.AUTH_USER_ADD, {"name": "guest", "hashedPassword": hashed("pw")}),
         (requests.AUTH_ENABLE, {}),
     ):
-        await ask(member, kind, getattr(pb, CHANGES[kind] + "Request")(**fields))
+        await submit(member, kind, getattr(pb, CHANGES[kind] + "Request")(**fields))
     root, guest = [await log_in(member, name) for name in ("root", "guest")]
     assert await refusal(member, NESTED_PUT, guest) == errors.PERMISSION_DENIED
     assert (await txn(member, NESTED_PUT, root)).header.revision == 2
@@ -112,7 +112,7 @@ async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member:
 async def test_a_lagging_member_rechecks_before_rejecting(member: MemberServer) -> None:
     """The member may not have applied the entry that disarms the alarm yet."""
     alarms, pending = member.replica.applier.alarms, member.replica.pending
-    await ask(member, requests.ALARM, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
+    await submit(member, requests.ALARM, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
     pending.can_read_now = False
     waiting: list[Any] = []
     pending.when_readable = lambda answer, reply: waiting.append(answer)  # type: ignore[method-assign]

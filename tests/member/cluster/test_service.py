@@ -12,7 +12,7 @@ from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.member.server import MemberServer
 from dualmode.peer.member import Member
-from tests.member.conftest import running_member
+from tests.member.harness import running_member
 from tests.rpc.calling import call_unary
 
 

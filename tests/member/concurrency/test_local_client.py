@@ -17,8 +17,8 @@ from dualmode.member.watch.watcher import WatchBounds
 from dualmode.rpc.calls import UnaryCall
 from dualmode.rpc.local_calls import LocalCall
 from dualmode.rpc.metadata import CallMetadata
-from tests.member.concurrency.conftest import Caller
-from tests.member.conftest import running_member
+from tests.member.concurrency.client import MemberClient
+from tests.member.harness import running_member
 
 CALLER = LocalCall(CallMetadata(()), PeerIdentity("10.0.0.1:5", is_tls=True))
 
@@ -63,48 +63,48 @@ async def test_a_session_uses_the_given_lease_or_grants_one() -> None:
     assert await client(handler).session(-5) == -5
 
 
-async def test_a_watch_delivers_events_from_its_start_revision(caller: Caller) -> None:
+async def test_a_watch_delivers_events_from_its_start_revision(client: MemberClient) -> None:
     for value in (b"1", b"2"):
-        await caller.call("Put", key=b"a", value=value)
-    hub = caller.member.watch_hub
+        await client.call("Put", key=b"a", value=value)
+    hub = client.member.watch_hub
     with LocalWatch(hub, concurrency.watch(b"a", 3)) as watch, trio.fail_after(5):
         (event,) = (await watch.next()).events
         assert (event.kv.value, event.kv.mod_revision) == (b"2", 3)
-        await caller.call("DeleteRange", key=b"a")
+        await client.call("DeleteRange", key=b"a")
         (event,) = (await watch.next()).events
         assert event.type == 1
     assert (hub.streams, hub.watchers) == (0, 0)
 
 
-async def test_a_watch_closes_when_its_block_exits(caller: Caller) -> None:
-    with pytest.raises(ValueError, match="x"), LocalWatch(caller.member.watch_hub, concurrency.watch(b"a", 1)):
+async def test_a_watch_closes_when_its_block_exits(client: MemberClient) -> None:
+    with pytest.raises(ValueError, match="x"), LocalWatch(client.member.watch_hub, concurrency.watch(b"a", 1)):
         raise ValueError("x")
-    assert caller.member.watch_hub.streams == 0
+    assert client.member.watch_hub.streams == 0
 
 
-async def test_a_watch_from_a_compacted_revision_fails(caller: Caller) -> None:
+async def test_a_watch_from_a_compacted_revision_fails(client: MemberClient) -> None:
     for _ in range(3):
-        await caller.call("Put", key=b"a")
-    await caller.call("Compact", revision=4)
-    with LocalWatch(caller.member.watch_hub, concurrency.watch(b"a", 2)) as watch, pytest.raises(RpcError) as caught:
+        await client.call("Put", key=b"a")
+    await client.call("Compact", revision=4)
+    with LocalWatch(client.member.watch_hub, concurrency.watch(b"a", 2)) as watch, pytest.raises(RpcError) as caught:
         await watch.next()
     assert caught.value == errors.COMPACTED
 
 
-async def test_a_rejected_watch_reports_the_reason(caller: Caller) -> None:
+async def test_a_rejected_watch_reports_the_reason(client: MemberClient) -> None:
     request = concurrency.watch(b"b", 1)
     request.range_end = b"a"
-    with LocalWatch(caller.member.watch_hub, request) as watch, pytest.raises(RpcError, match="range is empty"):
+    with LocalWatch(client.member.watch_hub, request) as watch, pytest.raises(RpcError, match="range is empty"):
         await watch.next()
 
 
 async def test_a_slow_reader_misses_no_events(tmp_path: Path) -> None:
     bounds = WatchBounds(unsent_bytes=5000)
     async with running_member(tmp_path, watch_bounds=bounds) as member, trio.open_nursery() as nursery:
-        caller = Caller(member, nursery)
-        with LocalWatch(caller.member.watch_hub, concurrency.watch(b"a", 1)) as watch:
+        client = MemberClient(member, nursery)
+        with LocalWatch(client.member.watch_hub, concurrency.watch(b"a", 1)) as watch:
             for number in range(50):
-                await caller.call("Put", key=b"a", value=b"%d" % number + b"." * 1000)
+                await client.call("Put", key=b"a", value=b"%d" % number + b"." * 1000)
             seen: list[Any] = []
             with trio.fail_after(5):
                 while len(seen) < 50:

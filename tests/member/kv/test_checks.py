@@ -8,22 +8,7 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.kv import checks
 from dualmode.member.state.kv.transaction import parse_transaction
-
-
-def put(key: bytes = b"k", **fields: Any) -> Any:
-    return pb.RequestOp(request_put=pb.PutRequest(key=key, **fields))
-
-
-def delete(key: bytes, range_end: bytes = b"") -> Any:
-    return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key, range_end=range_end))
-
-
-def get(key: bytes = b"k", **fields: Any) -> Any:
-    return pb.RequestOp(request_range=pb.RangeRequest(key=key, **fields))
-
-
-def nested(then: list[Any], otherwise: list[Any] | None = None) -> Any:
-    return pb.RequestOp(request_txn=pb.TxnRequest(success=then, failure=otherwise or []))
+from tests.member.kv.operations import delete, get, nested, put
 
 
 @pytest.mark.parametrize(

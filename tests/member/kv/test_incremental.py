@@ -11,14 +11,12 @@ import pytest
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import LimitReached
-from dualmode.member.kv.incremental import IncrementalRange, StepBounds, is_limited
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.state.kv import ranges
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
+from tests.member.kv.incremental_reads import HEADER, RANGE_OPTIONS, SMALL, incremental_range, read_response
 
-HEADER = b"\x0a\x02\x18\x07"
-SMALL = StepBounds(keys=8, size_bytes=1000)
 KEYS = 100
 
 
@@ -44,47 +42,8 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
     backend.close()
 
 
-def long_range(store: Store, request: Any, **options: Any) -> IncrementalRange:
-    revision = request.revision if 0 < request.revision != store.revision else 0
-    total = store.count(request.key, request.range_end, revision) if is_limited(request) else 0
-    check = options.pop("check", lambda keys, size_bytes: None)
-    return IncrementalRange(
-        store.view_at(revision), request, revision, HEADER, total, check, **{"bounds": SMALL} | options
-    )
-
-
-def read_whole(answer: IncrementalRange) -> bytes:
-    """Read the whole response, and check that it has the announced size and that its chunks are small."""
-    while not answer.measure():
-        pass
-    pieces = list(answer.chunks())
-    answer.close()
-    message = b"".join(pieces)
-    assert len(message) == answer.size_bytes
-    assert max(map(len, pieces)) < SMALL.size_bytes + 20_100
-    return message
-
-
-KINDS = [
-    {},
-    {"limit": 30},
-    {"limit": 1000},
-    {"keys_only": True},
-    {"count_only": True, "limit": 5},
-    {"min_mod_revision": 100},
-    {"max_create_revision": 1 << 40, "limit": 10},
-    {"sort_order": "DESCEND", "limit": 20},
-    {"sort_order": "DESCEND"},
-    {"sort_target": "MOD"},
-    {"sort_target": "VALUE", "sort_order": "DESCEND", "limit": 15},
-    {"sort_target": "VERSION", "limit": 10},
-    {"sort_target": "VERSION", "sort_order": "DESCEND", "keys_only": True},
-    {"sort_target": "CREATE", "sort_order": "ASCEND", "min_mod_revision": 200, "limit": 25},
-]
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", KINDS, ids=str)
+@pytest.mark.parametrize("kind", RANGE_OPTIONS, ids=str)
 @pytest.mark.parametrize("kept_bytes", [0, 1 << 20])
 @pytest.mark.parametrize("age", [0, 2, 150])
 def test_an_incremental_read_equals_an_immediate_read(
@@ -95,7 +54,7 @@ def test_an_incremental_read_equals_an_immediate_read(
     revision = store.revision - age if age else 0
     request = pb.RangeRequest(key=b"k0", range_end=b"l", revision=revision, **kind)
     expected = ranges.execute(store, request, HEADER)
-    answer = long_range(store, request, kept_bytes=kept_bytes)
+    answer = incremental_range(store, request, kept_bytes=kept_bytes)
     write(store, Random(revision))
     store.begin_batch()
     store.compact(store.revision)
@@ -103,7 +62,7 @@ def test_an_incremental_read_equals_an_immediate_read(
     while not store.compaction_step(100):
         pass
     assert pb.RangeResponse.FromString(expected).count
-    assert read_whole(answer) == expected
+    assert read_response(answer) == expected
 
 
 def test_a_sparse_historical_revision_is_read_incrementally(store: Store) -> None:
@@ -116,7 +75,7 @@ def test_a_sparse_historical_revision_is_read_incrementally(store: Store) -> Non
     for number in range(1, 300):
         store.put(b"n%04d" % number, b"")
     store.end_batch(store.applied_index + 1, 1)
-    answer = long_range(store, pb.RangeRequest(key=b"n", range_end=b"o", revision=revision))
+    answer = incremental_range(store, pb.RangeRequest(key=b"n", range_end=b"o", revision=revision))
     steps = 0
     while not answer.measure():
         steps += 1
@@ -130,9 +89,11 @@ def test_an_incremental_read_enforces_the_range_limit(
 ) -> None:
     range_limit = RangeLimit(*limit)
     with pytest.raises(LimitReached):
-        read_whole(long_range(store, pb.RangeRequest(key=b"k", range_end=b"l", **fields), check=range_limit.check))
+        read_response(
+            incremental_range(store, pb.RangeRequest(key=b"k", range_end=b"l", **fields), check=range_limit.check)
+        )
     store.begin_batch()
     for number in range(5):
         store.put(b"short%d" % number, b"")
     store.end_batch(store.applied_index + 1, 1)
-    read_whole(long_range(store, pb.RangeRequest(key=b"s", range_end=b"t"), check=range_limit.check))
+    read_response(incremental_range(store, pb.RangeRequest(key=b"s", range_end=b"t"), check=range_limit.check))

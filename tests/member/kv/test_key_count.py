@@ -8,7 +8,7 @@ from dualmode.member.kv.key_count import KeyCount
 from dualmode.member.state.kv.counts import COUNT_STEP_KEYS, COUNT_STEPS_AT_ONCE
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from tests.member.state.kv.test_counts import CountingStore
+from tests.member.state.kv.counting_store import CountingStore
 
 
 def write(store: CountingStore, *keys: bytes, delete: bytes = b"") -> None:
@@ -33,13 +33,13 @@ async def test_keys_are_counted_once_and_then_tracked(tmp_path: Path) -> None:
     await number.update()
     await number.update()
     assert number.value() == many
-    walks = store.walks
+    scans = store.scans
     write(store, b"new", b"000000", delete=b"000001")
     await number.update()
     assert number.value() == many
     write(store, b"newer", b"000001")
     assert number.value() == many + 2
-    assert store.walks == walks, "it is not counted again"
+    assert store.scans == scans, "it is not counted again"
     counts.on_change(None)
     assert number.value() == {}
     backend.close()

@@ -21,7 +21,7 @@ from dualmode.rpc.gateway.routes import json_routes
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.method_table import MethodTable
-from tests.member.conftest import StartMember, ask
+from tests.member.harness import running_member, submit
 from tests.rpc.fake_link import FakeLink, grpc_head
 from tests.rpc.test_step_scheduler import Turns
 
@@ -53,7 +53,7 @@ class CountingLink(FakeLink):
 
 async def fill(member: MemberServer) -> None:
     for number in range(KEYS):
-        await ask(member, requests.PUT, pb.PutRequest(key=b"a%02d" % number, value=bytes([number]) * VALUE_BYTES))
+        await submit(member, requests.PUT, pb.PutRequest(key=b"a%02d" % number, value=bytes([number]) * VALUE_BYTES))
 
 
 async def until_ended(link: FakeLink) -> None:
@@ -67,10 +67,8 @@ def route_of(member: MemberServer, path: bytes) -> Route:
     return (grpc_routes(table) | json_routes(table))[path]
 
 
-async def test_a_large_response_is_consistent_and_does_not_block_writes(
-    tmp_path: Path, start_member: StartMember
-) -> None:
-    async with start_member(tmp_path) as member, trio.open_nursery() as nursery:
+async def test_a_large_response_is_consistent_and_does_not_block_writes(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
         await fill(member)
         link = CountingLink(nursery)
         route = route_of(member, b"/etcdserverpb.KV/Range")
@@ -78,7 +76,9 @@ async def test_a_large_response_is_consistent_and_does_not_block_writes(
         route.serve(link, 1, grpc_head(b"/etcdserverpb.KV/Range"), frame(request))
         written = 0
         while not link.answer().is_ended:
-            await ask(member, requests.PUT, pb.PutRequest(key=b"a%02d" % (KEYS - 1 - written % KEYS), value=b"later"))
+            await submit(
+                member, requests.PUT, pb.PutRequest(key=b"a%02d" % (KEYS - 1 - written % KEYS), value=b"later")
+            )
             written += 1
         assert link.answer().grpc_status == (0, "")
         [message] = link.answer().messages
@@ -118,9 +118,9 @@ KEY_BY_KEY = pb.TxnRequest(
     [*((path, *asked) for path, asked in LONG.items()), (b"/etcdserverpb.KV/Txn", KEY_BY_KEY, 1)],
 )
 async def test_every_kind_of_large_response_is_sent_incrementally(
-    tmp_path: Path, start_member: StartMember, path: bytes, asked: Any, times: int
+    tmp_path: Path, path: bytes, asked: Any, times: int
 ) -> None:
-    async with start_member(tmp_path) as member, trio.open_nursery() as nursery:
+    async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
         await fill(member)
         link = CountingLink(nursery)
         route_of(member, path).serve(link, 1, grpc_head(path), frame(asked.SerializeToString()))
@@ -132,11 +132,9 @@ async def test_every_kind_of_large_response_is_sent_incrementally(
 
 
 @pytest.mark.parametrize(("path", "name"), [("/v3/kv/range", "KV/Range"), ("/v3/kv/txn", "KV/Txn")])
-async def test_a_large_json_response_is_sent_incrementally(
-    tmp_path: Path, start_member: StartMember, path: str, name: str
-) -> None:
+async def test_a_large_json_response_is_sent_incrementally(tmp_path: Path, path: str, name: str) -> None:
     request, _ = LONG[b"/etcdserverpb." + name.encode()]
-    async with start_member(tmp_path) as member, trio.open_nursery() as nursery:
+    async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
         await fill(member)
         link = CountingLink(nursery)
         head = RequestHead(b"POST", b"http", b"localhost", path.encode(), ())

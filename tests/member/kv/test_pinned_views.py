@@ -14,7 +14,7 @@ from dualmode.member.kv.pinned_views import MAX_PINNED_VIEWS, PAGE_KEYS, PINNED_
 from dualmode.member.state import requests
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from tests.member.conftest import ask, running_member
+from tests.member.harness import running_member, submit
 
 
 @pytest.fixture
@@ -91,7 +91,7 @@ async def test_a_member_releases_its_store_after_paginated_reads(tmp_path: Path)
     """Pinned views would keep the store's directory locked."""
     for number in range(2):
         async with running_member(tmp_path) as member:
-            await ask(member, requests.PUT, pb.PutRequest(key=b"%d" % number))
+            await submit(member, requests.PUT, pb.PutRequest(key=b"%d" % number))
             views = member.kv._caches.views
             views.begin(PAGE_KEYS)
             assert len(views.read(b"0", None, 5, member.store.revision) or []) == number + 1

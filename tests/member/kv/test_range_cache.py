@@ -24,7 +24,7 @@ from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.changes import Change, Commit
 from dualmode.storage.mvcc.interval import contains, interval
 from dualmode.storage.mvcc.store import Store
-from tests.member.kv.test_incremental import HEADER, long_range, read_whole
+from tests.member.kv.incremental_reads import HEADER, incremental_range, read_response
 
 LARGE = 1 << 30
 BOUNDS = {"response_bytes": LARGE, "response_read_bytes": LARGE, "response_read_keys": LARGE}
@@ -361,6 +361,6 @@ def outcome(store: Store, request: Any, *memory: Any) -> Any:
         try:
             return ranges.execute(store, request, HEADER, *memory)
         except ranges.ReadTooLargeError:
-            return read_whole(long_range(store, request))
+            return read_response(incremental_range(store, request))
     except RpcError as error:
         return error.code, error.message

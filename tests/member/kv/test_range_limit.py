@@ -10,7 +10,7 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import LimitReached
 from dualmode.member.kv.range_limit import RangeLimit
-from tests.member.conftest import StartMember
+from tests.member.harness import running_member
 from tests.rpc.calling import call_unary
 
 
@@ -31,8 +31,8 @@ def test_exceeding_a_limit_fails_and_names_the_option(keys: int, size_bytes: int
     assert caught.value.retry_after_seconds is None, "the same range will not be smaller later"
 
 
-async def test_the_key_limit_applies_on_every_read_path(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, max_range_keys=3) as member:
+async def test_the_key_limit_applies_on_every_read_path(tmp_path: Path) -> None:
+    async with running_member(tmp_path, max_range_keys=3) as member:
         for number in range(5):
             await call_unary(member.kv.put, pb.PutRequest(key=b"a%d" % number, value=b"v").SerializeToString())
 
@@ -71,10 +71,8 @@ async def test_the_key_limit_applies_on_every_read_path(tmp_path: Path, start_me
     ],
     ids=str,
 )
-async def test_the_byte_limit_applies_on_every_read_path(
-    tmp_path: Path, start_member: StartMember, fields: dict[str, int]
-) -> None:
-    async with start_member(tmp_path, max_range_bytes=250) as member:
+async def test_the_byte_limit_applies_on_every_read_path(tmp_path: Path, fields: dict[str, int]) -> None:
+    async with running_member(tmp_path, max_range_bytes=250) as member:
         for number in range(4):
             await call_unary(member.kv.put, pb.PutRequest(key=b"a%d" % number, value=bytes(100)).SerializeToString())
 
@@ -98,10 +96,8 @@ def reading(*requests: pb.RangeRequest, write: bool = False) -> bytes:
 
 @pytest.mark.parametrize("write", [False, True])
 @pytest.mark.parametrize("fields", [{}, {"range_end": b"b"}, {"revision": 2}], ids=str)
-async def test_the_ranges_of_a_transaction_count_together(
-    tmp_path: Path, start_member: StartMember, fields: dict[str, Any], write: bool
-) -> None:
-    async with start_member(tmp_path, max_range_bytes=250) as member:
+async def test_the_ranges_of_a_transaction_count_together(tmp_path: Path, fields: dict[str, Any], write: bool) -> None:
+    async with running_member(tmp_path, max_range_bytes=250) as member:
         await call_unary(member.kv.put, pb.PutRequest(key=b"a", value=bytes(100)).SerializeToString())
         request = pb.RangeRequest(key=b"a", **fields)
         response = pb.TxnResponse.FromString(await call_unary(member.kv.txn, reading(request, request, write=write)))
@@ -114,10 +110,8 @@ async def test_the_ranges_of_a_transaction_count_together(
 
 
 @pytest.mark.parametrize("value_bytes", [1000, 1_200_000])
-async def test_pagination_passes_a_value_above_the_limit(
-    tmp_path: Path, start_member: StartMember, value_bytes: int
-) -> None:
-    async with start_member(tmp_path, max_range_bytes=250) as member:
+async def test_pagination_passes_a_value_above_the_limit(tmp_path: Path, value_bytes: int) -> None:
+    async with running_member(tmp_path, max_range_bytes=250) as member:
         for key in (b"a1", b"a2"):
             await call_unary(member.kv.put, pb.PutRequest(key=key, value=bytes(value_bytes)).SerializeToString())
         for fields in ({}, {"revision": 2}, {"sort_target": "MOD", "sort_order": "ASCEND"}, {"min_mod_revision": 1}):

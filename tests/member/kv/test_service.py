@@ -16,7 +16,7 @@ from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.kv.counts import CountBounds, KeyBlocks
 from dualmode.raft import ConfState
-from tests.member.conftest import StartMember, ask
+from tests.member.harness import running_member, submit
 from tests.rpc.calling import call_unary
 from tests.storage.wal.disk import TestedDisk, no_room
 
@@ -29,11 +29,11 @@ async def read(member: MemberServer, **fields: Any) -> Any:
 
 
 async def put(member: MemberServer, key: bytes) -> None:
-    await ask(member, requests.PUT, pb.PutRequest(key=key, value=b"v"))
+    await submit(member, requests.PUT, pb.PutRequest(key=key, value=b"v"))
 
 
-async def test_cached_records_get_a_current_header(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_cached_records_get_a_current_header(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         await put(member, b"a1")
         answers = [await read(member) for _ in range(3)]
         assert answers[0] == answers[1] == answers[2]
@@ -46,12 +46,10 @@ async def test_cached_records_get_a_current_header(tmp_path: Path, start_member:
         assert member.kv.ranges == 5
 
 
-async def test_a_linearizable_read_waits_even_if_its_records_are_cached(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_a_linearizable_read_waits_even_if_its_records_are_cached(tmp_path: Path) -> None:
     disk, got, at_once = TestedDisk(), list[bytes](), list[bytes]()
     hasty = {"disk_full_retry_seconds": 0.01}
-    async with start_member(tmp_path, disk=disk.calls, **hasty) as member, trio.open_nursery() as nursery:
+    async with running_member(tmp_path, disk=disk.calls, **hasty) as member, trio.open_nursery() as nursery:
         await put(member, b"a1")
         for _ in range(3):
             await read(member)
@@ -81,9 +79,9 @@ class _Call:
 
 @pytest.mark.parametrize(("fields", "kvs"), [({"count_only": True}, 0), ({"limit": 7}, 7)])
 async def test_counting_many_keys_does_not_block_other_requests(
-    tmp_path: Path, start_member: StartMember, fields: dict[str, Any], kvs: int
+    tmp_path: Path, fields: dict[str, Any], kvs: int
 ) -> None:
-    async with start_member(tmp_path) as member, trio.open_nursery() as nursery:
+    async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
         member.kv.counts.bounds = CountBounds(step_seconds=0.0)
         member.kv.counts._blocks = KeyBlocks(member.replica.store, 1)
         for number in range(100):
@@ -104,9 +102,9 @@ async def test_counting_many_keys_does_not_block_other_requests(
 @pytest.mark.plain
 @pytest.mark.parametrize("fields", [{"count_only": True}, {"limit": 7}, {"limit": 7, "sort_target": 1}])
 async def test_keys_count_and_header_share_one_revision_during_a_long_count(
-    tmp_path: Path, start_member: StartMember, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any]
 ) -> None:
-    async with start_member(tmp_path) as member:
+    async with running_member(tmp_path) as member:
         counts = member.kv.counts
         counts.bounds = CountBounds(step_seconds=0.0)
         counts._blocks = KeyBlocks(member.replica.store, 1)
@@ -129,8 +127,8 @@ async def test_keys_count_and_header_share_one_revision_during_a_long_count(
         assert newest <= answer.header.revision
 
 
-async def test_a_learner_rejects_linearizable_reads(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_a_learner_rejects_linearizable_reads(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         for _ in range(3):
             await read(member)
             await read(member, serializable=True)
@@ -151,11 +149,9 @@ async def test_a_learner_rejects_linearizable_reads(tmp_path: Path, start_member
         ("txn", "0a06 1a0162 820400 1205 1a03 0a0162", "0a03 1a0162 1205 1a03 0a0162"),
     ],
 )
-async def test_an_empty_range_end_is_omitted_from_the_log(
-    method: str, sent: str, logged: str, tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_an_empty_range_end_is_omitted_from_the_log(method: str, sent: str, logged: str, tmp_path: Path) -> None:
     """An etcd member would interpret it as all keys from `key` on."""
-    async with start_member(tmp_path) as member:
+    async with running_member(tmp_path) as member:
         await call_unary(getattr(member.kv, method), bytes.fromhex(sent))
         storage = member.opened.raft_storage
         (entry,) = storage.entries(storage.last_index(), storage.last_index() + 1)

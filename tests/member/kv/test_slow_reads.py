@@ -10,7 +10,7 @@ import structlog
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.server import MemberServer
-from tests.member.conftest import StartMember
+from tests.member.harness import running_member
 from tests.rpc.calling import call_unary
 
 
@@ -25,8 +25,8 @@ async def read(member: MemberServer) -> list[Any]:
     return [line for line in logged if line["event"] == "apply request took too long" and "prefix" in line]
 
 
-async def test_slow_reads_are_logged_and_counted(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, slow_apply_seconds=0.0) as member:
+async def test_slow_reads_are_logged_and_counted(tmp_path: Path) -> None:
+    async with running_member(tmp_path, slow_apply_seconds=0.0) as member:
         before = member.replica.counters.slow_applies
         lines = await read(member)
         assert [line["prefix"] for line in lines] == ["read-only range ", "read-only txn "]
@@ -37,6 +37,6 @@ async def test_slow_reads_are_logged_and_counted(tmp_path: Path, start_member: S
 
 
 @pytest.mark.parametrize("seconds", [3600.0])
-async def test_fast_reads_are_not_logged(tmp_path: Path, start_member: StartMember, seconds: float) -> None:
-    async with start_member(tmp_path, slow_apply_seconds=seconds) as member:
+async def test_fast_reads_are_not_logged(tmp_path: Path, seconds: float) -> None:
+    async with running_member(tmp_path, slow_apply_seconds=seconds) as member:
         assert await read(member) == []

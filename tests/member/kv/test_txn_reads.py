@@ -21,17 +21,17 @@ from dualmode.rpc.local_calls import LocalCall
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 from tests.member.cluster.group import running
-from tests.member.conftest import StartMember
-from tests.member.kv.test_incremental import KINDS
-from tests.member.state.conftest import Bench
+from tests.member.harness import running_member
+from tests.member.kv.incremental_reads import RANGE_OPTIONS
+from tests.member.state.harness import ApplierHarness
 from tests.rpc.calling import call_unary
 
 
 @pytest.fixture
-def reference(tmp_path: Path) -> Iterator[Bench]:
+def reference(tmp_path: Path) -> Iterator[ApplierHarness]:
     """An applier that reads every range directly, one transaction per batch."""
     backend = Backend.open(tmp_path / "reference")
-    yield Bench(Store(backend))
+    yield ApplierHarness(Store(backend))
     backend.close()
 
 
@@ -47,7 +47,7 @@ def random_txn(dice: Random, revision: int, value_bytes: int, depth: int = 0) ->
         elif choice == 5 and depth < 2:
             operation.request_txn.CopyFrom(random_txn(dice, revision, value_bytes, depth + 1))
         else:
-            fields: dict[str, Any] = dice.choice([*KINDS, {"limit": 1}, {"limit": 2, "keys_only": True}])
+            fields: dict[str, Any] = dice.choice([*RANGE_OPTIONS, {"limit": 1}, {"limit": 2, "keys_only": True}])
             at = dice.choice([0, 0, 0, max(1, revision - dice.randrange(12))])
             end = dice.choice([b"", end, b"l", b"\0"])
             operation.request_range.CopyFrom(pb.RangeRequest(key=key, range_end=end, revision=at, **fields))
@@ -57,11 +57,11 @@ def random_txn(dice: Random, revision: int, value_bytes: int, depth: int = 0) ->
 @pytest.mark.slow
 @pytest.mark.parametrize("value_bytes", [20, 60_000], ids=["mostly inline", "mostly deferred"])
 async def test_ranges_see_exactly_the_writes_before_them(
-    tmp_path: Path, start_member: StartMember, reference: Bench, value_bytes: int
+    tmp_path: Path, reference: ApplierHarness, value_bytes: int
 ) -> None:
     """Several transactions share a batch, and a compaction follows them before their responses are complete."""
     dice = Random(value_bytes)
-    async with start_member(tmp_path) as member:
+    async with running_member(tmp_path) as member:
         for _ in range(15):
             batch: list[tuple[LocalCall, pb.TxnResponse]] = []
             while len(batch) < 8:

@@ -20,7 +20,7 @@ from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
 from tests.member.cluster.group import Port, ask, running, until
-from tests.member.conftest import running_member
+from tests.member.harness import running_member
 from tests.member.lease.fakes import FakeStream
 
 

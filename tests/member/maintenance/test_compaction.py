@@ -16,7 +16,7 @@ from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from tests.member.conftest import ask, running_member
+from tests.member.harness import running_member, submit
 from tests.rpc.calling import call_unary
 
 
@@ -25,9 +25,9 @@ async def test_a_physical_compaction_during_a_pause_completes_before_responding(
         store, compactor = member.store, member.compactor
         for _ in range(3):
             for number in range(20):
-                await ask(member, requests.PUT, pb.PutRequest(key=b"k", value=b"%d" % number))
+                await submit(member, requests.PUT, pb.PutRequest(key=b"k", value=b"%d" % number))
             target = store.revision - 10
-            await ask(member, requests.COMPACTION, pb.CompactionRequest(revision=target))
+            await submit(member, requests.COMPACTION, pb.CompactionRequest(revision=target))
             with trio.fail_after(20):
                 while store.state.compaction_finished < target:
                     await trio.lowlevel.checkpoint()
@@ -47,9 +47,9 @@ async def test_compaction_hashes_match_etcd(tmp_path: Path) -> None:
         for step in ("+a", "+b", "+c", "+a", "-b", "@6", "+c", "+d", "-a", "+d", "@9"):
             action, key = step[0], step[1:].encode()
             if action == "+":
-                await ask(member, requests.PUT, pb.PutRequest(key=key, value=b"v"))
+                await submit(member, requests.PUT, pb.PutRequest(key=key, value=b"v"))
             elif action == "-":
-                await ask(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
+                await submit(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
             else:
                 request = pb.CompactionRequest(revision=int(key), physical=True)
                 await call_unary(member.kv.compact, request.SerializeToString())

@@ -14,7 +14,7 @@ from dualmode.member.maintenance.facts import MemberFacts
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.conftest import running_member
+from tests.member.harness import running_member
 from tests.rpc.calling import call_unary
 
 GET, ACTIVATE, DEACTIVATE = range(3)

@@ -17,7 +17,7 @@ from dualmode.config.settings import PrefixLimit
 from dualmode.errors import LimitReached, RpcError
 from dualmode.member.server import MemberServer
 from dualmode.rpc.local_calls import LocalCall
-from tests.member.conftest import StartMember
+from tests.member.harness import running_member
 from tests.rpc.calling import call_unary
 
 A, B, ALL = b"a/", b"b/", b""
@@ -83,8 +83,8 @@ async def is_taken(member: MemberServer, request: Any) -> bool:
     return True
 
 
-async def test_a_full_prefix_rejects_writes_until_keys_are_deleted(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, prefix_limits=LIMITS) as member:
+async def test_a_full_prefix_rejects_writes_until_keys_are_deleted(tmp_path: Path) -> None:
+    async with running_member(tmp_path, prefix_limits=LIMITS) as member:
         await until_counted(member)
         assert [await is_taken(member, put(b"a/%d" % number)) for number in range(8)] == [True] * 6 + [False] * 2
         with pytest.raises(LimitReached) as caught:
@@ -106,8 +106,8 @@ async def test_a_full_prefix_rejects_writes_until_keys_are_deleted(tmp_path: Pat
         assert member.prefix_quotas.refusals == {"max-prefix-keys": 5, "max-prefix-bytes": 1}
 
 
-async def test_only_keys_that_are_actually_deleted_free_quota(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
+async def test_only_keys_that_are_actually_deleted_free_quota(tmp_path: Path) -> None:
+    async with running_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
         await until_counted(member)
         await call(member, put(b"a/0"))
         delete = pb.DeleteRangeRequest(key=b"a/0")
@@ -126,16 +126,16 @@ async def test_only_keys_that_are_actually_deleted_free_quota(tmp_path: Path, st
         assert known(member) == [(1, 3)]
 
 
-async def test_a_key_that_equals_a_prefix_counts_once(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_key_that_equals_a_prefix_counts_once(tmp_path: Path) -> None:
     limits = PrefixLimit(A, max_keys=1), PrefixLimit(b"longer/", max_keys=1)
-    async with start_member(tmp_path, prefix_limits=limits) as member:
+    async with running_member(tmp_path, prefix_limits=limits) as member:
         await until_counted(member)
         assert await is_taken(member, put(A))
         assert known(member) == [(1, 2), (0, 0)]
 
 
-async def test_a_lock_over_the_quota_is_resource_exhausted(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
+async def test_a_lock_over_the_quota_is_resource_exhausted(tmp_path: Path) -> None:
+    async with running_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
         await until_counted(member)
         await call(member, put(b"a/0"))
         with pytest.raises(LimitReached):
@@ -144,8 +144,8 @@ async def test_a_lock_over_the_quota_is_resource_exhausted(tmp_path: Path, start
             await call_unary(member.election.campaign, v3electionpb.CampaignRequest(name=b"a/e").SerializeToString())
 
 
-async def test_the_log_names_a_full_prefix(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, prefix_limits=LIMITS) as member:
+async def test_the_log_names_a_full_prefix(tmp_path: Path) -> None:
+    async with running_member(tmp_path, prefix_limits=LIMITS) as member:
         await until_counted(member)
         with capture_logs() as lines:
             assert not await is_taken(member, put(b"b/1", b"x" * 58))
@@ -153,8 +153,8 @@ async def test_the_log_names_a_full_prefix(tmp_path: Path, start_member: StartMe
     assert (line["prefix"], line["limit"], line["untold"]) == ("b/", "--max-prefix-bytes", 0)
 
 
-async def test_in_flight_writes_count_toward_the_quota(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, prefix_limits=LIMITS) as member:
+async def test_in_flight_writes_count_toward_the_quota(tmp_path: Path) -> None:
+    async with running_member(tmp_path, prefix_limits=LIMITS) as member:
         await until_counted(member)
         calls = [LocalCall() for _ in range(10)]
         refused = 0
@@ -169,8 +169,8 @@ async def test_in_flight_writes_count_toward_the_quota(tmp_path: Path, start_mem
         assert known(member)[0] == (6, 18)
 
 
-async def test_a_failed_write_releases_its_reservation(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
+async def test_a_failed_write_releases_its_reservation(tmp_path: Path) -> None:
+    async with running_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
         await until_counted(member)
         with pytest.raises(RpcError, match="lease not found"):
             await call(member, put(b"a/0", lease=99))
@@ -180,7 +180,7 @@ async def test_a_failed_write_releases_its_reservation(tmp_path: Path, start_mem
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-async def test_usage_stays_exact_under_random_operations(tmp_path: Path, start_member: StartMember, seed: int) -> None:
+async def test_usage_stays_exact_under_random_operations(tmp_path: Path, seed: int) -> None:
     """The operations are puts, deletions, transactions, leases, compactions and restarts."""
     dice, model = random.Random(seed), Model()
     leases: dict[int, set[bytes]] = {}
@@ -213,7 +213,7 @@ async def test_usage_stays_exact_under_random_operations(tmp_path: Path, start_m
         )
 
     for _ in range(4):
-        async with start_member(tmp_path, prefix_limits=LIMITS) as member:
+        async with running_member(tmp_path, prefix_limits=LIMITS) as member:
             await until_counted(member)
             assert known(member) == sums(model)
             for _ in range(80):
@@ -247,10 +247,10 @@ async def test_usage_stays_exact_under_random_operations(tmp_path: Path, start_m
             assert known(member) == sums(model)
 
 
-async def test_usage_is_recounted_after_a_large_deletion(tmp_path: Path, start_member: StartMember) -> None:
+async def test_usage_is_recounted_after_a_large_deletion(tmp_path: Path) -> None:
     """A large deletion does not report the individual keys."""
     many = (PrefixLimit(A, max_keys=3000), PrefixLimit(B, max_keys=3000))
-    async with start_member(tmp_path, prefix_limits=many) as member:
+    async with running_member(tmp_path, prefix_limits=many) as member:
         await until_counted(member)
         for start in range(0, 2500, 100):
             await call(member, txn(*(put(b"a/%05d" % number, b"value") for number in range(start, start + 100))))

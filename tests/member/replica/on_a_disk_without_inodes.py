@@ -20,7 +20,7 @@ import trio.testing
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import NoSpaceError
 from dualmode.member.state import requests
-from tests.member.conftest import ask, running_member
+from tests.member.harness import running_member, submit
 
 #: RocksDB tries to recover every 5 seconds.
 RECOVERY_SECONDS = 30.0
@@ -34,14 +34,14 @@ async def main(disk: Path) -> None:
     others = disk / "others"
     others.mkdir()
     async with running_member(disk / "data", segment_bytes=1 << 20) as member:
-        await ask(member, requests.PUT, put(b"before"))
+        await submit(member, requests.PUT, put(b"before"))
         with contextlib.suppress(OSError):
             for number in range(100):
                 (others / str(number)).touch()
         member.replica._space_checked_at = math.inf  # disable the check that would detect the condition later
         with pytest.raises(NoSpaceError):
             member.store.backend.flush()  # as the log compactor and others do
-        await ask(member, requests.PUT, put(b"then"))
+        await submit(member, requests.PUT, put(b"then"))
         assert member.store.get(b"then") is not None
         assert len(member.store.select(b"a", b"z", 3)) == 2
         for other in others.iterdir():
@@ -49,7 +49,7 @@ async def main(disk: Path) -> None:
         with trio.fail_after(RECOVERY_SECONDS):
             while not member.store.backend.has_recovered:  # noqa: ASYNC110  # recovery sets no event
                 await trio.sleep(0.05)
-        await ask(member, requests.PUT, put(b"after"))
+        await submit(member, requests.PUT, put(b"after"))
     async with running_member(disk / "data", segment_bytes=1 << 20) as member:
         assert member.store.count(b"a", b"z") == 3
 

@@ -17,7 +17,7 @@ from dualmode.member.state.applier import LARGE_DELETION_KEYS
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import outcome, running, until
-from tests.member.conftest import StartMember, ask
+from tests.member.harness import running_member, submit
 
 COUNT = LARGE_DELETION_KEYS + 500
 LEASE = 7
@@ -25,7 +25,7 @@ LEASE = 7
 
 async def fill(member: MemberServer, lease: int = 0, keys: int = COUNT) -> None:
     if lease:
-        await ask(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease, TTL=1000))
+        await submit(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease, TTL=1000))
     for start in range(0, keys, 100):
         puts = [pb.PutRequest(key=b"k%05d" % number, value=b"v", lease=lease) for number in range(start, start + 100)]
         txn = pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts])
@@ -45,8 +45,8 @@ def propose(member: MemberServer, kind: int, request: object) -> AwaitableReply:
     return reply
 
 
-async def test_a_large_deletion_is_atomic_and_does_not_block_reads(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_a_large_deletion_is_atomic_and_does_not_block_reads(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         await fill(member)
         before = member.store.revision
         reply = propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True))
@@ -65,9 +65,7 @@ async def test_a_large_deletion_is_atomic_and_does_not_block_reads(tmp_path: Pat
 
 
 @pytest.mark.parametrize("exists", [True, False])
-async def test_a_large_delete_transaction_responds_like_a_small_one(
-    tmp_path: Path, start_member: StartMember, exists: bool
-) -> None:
+async def test_a_large_delete_transaction_responds_like_a_small_one(tmp_path: Path, exists: bool) -> None:
     deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True))
     other = pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))
     condition = pb.Compare(key=b"k00000", target=pb.Compare.VERSION, result=pb.Compare.GREATER, version=0)
@@ -77,7 +75,7 @@ async def test_a_large_delete_transaction_responds_like_a_small_one(
     request = pb.TxnRequest(compare=[condition], **branches)
     answers = []
     for directory, keys in ((tmp_path / "many", COUNT), (tmp_path / "few", 100)):
-        async with start_member(directory) as member:
+        async with running_member(directory) as member:
             await fill(member, keys=keys)
             reply = AwaitableReply()
             member.replica.pending.propose(requests.TXN, request.SerializeToString(), parse_transaction(request), reply)
@@ -94,21 +92,19 @@ async def test_a_large_delete_transaction_responds_like_a_small_one(
     assert answers[0] == answers[1]
 
 
-async def test_revoking_a_lease_deletes_many_keys_at_one_revision(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_revoking_a_lease_deletes_many_keys_at_one_revision(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         await fill(member, LEASE)
         before = member.store.revision
-        await ask(member, requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=LEASE))
+        await submit(member, requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=LEASE))
         assert (count(member), member.store.revision, member.store.leases.all()) == (0, before + 1, [])
         assert not member.lessor.has(LEASE)
 
 
 @pytest.mark.parametrize("lease", [0, LEASE])
 @pytest.mark.plain  # It replaces a method of a compiled class.
-async def test_an_interrupted_deletion_completes_after_a_restart(
-    tmp_path: Path, start_member: StartMember, lease: int
-) -> None:
-    async with start_member(tmp_path) as member:
+async def test_an_interrupted_deletion_completes_after_a_restart(tmp_path: Path, lease: int) -> None:
+    async with running_member(tmp_path) as member:
         await fill(member, lease)
         before, long = member.store.revision, member.replica.applying.large_deletions
         long.step = lambda: False  # the deletion never completes
@@ -118,17 +114,17 @@ async def test_an_interrupted_deletion_completes_after_a_restart(
             propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
         await until(lambda: long.is_preparing)
         assert member.store.revision == before
-    async with start_member(tmp_path) as member:
+    async with running_member(tmp_path) as member:
         await until(lambda: member.store.revision == before + 1)
         assert count(member) == 0
         assert member.store.count(b"k", b"l", before) == COUNT
-        await ask(member, requests.PUT, pb.PutRequest(key=b"k1", value=b"v"))
+        await submit(member, requests.PUT, pb.PutRequest(key=b"k1", value=b"v"))
         assert count(member) == 1
 
 
 @pytest.mark.plain  # It replaces a method of a compiled class.
-async def test_a_deletion_does_not_time_out_while_it_is_prepared(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_a_deletion_does_not_time_out_while_it_is_prepared(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         await fill(member)
         deletions = member.replica.applying.large_deletions
         step, deletions.step = deletions.step, lambda: False
@@ -151,12 +147,12 @@ async def test_members_converge_and_watchers_receive_every_deletion(tmp_path: Pa
         keys = pb.WatchCreateRequest(key=b"k", range_end=b"l", prev_kv=True)
         other = pb.WatchCreateRequest(key=b"other")
         with LocalWatch(follower.watch_hub, keys) as watch, LocalWatch(follower.watch_hub, other) as elsewhere:
-            await ask(follower, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
-            await ask(follower, requests.PUT, pb.PutRequest(key=b"other", value=b"v"))
+            await submit(follower, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+            await submit(follower, requests.PUT, pb.PutRequest(key=b"other", value=b"v"))
             with trio.fail_after(20):
                 response = await watch.next()
                 assert [one.kv.key for one in (await elsewhere.next()).events] == [b"other"]
-                await ask(follower, requests.PUT, pb.PutRequest(key=b"k1", value=b"v"))
+                await submit(follower, requests.PUT, pb.PutRequest(key=b"k1", value=b"v"))
                 after = await watch.next()
         assert [one.kv.key for one in response.events] == [b"k%05d" % number for number in range(COUNT)]
         assert all(one.type == one.DELETE and one.prev_kv.value == b"v" for one in response.events)
@@ -175,16 +171,16 @@ async def test_a_leader_snapshot_cancels_a_deletion_being_prepared(tmp_path: Pat
         await group.check_equal()
         long = follower.replica.applying.large_deletions
         step, long.step = long.step, lambda: False  # the deletion never completes
-        await ask(leader, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        await submit(leader, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
         await until(lambda: long.is_preparing)
         group.cut(follower)
         for number in range(40):
-            await ask(leader, requests.PUT, pb.PutRequest(key=b"away/%d" % number, value=b"v"))
+            await submit(leader, requests.PUT, pb.PutRequest(key=b"away/%d" % number, value=b"v"))
             await leader.log_compactor.wait_until_taken()
         group.heal()
         await until(lambda: group.snapshots_sent)
         long.step = step
-        await ask(leader, requests.PUT, pb.PutRequest(key=b"after", value=b"v"))
+        await submit(leader, requests.PUT, pb.PutRequest(key=b"after", value=b"v"))
         await group.check_equal()
         assert not long.is_preparing
 
@@ -197,7 +193,7 @@ async def test_a_former_leader_applies_the_deletion_that_replaced_its_own_entry(
         await group.check_equal()
         group.cut(former)
         lost = [propose(former, requests.PUT, pb.PutRequest(key=b"lost", value=b"v")) for _ in range(10)]
-        await ask(
+        await submit(
             await group.leader(but=former), requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l")
         )
         group.heal()

@@ -25,7 +25,7 @@ from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.backend import Backend
 from dualmode.storage.wal.records import SNAPSHOT
 from tests.member.cluster.group import until
-from tests.member.conftest import BOOTSTRAP, ask, running_member
+from tests.member.harness import BOOTSTRAP, running_member, submit
 from tests.storage.wal.disk import TestedDisk, no_room
 
 SMALL_SEGMENTS = 1 << 20
@@ -116,7 +116,7 @@ async def test_a_truncated_log_is_reported_and_force_new_cluster_keeps_the_store
         tmp_path, segment_bytes=SMALL_SEGMENTS, forced_peer_urls=("http://127.0.0.1:2380",)
     ) as member:
         assert member.store.get(b"19") is not None
-        await ask(member, requests.PUT, put(b"after"))
+        await submit(member, requests.PUT, put(b"after"))
     async with running_member(tmp_path, segment_bytes=SMALL_SEGMENTS) as member:
         assert member.store.get(b"after") is not None
         assert member.store.get(b"19") is not None
@@ -143,7 +143,7 @@ async def test_a_log_snapshot_is_retried_until_there_is_disk_space(tmp_path: Pat
         await put_many(member, 20)
         await until(lambda: member.log_compactor.newest.index >= 20)
         assert refused == 3
-        await ask(member, requests.PUT, put(b"after"))
+        await submit(member, requests.PUT, put(b"after"))
 
 
 async def test_a_failed_store_flush_does_not_stop_the_member(tmp_path: Path) -> None:

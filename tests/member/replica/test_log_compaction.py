@@ -12,7 +12,7 @@ from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.raft import Entry, EntryType
 from tests.member.cluster import group as cluster
-from tests.member.conftest import Room, ask, running_member
+from tests.member.harness import FakeFreeSpace, running_member, submit
 
 
 async def put(member: MemberServer, count: int, value_bytes: int) -> None:
@@ -21,10 +21,10 @@ async def put(member: MemberServer, count: int, value_bytes: int) -> None:
     On a slow disk all puts may arrive during a log snapshot, so only the next entry finds the log too long.
     """
     for number in range(count):
-        await ask(member, requests.PUT, pb.PutRequest(key=b"%d" % number, value=b"v" * value_bytes))
+        await submit(member, requests.PUT, pb.PutRequest(key=b"%d" % number, value=b"v" * value_bytes))
     with trio.fail_after(20):
         await member.log_compactor.wait_until_taken()
-        await ask(member, requests.PUT, pb.PutRequest(key=b"0", value=b"v" * value_bytes))
+        await submit(member, requests.PUT, pb.PutRequest(key=b"0", value=b"v" * value_bytes))
         await member.log_compactor.wait_until_taken()
 
 
@@ -50,7 +50,7 @@ async def test_small_entries_trigger_compaction_by_count(tmp_path: Path) -> None
 
 
 async def test_a_nearly_full_disk_retains_only_the_wal_needed_for_startup(tmp_path: Path) -> None:
-    room = Room()
+    room = FakeFreeSpace()
     async with running_member(tmp_path, segment_bytes=1 << 14, environment=Environment(statvfs=room)) as member:
         for _ in range(2):
             await put(member, 50, 1000)
@@ -60,7 +60,7 @@ async def test_a_nearly_full_disk_retains_only_the_wal_needed_for_startup(tmp_pa
         before = len(list(wal.glob("*.wal")))
         room.is_full = True
         member.replica.free_space.check()
-        await ask(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"1"))
+        await submit(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"1"))
         member.log_compactor.shorten()
         await member.log_compactor.wait_until_taken()
         assert len(list(wal.glob("*.wal"))) < min(before, 3)

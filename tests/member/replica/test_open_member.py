@@ -20,7 +20,7 @@ from dualmode.raft import Entry, EntryType
 from dualmode.storage.backend import Backend
 from dualmode.storage.failures import CORRUPTION_MARKER
 from tests.member.cluster.group import URLS
-from tests.member.conftest import BOOTSTRAP, ask, running_member
+from tests.member.harness import BOOTSTRAP, running_member, submit
 
 #: Large enough to be stored in a blob file.
 VALUE = b"v" * 20_000
@@ -60,8 +60,8 @@ def test_a_member_with_a_missing_log_does_not_bootstrap_again(tmp_path: Path) ->
 async def run_once(data_dir: Path) -> Path:
     """Write a key to a new member, stop it and return its member directory."""
     async with running_member(data_dir) as member:
-        await ask(member, requests.PUT, pb.PutRequest(key=b"first"))  # a start reads the first record
-        await ask(member, requests.PUT, pb.PutRequest(key=b"key", value=VALUE))
+        await submit(member, requests.PUT, pb.PutRequest(key=b"first"))  # a start reads the first record
+        await submit(member, requests.PUT, pb.PutRequest(key=b"key", value=VALUE))
     return data_dir / "member"
 
 

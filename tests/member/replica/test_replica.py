@@ -19,7 +19,7 @@ from dualmode.peer.member import Member
 from dualmode.raft import ConfState, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import outcome, until
-from tests.member.conftest import QUICK_DISK, Room, StartMember, ask, read_round
+from tests.member.harness import QUICK_DISK, FakeFreeSpace, read_round, running_member, submit
 from tests.storage.full_disk import full_disk
 from tests.storage.own_mounts import run_with_own_mounts
 from tests.storage.wal.disk import TestedDisk, no_room
@@ -29,9 +29,9 @@ def put(key: bytes, value: bytes = b"v") -> pb.PutRequest:
     return pb.PutRequest(key=key, value=value)
 
 
-async def test_concurrent_proposals_are_synced_and_applied_together(tmp_path: Path, start_member: StartMember) -> None:
+async def test_concurrent_proposals_are_synced_and_applied_together(tmp_path: Path) -> None:
     disk = TestedDisk()
-    async with start_member(tmp_path, disk=disk.calls) as member:
+    async with running_member(tmp_path, disk=disk.calls) as member:
         disk.notes.clear()
         replies = [AwaitableReply() for _ in range(50)]
         for number, reply in enumerate(replies):
@@ -42,28 +42,28 @@ async def test_concurrent_proposals_are_synced_and_applied_together(tmp_path: Pa
         assert disk.notes.count("sync") == 1
 
 
-async def test_acknowledged_writes_survive_a_restart(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_acknowledged_writes_survive_a_restart(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         for number in range(20):
-            await ask(member, requests.PUT, put(b"k%d" % number))
+            await submit(member, requests.PUT, put(b"k%d" % number))
         hashed = member.opened.store.hash_by_revision(0)
         first_id = member.opened.member_id
-    async with start_member(tmp_path) as member:
+    async with running_member(tmp_path) as member:
         assert member.opened.member_id == first_id
         assert member.opened.store.revision == 21
         assert member.opened.store.hash_by_revision(0) == hashed
-        answer = pb.PutResponse.FromString(await ask(member, requests.PUT, put(b"k0")))
+        answer = pb.PutResponse.FromString(await submit(member, requests.PUT, put(b"k0")))
         assert answer.header.revision == 22
         assert answer.header.raft_term > 2
 
 
-async def test_a_restart_reads_the_log_from_its_last_snapshot_only(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, snapshot_count=10) as member:
+async def test_a_restart_reads_the_log_from_its_last_snapshot_only(tmp_path: Path) -> None:
+    async with running_member(tmp_path, snapshot_count=10) as member:
         for number in range(35):
-            await ask(member, requests.PUT, put(b"k%d" % number))
+            await submit(member, requests.PUT, put(b"k%d" % number))
             await member.log_compactor.wait_until_taken()
-        await ask(member, requests.PUT, put(b"last"))
-    async with start_member(tmp_path, snapshot_count=10) as member:
+        await submit(member, requests.PUT, put(b"last"))
+    async with running_member(tmp_path, snapshot_count=10) as member:
         assert member.opened.log_snapshot.index >= 30
         assert member.opened.raft_storage.first_index() == member.opened.log_snapshot.index + 1
         assert member.opened.store.get(b"last") is not None
@@ -72,9 +72,7 @@ async def test_a_restart_reads_the_log_from_its_last_snapshot_only(tmp_path: Pat
 
 
 @pytest.mark.parametrize("snapshot_count", [2, 10_000])
-async def test_a_change_that_was_refused_stays_refused(
-    tmp_path: Path, start_member: StartMember, snapshot_count: int
-) -> None:
+async def test_a_change_that_was_refused_stays_refused(tmp_path: Path, snapshot_count: int) -> None:
     """Each change has a member's ID, or the URL of a member that is removed before the restart.
 
     Applying it during replay would add a voter that does not exist.
@@ -90,7 +88,7 @@ async def test_a_change_that_was_refused_stays_refused(
         (add_change(6, Member(9, passing.peer_urls)), errors.PEER_URL_EXISTS),
         (add_change(7, replace(passing, is_learner=False)), errors.MEMBER_EXISTS),
     ]
-    async with start_member(tmp_path, snapshot_count=snapshot_count) as member:
+    async with running_member(tmp_path, snapshot_count=snapshot_count) as member:
         for change, fault in changes:
             reply = AwaitableReply()
             member.replica.pending.propose_change(change, reply)
@@ -98,45 +96,45 @@ async def test_a_change_that_was_refused_stays_refused(
                 assert await outcome(reply) == (fault or b"")
         expected = member.replica.conf_state
     for _ in range(2):
-        async with start_member(tmp_path, snapshot_count=snapshot_count) as member:
-            await ask(member, requests.PUT, put(b"k"))
+        async with running_member(tmp_path, snapshot_count=snapshot_count) as member:
+            await submit(member, requests.PUT, put(b"k"))
             assert member.replica.conf_state == expected == ConfState((member.opened.member_id,), (8,))
 
 
-async def test_a_full_disk_blocks_writes_until_space_is_freed(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_full_disk_blocks_writes_until_space_is_freed(tmp_path: Path) -> None:
     disk, refusals = TestedDisk(), [no_room()] * 3
-    async with start_member(tmp_path, disk=disk.calls, disk_full_retry_seconds=0.01) as member:
+    async with running_member(tmp_path, disk=disk.calls, disk_full_retry_seconds=0.01) as member:
         disk.faults["write"] = lambda: refusals.pop() if refusals else None
-        answer = pb.PutResponse.FromString(await ask(member, requests.PUT, put(b"a")))
+        answer = pb.PutResponse.FromString(await submit(member, requests.PUT, put(b"a")))
         assert not refusals
         assert answer.header.revision == 2
 
 
-async def test_low_disk_space_rejects_writes_but_allows_deletions(tmp_path: Path, start_member: StartMember) -> None:
-    room = Room()
-    async with start_member(tmp_path, environment=Environment(statvfs=room)) as member:
-        await ask(member, requests.PUT, put(b"a"))
+async def test_low_disk_space_rejects_writes_but_allows_deletions(tmp_path: Path) -> None:
+    room = FakeFreeSpace()
+    async with running_member(tmp_path, environment=Environment(statvfs=room)) as member:
+        await submit(member, requests.PUT, put(b"a"))
         room.is_full = True
         member.replica.free_space.check()
         with pytest.raises(RpcError) as caught:
-            await ask(member, requests.PUT, put(b"b"))
+            await submit(member, requests.PUT, put(b"b"))
         assert caught.value == errors.NO_SPACE
-        await ask(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"))
+        await submit(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"))
         room.is_full = False
         member.replica.free_space.check()
-        await ask(member, requests.PUT, put(b"b"))
+        await submit(member, requests.PUT, put(b"b"))
 
 
-async def test_a_request_that_is_too_large_is_refused_before_the_log(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_a_request_that_is_too_large_is_refused_before_the_log(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         with pytest.raises(RpcError) as caught:
-            await ask(member, requests.PUT, put(b"a", bytes(limits.MAX_REQUEST_BYTES)))
+            await submit(member, requests.PUT, put(b"a", bytes(limits.MAX_REQUEST_BYTES)))
         assert caught.value == errors.REQUEST_TOO_LARGE
 
 
-async def test_pending_requests_fail_at_shutdown(tmp_path: Path, start_member: StartMember) -> None:
+async def test_pending_requests_fail_at_shutdown(tmp_path: Path) -> None:
     reply, disk = AwaitableReply(), TestedDisk()
-    async with start_member(tmp_path, disk=disk.calls) as member:
+    async with running_member(tmp_path, disk=disk.calls) as member:
         disk.faults["write"] = no_room
         request = put(b"a")
         member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
@@ -148,11 +146,9 @@ async def test_pending_requests_fail_at_shutdown(tmp_path: Path, start_member: S
     assert caught.value == errors.STOPPED
 
 
-async def test_an_uncommitted_proposal_times_out(
-    tmp_path: Path, start_member: StartMember, autojump_clock: trio.testing.MockClock
-) -> None:
+async def test_an_uncommitted_proposal_times_out(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
     disk = TestedDisk()
-    async with start_member(tmp_path, disk=disk.calls) as member:
+    async with running_member(tmp_path, disk=disk.calls) as member:
         disk.faults["write"] = no_room
         reply = AwaitableReply()
         request = put(b"a")
@@ -177,9 +173,9 @@ class Answers:
         raise error
 
 
-async def test_a_write_to_a_full_disk_waits_for_space(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_write_to_a_full_disk_waits_for_space(tmp_path: Path) -> None:
     disk, bounds = TestedDisk(), {"disk_full_retry_seconds": 0.01}
-    async with start_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **bounds) as member:
+    async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **bounds) as member:
         await trio.testing.wait_all_tasks_blocked()
         disk.faults["write"] = no_room
         request, reply = put(b"a"), AwaitableReply()
@@ -188,7 +184,7 @@ async def test_a_write_to_a_full_disk_waits_for_space(tmp_path: Path, start_memb
         disk.faults.clear()
         with trio.fail_after(20):
             assert pb.PutResponse.FromString(await reply.result()).header.revision == 2
-        assert pb.PutResponse.FromString(await ask(member, requests.PUT, put(b"b"))).header.revision == 3
+        assert pb.PutResponse.FromString(await submit(member, requests.PUT, put(b"b"))).header.revision == 3
 
 
 def propose(member: MemberServer, kind: int, request: Any, is_from_read: bool) -> AwaitableReply:
@@ -201,11 +197,11 @@ def propose(member: MemberServer, kind: int, request: Any, is_from_read: bool) -
 
 @pytest.mark.parametrize("is_from_read", [True, False])
 async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_later(
-    tmp_path: Path, start_member: StartMember, is_from_read: bool
+    tmp_path: Path, is_from_read: bool
 ) -> None:
     """With a file system quota, the lack of space is unknown until a store write fails."""
-    async with start_member(tmp_path, environment=QUICK_DISK) as member:
-        await ask(member, requests.PUT, put(b"a"))
+    async with running_member(tmp_path, environment=QUICK_DISK) as member:
+        await submit(member, requests.PUT, put(b"a"))
         store, free_space = member.store, member.replica.free_space
         with full_disk(store.backend):
             answer = await propose(member, requests.PUT, put(b"b"), is_from_read).result()  # durable in the log
@@ -214,7 +210,7 @@ async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_la
             deletion = propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"), is_from_read)
             free_space.check()
             with pytest.raises(RpcError) as caught:
-                await ask(member, requests.PUT, put(b"c"))
+                await submit(member, requests.PUT, put(b"c"))
             assert caught.value == errors.NO_SPACE
             with pytest.raises(NoSpaceError):
                 store.backend.flush()
@@ -222,8 +218,8 @@ async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_la
         with trio.fail_after(20):
             assert pb.DeleteRangeResponse.FromString(await deletion.result()).header.revision == 4
         free_space.check()
-        await ask(member, requests.PUT, put(b"c"))
-    async with start_member(tmp_path) as member:
+        await submit(member, requests.PUT, put(b"c"))
+    async with running_member(tmp_path) as member:
         assert [member.store.get(key) is not None for key in (b"a", b"b", b"c")] == [False, True, True]
         assert member.store.revision == 5
 
@@ -234,12 +230,10 @@ def test_a_member_survives_a_disk_that_has_space_but_cannot_create_files(tmp_pat
 
 
 @pytest.mark.parametrize("is_from_read", [True, False])
-async def test_a_write_is_not_published_while_its_log_sync_lacks_space(
-    tmp_path: Path, start_member: StartMember, is_from_read: bool
-) -> None:
+async def test_a_write_is_not_published_while_its_log_sync_lacks_space(tmp_path: Path, is_from_read: bool) -> None:
     disk, bounds = TestedDisk(), {"disk_full_retry_seconds": 0.01}
-    async with start_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **bounds) as member:
-        await ask(member, requests.PUT, put(b"a"))
+    async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **bounds) as member:
+        await submit(member, requests.PUT, put(b"a"))
         published: list[int] = []
         member.replica._batches._publish = lambda commits: published.extend(one.revision for one in commits)
         await trio.testing.wait_all_tasks_blocked()
@@ -258,19 +252,17 @@ async def test_a_write_is_not_published_while_its_log_sync_lacks_space(
         with trio.fail_after(20):
             assert pb.PutResponse.FromString(await reply.result()).header.revision == 3
         assert published == [3]
-        await ask(member, requests.PUT, put(b"c"))
-    async with start_member(tmp_path) as member:
+        await submit(member, requests.PUT, put(b"c"))
+    async with running_member(tmp_path) as member:
         assert (member.store.revision, member.store.count(b"a", b"d")) == (4, 3)
 
 
 @pytest.mark.plain  # It replaces a method of a compiled class.
-async def test_a_former_leaders_own_proposals_are_not_forwarded_to_its_successor(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_a_former_leaders_own_proposals_are_not_forwarded_to_its_successor(tmp_path: Path) -> None:
     """The successor may have renewed a lease that the former leader considers expired."""
-    async with start_member(tmp_path) as member:
+    async with running_member(tmp_path) as member:
         node, pending = member.replica.node, member.replica.pending
-        await ask(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
+        await submit(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
         sent: list[Message] = []
         member.replica.peer_messages.send = lambda messages, *_: sent.extend(messages)  # type: ignore[method-assign]
         reply, anybody, request = AwaitableReply(), AwaitableReply(), pb.LeaseRevokeRequest(ID=7)

@@ -22,7 +22,7 @@ from dualmode.peer.member import Member
 from dualmode.peer.renewal_batches import NOT_FOUND
 from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.conftest import QUICK_DISK, StartMember, ask, read_round
+from tests.member.harness import QUICK_DISK, read_round, running_member, submit
 from tests.storage.wal.disk import TestedDisk, is_broken, no_room
 
 PUT = pb.PutRequest(key=b"a", value=b"v")
@@ -44,9 +44,9 @@ def put_from_read(member: MemberServer, reply: Any) -> None:
         member.replica.pending.propose(requests.PUT, PUT.SerializeToString(), PUT, reply)
 
 
-async def test_a_write_is_sent_to_a_learner_immediately(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_write_is_sent_to_a_learner_immediately(tmp_path: Path) -> None:
     learners = Learners()
-    async with start_member(tmp_path, environment=QUICK_DISK, peers=learners) as member:
+    async with running_member(tmp_path, environment=QUICK_DISK, peers=learners) as member:
         added, replica = AwaitableReply(), member.replica
         learner = Member(77, ("http://127.0.0.1:1",), is_learner=True)
         replica.pending.propose_change(add_change(1, learner), added)
@@ -62,11 +62,11 @@ async def test_a_write_is_sent_to_a_learner_immediately(tmp_path: Path, start_me
         assert [len(message.entries) for message in learners.sent if message.to == 77][:1] == [1]
 
 
-async def test_a_failed_sync_stops_the_member_and_applies_nothing(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_failed_sync_stops_the_member_and_applies_nothing(tmp_path: Path) -> None:
     reply, revision, disk = AwaitableReply(), 0, TestedDisk()
     with pytest.RaisesGroup(StorageError, allow_unwrapped=True, flatten_subgroups=True):
-        async with start_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
-            await ask(member, requests.PUT, PUT)
+        async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
+            await submit(member, requests.PUT, PUT)
             disk.faults["sync"] = is_broken
             put_from_read(member, reply)  # The error must not reach the connection.
             disk.faults.clear()
@@ -78,12 +78,10 @@ async def test_a_failed_sync_stops_the_member_and_applies_nothing(tmp_path: Path
         await reply.result()
 
 
-async def test_a_round_of_writes_shares_one_sync_that_precedes_the_responses(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_a_round_of_writes_shares_one_sync_that_precedes_the_responses(tmp_path: Path) -> None:
     disk, replies = TestedDisk(), [AwaitableReply() for _ in range(5)]
-    async with start_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
-        await ask(member, requests.PUT, PUT)
+    async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
+        await submit(member, requests.PUT, PUT)
         at_sync: list[tuple[int, bool]] = []
         disk.faults["sync"] = lambda: at_sync.append((member.store.revision, any(one.is_over for one in replies)))
         with read_round(member):
@@ -93,10 +91,10 @@ async def test_a_round_of_writes_shares_one_sync_that_precedes_the_responses(
         assert at_sync == [(2, False)]
 
 
-async def test_a_write_waits_for_disk_space_and_is_applied_once(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_write_waits_for_disk_space_and_is_applied_once(tmp_path: Path) -> None:
     disk, refusals = TestedDisk(), [no_room()]
-    async with start_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
-        await ask(member, requests.PUT, PUT)
+    async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
+        await submit(member, requests.PUT, PUT)
         revision, reply = member.store.revision, AwaitableReply()
         disk.faults["write"] = lambda: refusals.pop() if refusals else None
         put_from_read(member, reply)
@@ -107,14 +105,14 @@ async def test_a_write_waits_for_disk_space_and_is_applied_once(tmp_path: Path, 
     assert member.store.revision == revision + 2
 
 
-async def test_writes_survive_a_restart(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, environment=QUICK_DISK) as member:
-        await ask(member, requests.PUT, PUT)
+async def test_writes_survive_a_restart(tmp_path: Path) -> None:
+    async with running_member(tmp_path, environment=QUICK_DISK) as member:
+        await submit(member, requests.PUT, PUT)
         for _ in range(3):
             put_from_read(member, reply := AwaitableReply())
             assert reply.is_over
         revision, committed = member.store.revision, member.replica.node.committed
-    async with start_member(tmp_path, environment=QUICK_DISK) as member:
+    async with running_member(tmp_path, environment=QUICK_DISK) as member:
         assert member.store.revision == revision
         # The empty entry of the new term follows it.
         assert member.replica.node.core.log.term(committed) < member.replica.node.term
@@ -159,10 +157,10 @@ async def add_learner(member: MemberServer) -> None:
     await added.result()
 
 
-async def test_writes_that_arrive_during_a_sync_share_the_next_one(tmp_path: Path, start_member: StartMember) -> None:
+async def test_writes_that_arrive_during_a_sync_share_the_next_one(tmp_path: Path) -> None:
     disk = HeldDisk()
-    async with start_member(tmp_path, environment=disk.environment) as member:
-        await ask(member, requests.PUT, PUT)
+    async with running_member(tmp_path, environment=disk.environment) as member:
+        await submit(member, requests.PUT, PUT)
         disk.is_holding, revision = True, member.store.revision
         replies = [await put_and_settle(member) for _ in range(4)]
         assert (member.store.revision, any(reply.is_over for reply in replies)) == (revision, False)
@@ -172,11 +170,9 @@ async def test_writes_that_arrive_during_a_sync_share_the_next_one(tmp_path: Pat
         assert all(reply.is_over for reply in replies)
 
 
-async def test_a_write_is_applied_although_the_next_one_finds_the_disk_full(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_a_write_is_applied_although_the_next_one_finds_the_disk_full(tmp_path: Path) -> None:
     held, disk = HeldDisk(), TestedDisk()
-    async with start_member(tmp_path, disk=disk.calls, environment=held.environment) as member:
+    async with running_member(tmp_path, disk=disk.calls, environment=held.environment) as member:
         held.is_holding = True
         replies = [await put_and_settle(member) for _ in range(2)]
         disk.faults["write"] = no_room
@@ -186,7 +182,7 @@ async def test_a_write_is_applied_although_the_next_one_finds_the_disk_full(
 
 
 async def test_heartbeats_continue_during_a_sync_until_the_disk_counts_as_hung(
-    tmp_path: Path, start_member: StartMember, mock_clock: trio.testing.MockClock
+    tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
     disk, peers = HeldDisk(), Learners()
 
@@ -197,7 +193,7 @@ async def test_heartbeats_continue_during_a_sync_until_the_disk_counts_as_hung(
             await trio.testing.wait_all_tasks_blocked()
         return sum(message.type is MessageType.HEARTBEAT for message in peers.sent)
 
-    async with start_member(tmp_path, environment=disk.environment, peers=peers) as member:
+    async with running_member(tmp_path, environment=disk.environment, peers=peers) as member:
         await add_learner(member)
         disk.is_holding = True
         reply = await put_and_settle(member)
@@ -209,11 +205,9 @@ async def test_heartbeats_continue_during_a_sync_until_the_disk_counts_as_hung(
         assert await heartbeats_within(1) == 10
 
 
-async def test_a_follower_waits_for_the_sync_only_to_use_a_new_term_or_new_entries(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_a_follower_waits_for_the_sync_only_to_use_a_new_term_or_new_entries(tmp_path: Path) -> None:
     disk, peers = HeldDisk(), Learners()
-    async with start_member(tmp_path, environment=disk.environment, peers=peers) as member:
+    async with running_member(tmp_path, environment=disk.environment, peers=peers) as member:
         await add_learner(member)
         node, disk.is_holding = member.replica.node, True
         term, index = node.term + 1, node.last_index
@@ -264,7 +258,7 @@ async def lead_with_fast_followers(member: MemberServer, peers: Learners) -> Cal
 
 
 async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
-    tmp_path: Path, start_member: StartMember, mock_clock: trio.testing.MockClock
+    tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
     disk, peers, results = HeldDisk(), Learners(), {}
 
@@ -276,8 +270,8 @@ async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
             await trio.testing.wait_all_tasks_blocked()
             respond()
 
-    async with start_member(tmp_path, environment=disk.environment, peers=peers) as member:
-        await ask(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=1, TTL=60))
+    async with running_member(tmp_path, environment=disk.environment, peers=peers) as member:
+        await submit(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=1, TTL=60))
         respond = await lead_with_fast_followers(member, peers)
         disk.is_holding = True
         await put_and_settle(member)
@@ -297,13 +291,13 @@ async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
 
 @pytest.mark.parametrize("is_forwarded", [False, True])
 async def test_a_leader_appends_no_proposals_while_its_backlog_is_full(
-    tmp_path: Path, start_member: StartMember, mock_clock: trio.testing.MockClock, is_forwarded: bool
+    tmp_path: Path, mock_clock: trio.testing.MockClock, is_forwarded: bool
 ) -> None:
     disk, put = HeldDisk(), pb.PutRequest(key=b"a", value=bytes(1 << 20))
     message, fitting = put.SerializeToString(), BACKLOG_BYTES // len(put.value)
     forwarded = Entry(data=requests.encode(requests.PUT, message, 1, ANONYMOUS))
-    async with start_member(tmp_path, environment=disk.environment) as member:
-        await ask(member, requests.PUT, PUT)
+    async with running_member(tmp_path, environment=disk.environment) as member:
+        await submit(member, requests.PUT, PUT)
         replica, disk.is_holding = member.replica, True
         node, first_index = replica.node, replica.node.last_index
         for _ in range(fitting + 2):

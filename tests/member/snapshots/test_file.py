@@ -17,7 +17,7 @@ from dualmode.member.server import MemberServer
 from dualmode.member.snapshots.file import SnapshotFiles
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.reader import BboltFile
-from tests.member.conftest import running_member
+from tests.member.harness import running_member
 
 
 def names_in(directory: Path) -> list[str]:

@@ -17,7 +17,7 @@ from dualmode.member.snapshots.conf_state import decode_conf_state, encode_conf_
 from dualmode.member.snapshots.importing import import_data_dir
 from dualmode.raft import ConfState, Entry, EntryType, HardState
 from dualmode.storage.wal import WriteAheadLog
-from tests.member.conftest import running_member
+from tests.member.harness import running_member
 from tests.member.snapshots.etcd_dir import MEMBER, EtcdDir
 
 

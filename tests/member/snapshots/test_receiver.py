@@ -24,7 +24,7 @@ from dualmode.raft import ConfState, Message, MessageType, Ready, Snapshot, Snap
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from tests.member.conftest import StartMember, ask
+from tests.member.harness import running_member, submit
 
 PEER = 0xF00
 
@@ -69,10 +69,10 @@ def left(member_dir: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("size", [0, 1, 4096, -1, -5000])
-async def test_a_truncated_database_is_rejected(tmp_path: Path, start_member: StartMember, size: int) -> None:
-    async with start_member(tmp_path) as member:
+async def test_a_truncated_database_is_rejected(tmp_path: Path, size: int) -> None:
+    async with running_member(tmp_path) as member:
         for number in range(50):
-            await ask(member, requests.PUT, pb.PutRequest(key=b"k%d" % number, value=bytes(500)))
+            await submit(member, requests.PUT, pb.PutRequest(key=b"k%d" % number, value=bytes(500)))
         file = tmp_path / "db"
         message = await made(member, file)
         file.write_bytes(file.read_bytes()[:size])
@@ -83,10 +83,8 @@ async def test_a_truncated_database_is_rejected(tmp_path: Path, start_member: St
 
 
 @pytest.mark.parametrize("data", [b"{}", b"rubbish", b'{"Root":3}'])
-async def test_a_snapshot_with_invalid_membership_is_rejected(
-    tmp_path: Path, start_member: StartMember, data: bytes
-) -> None:
-    async with start_member(tmp_path) as member:
+async def test_a_snapshot_with_invalid_membership_is_rejected(tmp_path: Path, data: bytes) -> None:
+    async with running_member(tmp_path) as member:
         file = tmp_path / "db"
         message = ahead(await made(member, file), 1000)
         assert message.snapshot is not None
@@ -97,8 +95,8 @@ async def test_a_snapshot_with_invalid_membership_is_rejected(
         assert left(tmp_path / "member") == set()
 
 
-async def test_an_outdated_snapshot_is_skipped(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_an_outdated_snapshot_is_skipped(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         file = tmp_path / "db"
         message = await made(member, file)
         await member.snapshot_receiver.receive(message, file)
@@ -107,9 +105,7 @@ async def test_an_outdated_snapshot_is_skipped(tmp_path: Path, start_member: Sta
 
 
 @pytest.mark.plain
-async def test_concurrent_snapshots_are_loaded_sequentially(
-    tmp_path: Path, start_member: StartMember, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_concurrent_snapshots_are_loaded_sequentially(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     filling: list[int] = [0]
 
     async def counted(function: Any, *arguments: Any) -> Any:
@@ -119,9 +115,9 @@ async def test_concurrent_snapshots_are_loaded_sequentially(
         finally:
             filling.append(filling[-1] - (function is make_incoming))
 
-    async with start_member(tmp_path, environment=Environment(run_blocking=counted)) as member:
+    async with running_member(tmp_path, environment=Environment(run_blocking=counted)) as member:
         for number in range(200):
-            await ask(member, requests.PUT, pb.PutRequest(key=b"k%d" % number, value=bytes(500)))
+            await submit(member, requests.PUT, pb.PutRequest(key=b"k%d" % number, value=bytes(500)))
         files = [tmp_path / "first", tmp_path / "second"]
         messages = [ahead(await made(member, file), 1000 + number) for number, file in enumerate(files)]
         arrived: list[Message] = []
@@ -137,7 +133,7 @@ async def test_concurrent_snapshots_are_loaded_sequentially(
 
 
 async def test_a_snapshot_that_is_sent_again_after_a_failed_sync_is_synced(
-    tmp_path: Path, start_member: StartMember, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The log will refer to the incoming store, so its name must survive a power failure."""
     synced: list[Path] = []
@@ -147,7 +143,7 @@ async def test_a_snapshot_that_is_sent_again_after_a_failed_sync_is_synced(
         if len(synced) == 1:
             raise OSError("no space")
 
-    async with start_member(tmp_path) as member:
+    async with running_member(tmp_path) as member:
         snapshot = ahead(await made(member, tmp_path / "db"), 1000).snapshot
     assert snapshot is not None
     monkeypatch.setattr(receiver, "sync_directory", fail_once)
@@ -158,34 +154,32 @@ async def test_a_snapshot_that_is_sent_again_after_a_failed_sync_is_synced(
 
 
 @pytest.mark.plain
-async def test_uninstalled_stores_do_not_accumulate(
-    tmp_path: Path, start_member: StartMember, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with start_member(tmp_path) as member:
+async def test_uninstalled_stores_do_not_accumulate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running_member(tmp_path) as member:
         monkeypatch.setattr(member.replica.peer_messages, "receive", lambda message: None)  # keep it from Raft
         message = await made(member, tmp_path / "db")
         index = member.store.applied_index + 1
         await member.snapshot_receiver.receive(ahead(message, index), tmp_path / "db")
         assert left(tmp_path / "member") == {store_directories.incoming(tmp_path, index).name}
         for number in range(3):
-            await ask(member, requests.PUT, pb.PutRequest(key=b"k%d" % number))
+            await submit(member, requests.PUT, pb.PutRequest(key=b"k%d" % number))
         message = await made(member, tmp_path / "db")
         await member.snapshot_receiver.receive(ahead(message, 1000), tmp_path / "db")
         assert left(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
 
 
-async def test_a_snapshot_without_its_database_is_never_installed(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path) as member:
+async def test_a_snapshot_without_its_database_is_never_installed(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
         snapshot = Snapshot(b"", SnapshotMetadata(ConfState((1,)), 1000, 5))
         ready: Any = None
         with pytest.raises(StorageError, match="is missing"):
             await member.replica.install(ready, snapshot)
 
 
-async def test_a_snapshot_is_installed_during_defragmentation(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_snapshot_is_installed_during_defragmentation(tmp_path: Path) -> None:
     """Defragmentation takes minutes, and a member that waited for it would not respond to heartbeats."""
-    async with start_member(tmp_path) as member:
-        await ask(member, requests.PUT, pb.PutRequest(key=b"a", value=b"a"))
+    async with running_member(tmp_path) as member:
+        await submit(member, requests.PUT, pb.PutRequest(key=b"a", value=b"a"))
         file, former = tmp_path / "db", member.store.backend
         message = ahead(await made(member, file), 1000)
         assert message.snapshot is not None
@@ -202,11 +196,9 @@ async def test_a_snapshot_is_installed_during_defragmentation(tmp_path: Path, st
 
 
 @pytest.mark.parametrize("is_from_3_6", [False, True])
-async def test_a_learner_that_etcd_stored_as_a_voter_remains_a_learner(
-    tmp_path: Path, start_member: StartMember, is_from_3_6: bool
-) -> None:
+async def test_a_learner_that_etcd_stored_as_a_voter_remains_a_learner(tmp_path: Path, is_from_3_6: bool) -> None:
     """Raft's configuration is authoritative, but a restart reads the members from the store."""
-    async with start_member(tmp_path) as member:
+    async with running_member(tmp_path) as member:
         file, own_id = tmp_path / "db", member.headers.member_id
         message = await made(member, file)
         assert message.snapshot is not None

@@ -21,7 +21,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.dump import dump
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc.store import Store
-from tests.member.conftest import ask, running_member
+from tests.member.harness import running_member, submit
 
 PLAN = RestorePlan(
     Path("unset"), "default", {"default": ["http://localhost:2380"]}, "etcd-cluster", ["http://localhost:2380"]
@@ -68,7 +68,7 @@ async def test_a_member_starts_from_a_restored_snapshot(snapshot: Path, tmp_path
         assert [one.name for one in member.replica.applier.membership.members()] == ["default"]
         assert store.bucket_rows(b"members_removed") == []
         assert store.bucket_get(b"cluster", b"clusterVersion") == b"3.5.0"
-        await ask(member, requests.PUT, pb.PutRequest(key=b"k", value=b"x"))
+        await submit(member, requests.PUT, pb.PutRequest(key=b"k", value=b"x"))
         assert store.revision == 4
 
 

@@ -23,7 +23,7 @@ from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.mvcc import rows
 from dualmode.storage.view import View
-from tests.member.conftest import ask, running_member
+from tests.member.harness import running_member, submit
 
 
 class Stream:
@@ -58,7 +58,7 @@ class Stream:
 
 
 async def put(member: MemberServer, key: bytes, value: bytes) -> None:
-    await ask(member, requests.PUT, pb.PutRequest(key=key, value=value))
+    await submit(member, requests.PUT, pb.PutRequest(key=key, value=value))
 
 
 @pytest.mark.parametrize("size", [0, 100_000, 1_400_000])

@@ -11,7 +11,7 @@ from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT, NOSPACE, Alarms
 from dualmode.member.state.missing_checks import PERMISSIONS_UNDER_ALARM
 from dualmode.member.state.quota import Quota
-from tests.member.state.conftest import Bench
+from tests.member.state.harness import ApplierHarness
 
 GET, ACTIVATE, DEACTIVATE = range(3)
 PUT_OP = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
@@ -36,22 +36,22 @@ REQUESTS = [
 ]
 
 
-def alarm(bench: Bench, action: int, kind: int, member_id: int = 2) -> list[tuple[int, int]]:
+def alarm(harness: ApplierHarness, action: int, kind: int, member_id: int = 2) -> list[tuple[int, int]]:
     request = pb.AlarmRequest(action=action, memberID=member_id, alarm=kind)
-    answer = bench.apply(requests.ALARM, request, pb.AlarmResponse)
+    answer = harness.apply(requests.ALARM, request, pb.AlarmResponse)
     return [(one.memberID, one.alarm) for one in answer.alarms]
 
 
 @pytest.fixture
-def leased(bench: Bench) -> Bench:
+def leased(harness: ApplierHarness) -> ApplierHarness:
     """A bench with lease 7."""
-    bench.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=5), pb.LeaseGrantResponse)
-    return bench
+    harness.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=5), pb.LeaseGrantResponse)
+    return harness
 
 
 @pytest.mark.parametrize(("kind", "request_", "response", "no_space", "corrupt"), REQUESTS)
 def test_each_alarm_rejects_the_expected_requests(
-    leased: Bench, kind: int, request_: Any, response: Any, no_space: bool, corrupt: bool
+    leased: ApplierHarness, kind: int, request_: Any, response: Any, no_space: bool, corrupt: bool
 ) -> None:
     revision = leased.store.revision
     alarm(leased, ACTIVATE, CORRUPT)
@@ -66,32 +66,34 @@ def test_each_alarm_rejects_the_expected_requests(
         assert not isinstance(leased.apply(kind, request_, response), RpcError)
 
 
-def test_alarms_are_listed_raised_and_disarmed(bench: Bench) -> None:
-    assert alarm(bench, GET, 0) == []
-    assert alarm(bench, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
-    assert alarm(bench, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
-    assert alarm(bench, ACTIVATE, CORRUPT, 0) == [(0, CORRUPT)]
-    assert alarm(bench, GET, 0) == [(0, CORRUPT), (3, NOSPACE)]
-    assert alarm(bench, GET, NOSPACE) == [(3, NOSPACE)]
-    assert alarm(bench, DEACTIVATE, NOSPACE, 4) == []
-    assert alarm(bench, DEACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
-    assert alarm(bench, GET, 0) == [(0, CORRUPT)]
+def test_alarms_are_listed_raised_and_disarmed(harness: ApplierHarness) -> None:
+    assert alarm(harness, GET, 0) == []
+    assert alarm(harness, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
+    assert alarm(harness, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
+    assert alarm(harness, ACTIVATE, CORRUPT, 0) == [(0, CORRUPT)]
+    assert alarm(harness, GET, 0) == [(0, CORRUPT), (3, NOSPACE)]
+    assert alarm(harness, GET, NOSPACE) == [(3, NOSPACE)]
+    assert alarm(harness, DEACTIVATE, NOSPACE, 4) == []
+    assert alarm(harness, DEACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
+    assert alarm(harness, GET, 0) == [(0, CORRUPT)]
 
 
-def test_disarming_one_members_alarm_leaves_other_alarms_active(bench: Bench) -> None:
-    alarm(bench, ACTIVATE, NOSPACE, 3)
-    alarm(bench, ACTIVATE, NOSPACE, 4)
-    alarm(bench, DEACTIVATE, NOSPACE, 3)
-    assert bench.apply(requests.PUT, pb.PutRequest(key=b"a"), pb.PutResponse) == errors.NO_SPACE
+def test_disarming_one_members_alarm_leaves_other_alarms_active(harness: ApplierHarness) -> None:
+    alarm(harness, ACTIVATE, NOSPACE, 3)
+    alarm(harness, ACTIVATE, NOSPACE, 4)
+    alarm(harness, DEACTIVATE, NOSPACE, 3)
+    assert harness.apply(requests.PUT, pb.PutRequest(key=b"a"), pb.PutResponse) == errors.NO_SPACE
 
 
 @pytest.mark.parametrize("is_before_3_6", [True, False])
-def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(bench: Bench, is_before_3_6: bool) -> None:
+def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(
+    harness: ApplierHarness, is_before_3_6: bool
+) -> None:
     """etcd before 3.6 enforces only the latest alarm, and none once any is disarmed.
 
     dualmode must then do the same, also after a restart.
     """
-    bench.apply(
+    harness.apply(
         requests.MISSING_CHECKS_SET, PERMISSIONS_UNDER_ALARM if is_before_3_6 else 0, pb.LeaseCheckpointResponse
     )
 
@@ -102,9 +104,9 @@ def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(bench: Bench
                 (requests.PUT, pb.PutRequest(key=b"a"), pb.PutResponse),
                 (requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"), pb.DeleteRangeResponse),
             ):
-                answer = bench.apply(kind, request, response)
+                answer = harness.apply(kind, request, response)
                 found.append(answer if isinstance(answer, RpcError) else None)
-            bench.applier.alarms.load()
+            harness.applier.alarms.load()
         assert found[:2] == found[2:]
         return found[:2]
 
@@ -117,7 +119,7 @@ def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(bench: Bench
         (DEACTIVATE, CORRUPT),
         (DEACTIVATE, NOSPACE),
     ):
-        alarm(bench, action, kind)
+        alarm(harness, action, kind)
         seen.append(refusals())
     all_corrupt, no_space = [errors.CORRUPT, errors.CORRUPT], [errors.NO_SPACE, None]
     nothing = [None, None]
@@ -127,30 +129,30 @@ def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(bench: Bench
         assert seen == [all_corrupt, all_corrupt, all_corrupt, all_corrupt, no_space, nothing]
 
 
-def test_alarms_survive_a_restart(bench: Bench) -> None:
-    alarm(bench, ACTIVATE, NOSPACE, 3)
-    again = Alarms(bench.store)
+def test_alarms_survive_a_restart(harness: ApplierHarness) -> None:
+    alarm(harness, ACTIVATE, NOSPACE, 3)
+    again = Alarms(harness.store)
     assert again.has(3, NOSPACE)
     assert not again.is_quiet
     assert again.refusal(requests.PUT, grows=True) == errors.NO_SPACE
 
 
-def test_a_write_that_exceeds_the_quota_is_applied_but_returns_no_space(bench: Bench) -> None:
+def test_a_write_that_exceeds_the_quota_is_applied_but_returns_no_space(harness: ApplierHarness) -> None:
     told = []
-    bench.applier.quota = Quota(600)
-    bench.applier.on_quota_exceeded = lambda: told.append(bench.store.revision)
+    harness.applier.quota = Quota(600)
+    harness.applier.on_quota_exceeded = lambda: told.append(harness.store.revision)
     put = pb.PutRequest(key=b"a", value=b"v" * 200)
-    assert not isinstance(bench.apply(requests.PUT, put, pb.PutResponse), RpcError)
+    assert not isinstance(harness.apply(requests.PUT, put, pb.PutResponse), RpcError)
     assert told == []
-    assert bench.apply(requests.PUT, put, pb.PutResponse) == errors.NO_SPACE
-    assert bench.store.revision == 3
+    assert harness.apply(requests.PUT, put, pb.PutResponse) == errors.NO_SPACE
+    assert harness.store.revision == 3
     assert told == [3]
-    deletion = bench.apply(requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"), pb.DeleteRangeResponse)
+    deletion = harness.apply(requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"), pb.DeleteRangeResponse)
     assert deletion.deleted == 1
 
 
-def test_a_failed_write_over_the_quota_keeps_its_own_error(bench: Bench) -> None:
-    bench.applier.quota = Quota(1)
-    bench.applier.on_quota_exceeded = lambda: pytest.fail("nothing was written")
+def test_a_failed_write_over_the_quota_keeps_its_own_error(harness: ApplierHarness) -> None:
+    harness.applier.quota = Quota(1)
+    harness.applier.on_quota_exceeded = lambda: pytest.fail("nothing was written")
     put = pb.PutRequest(key=b"a", lease=9)
-    assert bench.apply(requests.PUT, put, pb.PutResponse) == errors.LEASE_NOT_FOUND
+    assert harness.apply(requests.PUT, put, pb.PutResponse) == errors.LEASE_NOT_FOUND

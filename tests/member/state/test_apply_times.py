@@ -4,16 +4,16 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.metric_bindings import time_effects
 from dualmode.member.state import requests
-from tests.member.state.conftest import Bench
+from tests.member.state.harness import ApplierHarness
 
 
-def test_successful_and_failed_requests_are_timed_separately(bench: Bench) -> None:
+def test_successful_and_failed_requests_are_timed_separately(harness: ApplierHarness) -> None:
     times = iter(range(100))
-    found = time_effects(bench.applier, lambda: float(next(times)))
-    bench.apply(requests.PUT, pb.PutRequest(key=b"k"), pb.PutResponse)
-    refused = bench.apply(requests.PUT, pb.PutRequest(key=b"k", lease=9), pb.PutResponse)
+    found = time_effects(harness.applier, lambda: float(next(times)))
+    harness.apply(requests.PUT, pb.PutRequest(key=b"k"), pb.PutResponse)
+    refused = harness.apply(requests.PUT, pb.PutRequest(key=b"k", lease=9), pb.PutResponse)
     assert refused == errors.LEASE_NOT_FOUND
-    bench.apply(requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k"), pb.DeleteRangeResponse)
+    harness.apply(requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k"), pb.DeleteRangeResponse)
     counted = {labels: (one.count, one.total) for labels, one in found.items() if one.count}
     assert counted == {
         ("v3", "Put", "true"): (1, 1.0),

@@ -9,7 +9,7 @@ from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.state import names, requests
 from dualmode.runtime.varints import varint
-from tests.member.state.conftest import Bench
+from tests.member.state.harness import ApplierHarness
 
 
 def nested(depth: int) -> bytes:
@@ -23,20 +23,20 @@ def nested(depth: int) -> bytes:
 
 
 @pytest.mark.parametrize("depth", [2, 49, 51, 128])
-def test_a_deeply_nested_transaction_is_applied(bench: Bench, depth: int) -> None:
+def test_a_deeply_nested_transaction_is_applied(harness: ApplierHarness, depth: int) -> None:
     decoded = requests.decode(requests.encode(requests.TXN, nested(depth), 77))
     assert (decoded.kind, decoded.request_id) == (requests.TXN, 77)
-    bench.store.begin_batch()
-    answer = bench.applier.apply(decoded.kind, decoded.request)
+    harness.store.begin_batch()
+    answer = harness.applier.apply(decoded.kind, decoded.request)
     assert isinstance(answer, bytes)
     assert b"deep" in answer
-    assert bench.store.get(b"a") is not None
+    assert harness.store.get(b"a") is not None
 
 
 LATIN = "m\xfcller".encode("latin-1")
 
 
-def test_non_utf8_names_are_preserved(bench: Bench) -> None:
+def test_non_utf8_names_are_preserved(harness: ApplierHarness) -> None:
     """The names are stored byte for byte and can be looked up again."""
     name = pb.AuthUserAddRequest(name="123456").SerializeToString().replace(b"123456", LATIN)
     for kind, data in (
@@ -46,14 +46,14 @@ def test_non_utf8_names_are_preserved(bench: Bench) -> None:
     ):
         decoded = requests.decode(requests.encode(kind, data, 77))
         assert names.serialised(decoded.request) == data
-        bench.apply(kind, decoded.request, pb.AuthUserAddResponse)
-    accounts = bench.applier.accounts
-    ((row, stored),) = bench.store.bucket_rows(b"authUsers")
+        harness.apply(kind, decoded.request, pb.AuthUserAddResponse)
+    accounts = harness.applier.accounts
+    ((row, stored),) = harness.store.bucket_rows(b"authUsers")
     assert (row, stored.count(LATIN)) == (LATIN, 2)
     (user,) = accounts.users()
     assert accounts.user(user.name.decode()) == user
     assert accounts.role(user.roles[0]).name == user.name == "m\U0010fffcller".encode()
-    bench.apply(requests.AUTH_ROLE_DELETE, pb.AuthRoleDeleteRequest(role=user.roles[0]), pb.AuthRoleDeleteResponse)
+    harness.apply(requests.AUTH_ROLE_DELETE, pb.AuthRoleDeleteRequest(role=user.roles[0]), pb.AuthRoleDeleteResponse)
     assert (accounts.roles(), list(accounts.users()[0].roles)) == ([], [])
 
 

@@ -25,8 +25,8 @@ from dualmode.member.state.missing_checks import (
     encode,
     read,
 )
-from tests.member.auth.town import READ, WRITE, Town, permission
-from tests.member.state.conftest import Bench
+from tests.member.auth.harness import READ, WRITE, AuthHarness, permission
+from tests.member.state.harness import ApplierHarness
 
 ALL = (
     NESTED_PERMISSIONS,
@@ -48,18 +48,18 @@ NESTED_PUT = in_txn(request_txn=in_txn(request_put=PUT))
 
 
 @pytest.fixture
-def town(bench: Bench) -> Town:
+def auth(harness: ApplierHarness) -> AuthHarness:
     """alice may read r and write only w. A key that she may not write is attached to lease 7."""
-    town = Town(bench)
-    town.settle(permission(READ, b"r"), permission(WRITE, b"w"))
-    town.enable()
-    town.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=100), "root")
-    town.apply(requests.PUT, pb.PutRequest(key=b"s", lease=7), "root")
-    return town
+    auth = AuthHarness(harness)
+    auth.add_user(permission(READ, b"r"), permission(WRITE, b"w"))
+    auth.enable()
+    auth.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=100), "root")
+    auth.apply(requests.PUT, pb.PutRequest(key=b"s", lease=7), "root")
+    return auth
 
 
-def say(bench: Bench, checks: int) -> None:
-    bench.apply(requests.MISSING_CHECKS_SET, checks, pb.LeaseCheckpointResponse)
+def say(harness: ApplierHarness, checks: int) -> None:
+    harness.apply(requests.MISSING_CHECKS_SET, checks, pb.LeaseCheckpointResponse)
 
 
 @given(st.integers(0, 127), st.integers(0, 2**64 - 1))
@@ -90,55 +90,57 @@ def test_other_entries_are_not_parsed_as_missing_checks(data: bytes) -> None:
         (PUT_PERMISSIONS, in_txn(request_put=pb.PutRequest(key=b"w", lease=7))),
     ],
 )
-def test_missing_permission_checks_are_skipped(town: Town, check: int, request_: Any) -> None:
-    say(town.bench, sum(ALL) - check)
-    assert town.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
-    say(town.bench, check)
-    assert not isinstance(town.apply(requests.TXN, request_, "alice"), RpcError)
+def test_missing_permission_checks_are_skipped(auth: AuthHarness, check: int, request_: Any) -> None:
+    say(auth.harness, sum(ALL) - check)
+    assert auth.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
+    say(auth.harness, check)
+    assert not isinstance(auth.apply(requests.TXN, request_, "alice"), RpcError)
 
 
 @pytest.mark.parametrize("request_", [in_txn(request_put=PUT), in_txn(request_range=pb.RangeRequest(key=b"s"))])
-def test_permission_checks_common_to_all_releases_still_apply(town: Town, request_: Any) -> None:
-    say(town.bench, sum(ALL))
-    assert town.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
+def test_permission_checks_common_to_all_releases_still_apply(auth: AuthHarness, request_: Any) -> None:
+    say(auth.harness, sum(ALL))
+    assert auth.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
 
 
-def test_permission_checks_under_an_alarm_can_be_disabled(town: Town) -> None:
+def test_permission_checks_under_an_alarm_can_be_disabled(auth: AuthHarness) -> None:
     delete = pb.DeleteRangeRequest(key=b"s")
-    say(town.bench, PERMISSIONS_UNDER_ALARM)
-    assert town.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
+    say(auth.harness, PERMISSIONS_UNDER_ALARM)
+    assert auth.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
     alarm = pb.AlarmRequest(action=1, memberID=1, alarm=NOSPACE)
-    town.bench.apply(requests.ALARM, alarm, pb.AlarmResponse)
-    assert town.apply(requests.DELETE_RANGE, delete, "alice").deleted == 1
-    say(town.bench, 0)
-    assert town.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
+    auth.harness.apply(requests.ALARM, alarm, pb.AlarmResponse)
+    assert auth.apply(requests.DELETE_RANGE, delete, "alice").deleted == 1
+    say(auth.harness, 0)
+    assert auth.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
 
 
-def test_a_permission_for_an_empty_range_is_stored_but_grants_nothing(town: Town) -> None:
+def test_a_permission_for_an_empty_range_is_stored_but_grants_nothing(auth: AuthHarness) -> None:
     """This matches the etcd releases that do not reject such a permission."""
     grant, upside_down = requests.AUTH_ROLE_GRANT_PERMISSION, permission(READ, b"t", b"s")
-    revision = town.accounts.revision
-    say(town.bench, sum(ALL) - PERMITTED_KEYS)
-    assert town.change(grant, name="reader", perm=upside_down) == errors.INVALID_AUTH_MANAGEMENT
-    say(town.bench, PERMITTED_KEYS)
-    town.done(grant, name="reader", perm=upside_down)
-    assert town.accounts.revision == revision + 1
-    assert upside_down in town.accounts.role("reader").keyPermission
-    assert town.change(grant, name="reader") == errors.PERMISSION_NOT_GIVEN
+    revision = auth.accounts.revision
+    say(auth.harness, sum(ALL) - PERMITTED_KEYS)
+    assert auth.change(grant, name="reader", perm=upside_down) == errors.INVALID_AUTH_MANAGEMENT
+    say(auth.harness, PERMITTED_KEYS)
+    auth.must_change(grant, name="reader", perm=upside_down)
+    assert auth.accounts.revision == revision + 1
+    assert upside_down in auth.accounts.role("reader").keyPermission
+    assert auth.change(grant, name="reader") == errors.PERMISSION_NOT_GIVEN
 
 
-def test_the_space_check_for_nested_puts_can_be_disabled(bench: Bench) -> None:
-    bench.apply(requests.ALARM, pb.AlarmRequest(action=1, memberID=1, alarm=NOSPACE), pb.AlarmResponse)
-    assert bench.apply(requests.TXN, NESTED_PUT, pb.TxnResponse) == errors.NO_SPACE
-    say(bench, NESTED_SPACE)
-    assert bench.apply(requests.TXN, NESTED_PUT, pb.TxnResponse).header.revision == 2
-    assert bench.apply(requests.TXN, in_txn(request_put=PUT), pb.TxnResponse) == errors.NO_SPACE
+def test_the_space_check_for_nested_puts_can_be_disabled(harness: ApplierHarness) -> None:
+    harness.apply(requests.ALARM, pb.AlarmRequest(action=1, memberID=1, alarm=NOSPACE), pb.AlarmResponse)
+    assert harness.apply(requests.TXN, NESTED_PUT, pb.TxnResponse) == errors.NO_SPACE
+    say(harness, NESTED_SPACE)
+    assert harness.apply(requests.TXN, NESTED_PUT, pb.TxnResponse).header.revision == 2
+    assert harness.apply(requests.TXN, in_txn(request_put=PUT), pb.TxnResponse) == errors.NO_SPACE
 
 
-def test_missing_checks_persist_and_survive_a_snapshot_without_them(bench: Bench, other_bench: Bench) -> None:
-    say(bench, NESTED_SPACE)
-    again = MissingChecks(bench.store)
+def test_missing_checks_persist_and_survive_a_snapshot_without_them(
+    harness: ApplierHarness, other_harness: ApplierHarness
+) -> None:
+    say(harness, NESTED_SPACE)
+    again = MissingChecks(harness.store)
     assert (again.checks, again.is_kept) == (NESTED_SPACE, True)
-    again._rows = other_bench.store
+    again._rows = other_harness.store
     again.load()
     assert (again.checks, again.is_kept) == (NESTED_SPACE, False)

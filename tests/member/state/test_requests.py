@@ -15,8 +15,8 @@ from dualmode.member.state.auth.caller import Caller
 from dualmode.member.state.kv.fast_path import SimplePut
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.storage.mvcc import keyvalue
-from tests.member.state.conftest import Bench
-from tests.member.state.kv.test_transaction_fast_path import TRANSACTIONS, facts
+from tests.member.state.harness import ApplierHarness
+from tests.member.state.kv.transactions import TRANSACTIONS, fields_of
 
 PUT = etcdserverpb.PutRequest(key=b"key", value=b"value", lease=7).SerializeToString()
 
@@ -41,7 +41,7 @@ def test_a_put_round_trips(key: bytes, value: int, request_id: int) -> None:
 def test_a_txn_round_trips(request_: Any, request_id: int) -> None:
     decoded = requests.decode(requests.encode(requests.TXN, request_.SerializeToString(), request_id))
     assert (decoded.kind, decoded.request_id) == (requests.TXN, request_id)
-    assert facts(decoded.request) == facts(parse_transaction(request_))
+    assert fields_of(decoded.request) == fields_of(parse_transaction(request_))
 
 
 @given(
@@ -120,14 +120,14 @@ def test_malformed_entries_are_decoded_as_by_protobuf(cut: int, tail: bytes) -> 
     assert decoded.request_id == (expected.header.ID or expected.ID)
 
 
-def test_a_logged_txn_with_duplicate_puts_is_applied_unchanged(bench: Bench) -> None:
+def test_a_logged_txn_with_duplicate_puts_is_applied_unchanged(harness: ApplierHarness) -> None:
     """No member proposes such a transaction, but every entry in the log must be applied."""
     puts = [
         etcdserverpb.RequestOp(request_put=etcdserverpb.PutRequest(key=b"a", value=value)) for value in (b"1", b"2")
     ]
     message = etcdserverpb.TxnRequest(success=puts).SerializeToString()
     decoded = requests.decode(requests.encode(requests.TXN, message, 300))
-    bench.store.begin_batch()
-    assert isinstance(bench.applier.apply(requests.TXN, decoded.request), bytes)
-    [commit] = bench.store.end_batch(1, 1)
+    harness.store.begin_batch()
+    assert isinstance(harness.applier.apply(requests.TXN, decoded.request), bytes)
+    [commit] = harness.store.end_batch(1, 1)
     assert [keyvalue.value_of(change.kv) for change in commit.changes] == [b"1", b"2"]

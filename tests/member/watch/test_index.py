@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from dualmode.member.watch.index import WatchIndex
 from dualmode.member.watch.watcher import Watcher, WatchStream
 from tests.member.watch.fakes import FakeStream
-from tests.member.watch.test_interval_tree import INTERVALS, KEYS, check_tree
+from tests.member.watch.intervals import INTERVALS, KEYS, check_tree
 
 
 def watcher(low: bytes, high: bytes | None) -> Watcher:

@@ -16,21 +16,21 @@ from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.member.state.auth.authorization import ROOT_KINDS
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
-from tests.member.auth.town import CHANGES, READ, READWRITE, WRITE, Town, permission
-from tests.member.state.conftest import Bench
+from tests.member.auth.harness import CHANGES, READ, READWRITE, WRITE, AuthHarness, permission
+from tests.member.state.harness import ApplierHarness
 
 DENIED = errors.PERMISSION_DENIED
 
 
 @pytest.fixture
-def town(bench: Bench) -> Town:
+def auth(harness: ApplierHarness) -> AuthHarness:
     """alice may read r, write w, and do both on b. Each prefix has a key, including s, to which she has no access."""
-    town = Town(bench)
+    auth = AuthHarness(harness)
     for key in (b"r1", b"w1", b"b1", b"s1"):
-        town.apply(requests.PUT, pb.PutRequest(key=key, value=b"old"))
-    town.settle(permission(READ, b"r", b"s"), permission(WRITE, b"w", b"x"), permission(READWRITE, b"b", b"c"))
-    town.enable()
-    return town
+        auth.apply(requests.PUT, pb.PutRequest(key=key, value=b"old"))
+    auth.add_user(permission(READ, b"r", b"s"), permission(WRITE, b"w", b"x"), permission(READWRITE, b"b", b"c"))
+    auth.enable()
+    return auth
 
 
 def put(key: bytes, **fields: Any) -> Any:
@@ -71,13 +71,13 @@ def kind_of(request: Any) -> int:
     return requests.PUT if isinstance(request, pb.PutRequest) else requests.DELETE_RANGE
 
 
-def test_single_operations_require_the_expected_permissions(town: Town) -> None:
+def test_single_operations_require_the_expected_permissions(auth: AuthHarness) -> None:
     for request in FORBIDDEN:
-        assert town.apply(kind_of(request), request, "alice") == DENIED, request
-        assert not isinstance(town.apply(kind_of(request), request, "root"), RpcError)
-        town.apply(requests.PUT, put(b"w1"), "root")
+        assert auth.apply(kind_of(request), request, "alice") == DENIED, request
+        assert not isinstance(auth.apply(kind_of(request), request, "root"), RpcError)
+        auth.apply(requests.PUT, put(b"w1"), "root")
     for request in ALLOWED:
-        assert not isinstance(town.apply(kind_of(request), request, "alice"), RpcError), request
+        assert not isinstance(auth.apply(kind_of(request), request, "alice"), RpcError), request
 
 
 def nestings(inner: Any) -> list[Any]:
@@ -96,44 +96,44 @@ def nestings(inner: Any) -> list[Any]:
 
 
 @pytest.mark.parametrize("inner", [*FORBIDDEN, *FORBIDDEN_READS], ids=lambda one: str(one).replace("\n", " "))
-def test_nesting_does_not_bypass_authorization(town: Town, inner: Any) -> None:
-    revision = town.bench.store.revision
+def test_nesting_does_not_bypass_authorization(auth: AuthHarness, inner: Any) -> None:
+    revision = auth.harness.store.revision
     for request in nestings(inner):
-        assert town.apply(requests.TXN, request, "alice") == DENIED
-    assert town.bench.store.revision == revision
+        assert auth.apply(requests.TXN, request, "alice") == DENIED
+    assert auth.harness.store.revision == revision
 
 
 @pytest.mark.parametrize("inner", [*ALLOWED, *ALLOWED_READS], ids=lambda one: str(one).replace("\n", " "))
-def test_permitted_operations_are_allowed_at_every_depth(town: Town, inner: Any) -> None:
+def test_permitted_operations_are_allowed_at_every_depth(auth: AuthHarness, inner: Any) -> None:
     for request in nestings(inner):
-        assert not isinstance(town.apply(requests.TXN, request, "alice"), RpcError)
+        assert not isinstance(auth.apply(requests.TXN, request, "alice"), RpcError)
 
 
 @pytest.mark.parametrize("compare", [(b"s1", b""), (b"w1", b""), (b"r", b"\0"), (b"r", b"t")])
-def test_compares_require_read_permission(town: Town, compare: tuple[bytes, bytes]) -> None:
+def test_compares_require_read_permission(auth: AuthHarness, compare: tuple[bytes, bytes]) -> None:
     """A compare reveals one bit of the stored data, even if it is nested or in the branch that is not taken."""
     key, range_end = compare
     asking = pb.TxnRequest(compare=[pb.Compare(key=key, range_end=range_end, target=3, value=b"old")])
     for request in (asking, *nestings(asking)):
-        assert town.apply(requests.TXN, request, "alice") == DENIED
+        assert auth.apply(requests.TXN, request, "alice") == DENIED
     allowed = pb.TxnRequest(compare=[pb.Compare(key=b"r1", target=3, value=b"old")])
-    assert town.apply(requests.TXN, allowed, "alice").succeeded
+    assert auth.apply(requests.TXN, allowed, "alice").succeeded
 
 
 # --- Leases ------------------------------------------------------------------------------------------------------
 
 
 @pytest.fixture
-def leased(town: Town) -> Town:
+def leased(auth: AuthHarness) -> AuthHarness:
     """Lease 7 has a key that alice may not write, lease 8 one that she may, and lease 9 no key."""
     for lease_id in (7, 8, 9):
-        town.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease_id, TTL=100), "root")
-    town.apply(requests.PUT, put(b"s1", lease=7), "root")
-    town.apply(requests.PUT, put(b"w1", lease=8), "root")
-    return town
+        auth.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease_id, TTL=100), "root")
+    auth.apply(requests.PUT, put(b"s1", lease=7), "root")
+    auth.apply(requests.PUT, put(b"w1", lease=8), "root")
+    return auth
 
 
-def test_attaching_a_key_requires_permission_to_revoke_the_lease(leased: Town) -> None:
+def test_attaching_a_key_requires_permission_to_revoke_the_lease(leased: AuthHarness) -> None:
     for request in (pb.TxnRequest(success=[operation(put(b"w2", lease=7))]), *nestings(put(b"w2", lease=7))):
         assert leased.apply(requests.TXN, request, "alice") == DENIED
     assert leased.apply(requests.PUT, put(b"w2", lease=7), "alice") == DENIED
@@ -142,59 +142,59 @@ def test_attaching_a_key_requires_permission_to_revoke_the_lease(leased: Town) -
     assert leased.apply(requests.PUT, put(b"w2", lease=99), "alice") == errors.LEASE_NOT_FOUND
 
 
-def test_revoking_a_lease_requires_write_permission_on_its_keys(leased: Town) -> None:
+def test_revoking_a_lease_requires_write_permission_on_its_keys(leased: AuthHarness) -> None:
     def revoke(lease_id: int, user: str | Caller) -> Any:
         return leased.apply(requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id), user)
 
     assert revoke(7, "alice") == DENIED
     assert revoke(7, ANONYMOUS) == errors.USER_EMPTY
-    assert leased.bench.store.get(b"s1") is not None
+    assert leased.harness.store.get(b"s1") is not None
     assert not isinstance(revoke(8, "alice"), RpcError)
     assert not isinstance(revoke(9, "alice"), RpcError)
     assert not isinstance(revoke(7, "root"), RpcError)
-    assert leased.bench.store.get(b"s1") is None
+    assert leased.harness.store.get(b"s1") is None
 
 
 # --- Callers -----------------------------------------------------------------------------------------------------
 
 
-def test_anonymous_writes_are_rejected(town: Town) -> None:
-    assert town.apply(requests.PUT, put(b"w1")) == errors.USER_EMPTY
-    assert town.apply(requests.DELETE_RANGE, delete(b"w1")) == errors.USER_EMPTY
-    assert town.apply(requests.TXN, pb.TxnRequest(success=[operation(put(b"w1"))])) == errors.USER_EMPTY
+def test_anonymous_writes_are_rejected(auth: AuthHarness) -> None:
+    assert auth.apply(requests.PUT, put(b"w1")) == errors.USER_EMPTY
+    assert auth.apply(requests.DELETE_RANGE, delete(b"w1")) == errors.USER_EMPTY
+    assert auth.apply(requests.TXN, pb.TxnRequest(success=[operation(put(b"w1"))])) == errors.USER_EMPTY
 
 
-def test_a_deleted_user_cannot_write(town: Town) -> None:
-    assert town.apply(requests.PUT, put(b"w1"), "eve") == DENIED
+def test_a_deleted_user_cannot_write(auth: AuthHarness) -> None:
+    assert auth.apply(requests.PUT, put(b"w1"), "eve") == DENIED
 
 
-def test_an_auth_change_between_proposal_and_apply_rejects_the_write(town: Town) -> None:
-    proposed_by, root = town.as_user("alice"), town.as_user("root")
-    town.done(requests.AUTH_ROLE_ADD, name="another")
-    assert town.apply(requests.PUT, put(b"w1"), proposed_by) == errors.AUTH_OLD_REVISION
-    assert town.apply(requests.PUT, put(b"w1"), root) == errors.AUTH_OLD_REVISION
-    assert not isinstance(town.apply(requests.PUT, put(b"w1"), "alice"), RpcError)
+def test_an_auth_change_between_proposal_and_apply_rejects_the_write(auth: AuthHarness) -> None:
+    proposed_by, root = auth.as_user("alice"), auth.as_user("root")
+    auth.must_change(requests.AUTH_ROLE_ADD, name="another")
+    assert auth.apply(requests.PUT, put(b"w1"), proposed_by) == errors.AUTH_OLD_REVISION
+    assert auth.apply(requests.PUT, put(b"w1"), root) == errors.AUTH_OLD_REVISION
+    assert not isinstance(auth.apply(requests.PUT, put(b"w1"), "alice"), RpcError)
 
 
-def test_revoking_a_permission_takes_effect_immediately(town: Town) -> None:
-    town.done(requests.AUTH_ROLE_REVOKE_PERMISSION, role="reader", key=b"w", range_end=b"x")
-    assert town.apply(requests.PUT, put(b"w1"), "alice") == DENIED
-    town.done(requests.AUTH_USER_GRANT_ROLE, user="alice", role="root")
-    assert not isinstance(town.apply(requests.PUT, put(b"s1"), "alice"), RpcError)
+def test_revoking_a_permission_takes_effect_immediately(auth: AuthHarness) -> None:
+    auth.must_change(requests.AUTH_ROLE_REVOKE_PERMISSION, role="reader", key=b"w", range_end=b"x")
+    assert auth.apply(requests.PUT, put(b"w1"), "alice") == DENIED
+    auth.must_change(requests.AUTH_USER_GRANT_ROLE, user="alice", role="root")
+    assert not isinstance(auth.apply(requests.PUT, put(b"s1"), "alice"), RpcError)
 
 
-def test_nothing_is_checked_while_authentication_is_disabled(town: Town) -> None:
-    town.done(requests.AUTH_DISABLE)
-    assert not isinstance(town.apply(requests.PUT, put(b"s1")), RpcError)
+def test_nothing_is_checked_while_authentication_is_disabled(auth: AuthHarness) -> None:
+    auth.must_change(requests.AUTH_DISABLE)
+    assert not isinstance(auth.apply(requests.PUT, put(b"s1")), RpcError)
 
 
 @pytest.mark.parametrize("kind", sorted(ROOT_KINDS), ids=lambda kind: CHANGES[kind])
-def test_auth_management_requires_root(town: Town, kind: int) -> None:
-    before = (town.accounts.revision, town.accounts.is_enabled)
-    assert town.change(kind, town.as_user("alice")) == DENIED
-    assert town.change(kind, town.as_user("eve")) == errors.USER_NOT_FOUND
-    assert town.change(kind, ANONYMOUS) == errors.USER_EMPTY
-    assert (town.accounts.revision, town.accounts.is_enabled) == before
+def test_auth_management_requires_root(auth: AuthHarness, kind: int) -> None:
+    before = (auth.accounts.revision, auth.accounts.is_enabled)
+    assert auth.change(kind, auth.as_user("alice")) == DENIED
+    assert auth.change(kind, auth.as_user("eve")) == errors.USER_NOT_FOUND
+    assert auth.change(kind, ANONYMOUS) == errors.USER_EMPTY
+    assert (auth.accounts.revision, auth.accounts.is_enabled) == before
 
 
 def test_every_kind_of_management_is_in_the_table() -> None:

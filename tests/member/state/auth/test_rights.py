@@ -8,7 +8,7 @@ import pytest
 
 from dualmode.api import authpb
 from dualmode.member.state.auth.user_permissions import is_permission_range, permissions_of
-from tests.member.auth.town import READ, READWRITE, WRITE, permission
+from tests.member.auth.harness import READ, READWRITE, WRITE, permission
 
 
 def role(*permissions: Any) -> Any:

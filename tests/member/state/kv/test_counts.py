@@ -11,43 +11,12 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.state.kv import ranges
-from dualmode.member.state.kv.counts import CountBounds, CountIncompleteError, Counts
+from dualmode.member.state.kv.counts import CountIncompleteError, Counts
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.view import View
+from tests.member.state.kv.counting_store import CountingStore
 
 ALL = (b"\0", b"\0")
-
-
-class CountingStore:
-    """A wrapper around the store `itself` that counts its scans."""
-
-    def __init__(self, itself: Store) -> None:
-        self.itself = itself
-        self.walks = self.walked_keys = self.views = 0
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self.itself, name)
-
-    def count(self, key: bytes, range_end: bytes = b"", revision: int = 0) -> int:
-        self.walks += 1
-        return self.itself.count(key, range_end, revision)
-
-    def view_at(self, revision: int) -> View:
-        self.views += 1
-        return self.itself.view_at(revision)
-
-    def count_page(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]:
-        number, rest = self.itself.count_page(key, range_end, limit)
-        self.walked_keys += number
-        return number, rest
-
-    def counts(self, **bounds: int) -> Counts:
-        """Return a `Counts` that is notified of all changes."""
-        store: Any = self
-        counts = Counts(store, CountBounds(**bounds))
-        self.itself.on_change = counts.on_change
-        return counts
 
 
 @pytest.fixture
@@ -76,11 +45,11 @@ def write(store: CountingStore, *keys: bytes, delete: bytes = b"", delete_end: b
 def test_cached_counts_are_summed(store: CountingStore) -> None:
     counts = store.counts(step_keys=10)
     count(counts, store, *ALL)
-    store.walked_keys = 0
+    store.scanned_keys = 0
     assert counts.total(store, *ALL, 0) == 100
     assert counts.total(store, b"01", b"\0", 0) == 90
     assert counts.total(store, b"015", b"0851", 0) == 71
-    assert store.walked_keys < 4 * 10
+    assert store.scanned_keys < 4 * 10
 
 
 @pytest.mark.parametrize(
@@ -99,10 +68,10 @@ def test_changes_update_cached_counts(store: CountingStore, keys: tuple[bytes, .
     counts.total(store, *ALL, 0)
     before = store.revision
     write(store, *keys, delete=delete)
-    store.walked_keys = 0
-    assert counts.total(store, *ALL, 0) == total == store.itself.count(*ALL)
+    store.scanned_keys = 0
+    assert counts.total(store, *ALL, 0) == total == store.wrapped.count(*ALL)
     assert counts.total(store, *ALL, before) == 100
-    assert store.walked_keys == 0
+    assert store.scanned_keys == 0
 
 
 def test_revisions_older_than_the_retained_deltas_are_scanned(store: CountingStore) -> None:
@@ -142,7 +111,7 @@ def test_counts_stay_exact_when_the_deltas_are_reset(store: CountingStore, end: 
     counts = store.counts()
     counts.total(store, *ALL, 0)
     end(store)
-    assert counts.total(store, *ALL, 0) == store.itself.count(*ALL)
+    assert counts.total(store, *ALL, 0) == store.wrapped.count(*ALL)
     assert counts.total(store, *ALL, 100) == 99
 
 
@@ -154,7 +123,7 @@ def test_an_incremental_count_tolerates_concurrent_writes(store: CountingStore) 
         write(store, b"0000%d" % step, b"050%d" % step, delete=b"%03d" % step)
         assert not counts.advance(caught.value)
         write(store, b"z%d" % step, delete=b"%03d" % (90 + step))
-    assert count(counts, store, *ALL) == store.itself.count(*ALL) == 104
+    assert count(counts, store, *ALL) == store.wrapped.count(*ALL) == 104
 
 
 def test_counts_stay_exact_after_a_compaction(store: CountingStore) -> None:
@@ -175,7 +144,7 @@ def test_page_counts_are_cached_only_for_their_revision(store: CountingStore) ->
     counts = store.counts()
     counts.note_page(b"050", b"\0", 101, 50)
     assert counts.total(store, b"050", b"\0", 101) == 50
-    assert store.walks == 0
+    assert store.scans == 0
     write(store, b"new")
     assert counts.total(store, b"050", b"\0", 101) == 50
     assert counts.total(store, b"050", b"\0", 0) == 51
@@ -222,9 +191,9 @@ def test_counts_stay_exact_under_random_operations(store: CountingStore, seed: i
             store.end_batch(store.applied_index + 1, 1)
             store.compaction_step(dice.randrange(1, 300))
         interval = dice.choice([ALL, (b"05", b"\0"), (b"%03d" % dice.randrange(150), b"%03d" % dice.randrange(150))])
-        assert count(counts, store, *interval) == store.itself.count(*interval)
+        assert count(counts, store, *interval) == store.wrapped.count(*interval)
         past = dice.randint(max(store.compacted, store.revision - 30, 1), store.revision)
-        assert counts.total(store, *interval, past) == store.itself.count(*interval, past)
+        assert counts.total(store, *interval, past) == store.wrapped.count(*interval, past)
 
 
 def test_paging_the_current_revision_counts_once_despite_writes(store: CountingStore) -> None:
@@ -232,8 +201,8 @@ def test_paging_the_current_revision_counts_once_despite_writes(store: CountingS
     for left in range(100, 0, -10):
         request = pb.RangeRequest(key=key, range_end=b"\0", limit=10)
         page = pb.RangeResponse.FromString(ranges.execute(view, request, b"", counts))
-        assert page.count == left == store.itself.count(key, b"\0")
+        assert page.count == left == store.wrapped.count(key, b"\0")
         key = page.kvs[-1].key + b"\0"
         write(store, delete=b"000")
         write(store, b"099")
-    assert store.walks == 0
+    assert store.scans == 0

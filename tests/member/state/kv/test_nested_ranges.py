@@ -11,10 +11,10 @@ from dualmode.member.state import requests
 from dualmode.member.state.kv import nested_ranges
 from dualmode.member.state.kv.transaction import parse_transaction
 from tests.differential.operations import Draw, World
-from tests.member.state.conftest import Bench
+from tests.member.state.harness import ApplierHarness
 
 
-def test_random_transactions(bench: Bench, other_bench: Bench) -> None:
+def test_random_transactions(harness: ApplierHarness, other_harness: ApplierHarness) -> None:
     world = World(is_one_cluster=True)
     draw, done, refused = Draw(Random(1), world), 0, 0
     while done < 150:
@@ -25,8 +25,8 @@ def test_random_transactions(bench: Bench, other_bench: Bench) -> None:
             continue
         made = nested_ranges.nested(request)
         assert not any(one.HasField("request_range") for one in (*made.success, *made.failure))
-        expected = bench.apply(requests.TXN, request, pb.TxnResponse)
-        found = other_bench.apply(requests.TXN, made, pb.TxnResponse)
+        expected = harness.apply(requests.TXN, request, pb.TxnResponse)
+        found = other_harness.apply(requests.TXN, made, pb.TxnResponse)
         if isinstance(expected, RpcError):
             assert found == expected
             refused += 1
@@ -36,4 +36,4 @@ def test_random_transactions(bench: Bench, other_bench: Bench) -> None:
         world.revision = expected.header.revision
         done += 1
     assert refused > 20
-    assert bench.store.hash_by_revision(0) == other_bench.store.hash_by_revision(0)
+    assert harness.store.hash_by_revision(0) == other_harness.store.hash_by_revision(0)

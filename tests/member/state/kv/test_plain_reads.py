@@ -12,7 +12,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.member.state import requests
 from dualmode.member.state.kv import fast_path
 from dualmode.member.state.kv.transaction import parse_transaction
-from tests.member.state.conftest import Bench
+from tests.member.state.harness import ApplierHarness
 
 
 def get(key: bytes, **fields: Any) -> Any:
@@ -60,13 +60,13 @@ def test_corrupted_bytes_are_declined_or_parsed_as_by_protobuf(keys: list[bytes]
         assert pb.TxnRequest.FromString(bytes(message)) == pb.TxnRequest(success=map(get, found))
 
 
-def test_the_response_matches_the_general_path(bench: Bench) -> None:
+def test_the_response_matches_the_general_path(harness: ApplierHarness) -> None:
     for key, size in ((b"a", 1), (b"b", 5000), (b"c", 0), (b"a", 130)):
-        bench.apply(requests.PUT, pb.PutRequest(key=key, value=b"v" * size), pb.PutResponse)
+        harness.apply(requests.PUT, pb.PutRequest(key=key, value=b"v" * size), pb.PutResponse)
     keys = [b"b", b"missing", b"a", b"a", b"c", b"missing"]
-    store, headers = bench.store, bench.applier.headers
+    store, headers = harness.store, harness.applier.headers
     for _ in range(2):  # first from the store, then from the cache
         answer = fast_path.gets_response(store.get_all(keys), store.revision, headers.field(store.revision))
-        assert answer == bench.applier.read_only_txn(parse_transaction(pb.TxnRequest(success=map(get, keys))))
+        assert answer == harness.applier.read_only_txn(parse_transaction(pb.TxnRequest(success=map(get, keys))))
     read = pb.TxnResponse.FromString(answer).responses
     assert [len(one.response_range.kvs) for one in read] == [1, 0, 1, 1, 1, 0]

@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.state.kv.transaction import DELETE_RANGE, NOTHING, PUT, RANGE, TXN, Transaction, parse_transaction
+from dualmode.member.state.kv.transaction import TXN, Transaction, parse_transaction
+from tests.member.state.kv.transactions import to_request
 
 KEYS = st.sampled_from([b"", b"a", b"b"])
 OPERATIONS: Any = st.deferred(
@@ -33,36 +34,10 @@ TRANSACTIONS: Any = st.builds(
 )
 
 
-def put_together(transaction: Transaction) -> Any:
-    """Convert a parsed transaction back to a TxnRequest."""
-
-    def branch(operations: Any) -> Any:
-        return [
-            pb.RequestOp()
-            if operation.kind == NOTHING
-            else pb.RequestOp(request_txn=put_together(operation.request))
-            if operation.kind == TXN
-            else pb.RequestOp(
-                **{
-                    {PUT: "request_put", RANGE: "request_range", DELETE_RANGE: "request_delete_range"}[
-                        operation.kind
-                    ]: operation.request
-                }
-            )
-            for operation in operations
-        ]
-
-    compares = [
-        pb.Compare(key=one.key, range_end=one.range_end, target=one.target, result=one.result, value=b"v")
-        for one in transaction.compares
-    ]
-    return pb.TxnRequest(compare=compares, success=branch(transaction.success), failure=branch(transaction.failure))
-
-
 @given(TRANSACTIONS)
 def test_parsing_preserves_all_fields(request_: Any) -> None:
     transaction = parse_transaction(request_)
-    assert put_together(transaction) == request_
+    assert to_request(transaction) == request_
     for compare in transaction.compares:
         assert compare.wanted == (b"v" if compare.target == 3 else 0)
 

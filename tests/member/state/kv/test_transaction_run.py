@@ -8,7 +8,7 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.state import requests
 from dualmode.member.state.kv.transaction import parse_transaction
-from tests.member.state.conftest import Bench
+from tests.member.state.harness import ApplierHarness
 
 EQUAL, GREATER, LESS, NOT_EQUAL = range(4)
 VERSION, CREATE, MOD, VALUE, LEASE = range(5)
@@ -30,17 +30,17 @@ def nested(**fields: Any) -> Any:
     return pb.RequestOp(request_txn=pb.TxnRequest(**fields))
 
 
-def run(bench: Bench, *then: Any, compare: Any = (), otherwise: Any = ()) -> Any:
+def run(harness: ApplierHarness, *then: Any, compare: Any = (), otherwise: Any = ()) -> Any:
     request = pb.TxnRequest(compare=compare, success=then, failure=otherwise)
-    return bench.apply(requests.TXN, request, pb.TxnResponse)
+    return harness.apply(requests.TXN, request, pb.TxnResponse)
 
 
 @pytest.fixture
-def filled(bench: Bench) -> Bench:
+def filled(harness: ApplierHarness) -> ApplierHarness:
     """a=1 at revisions 2 and 3 (version 2), b=2 at revision 4."""
     for key, value in ((b"a", b"0"), (b"a", b"1"), (b"b", b"2")):
-        bench.apply(requests.PUT, pb.PutRequest(key=key, value=value), pb.PutResponse)
-    return bench
+        harness.apply(requests.PUT, pb.PutRequest(key=key, value=value), pb.PutResponse)
+    return harness
 
 
 COMPARES = [
@@ -67,11 +67,11 @@ COMPARES = [
 
 
 @pytest.mark.parametrize(("compare", "holds"), COMPARES)
-def test_compares(filled: Bench, compare: dict[str, Any], holds: bool) -> None:
+def test_compares(filled: ApplierHarness, compare: dict[str, Any], holds: bool) -> None:
     assert run(filled, compare=[pb.Compare(**compare)]).succeeded is holds
 
 
-def test_all_compares_must_hold(filled: Bench) -> None:
+def test_all_compares_must_hold(filled: ApplierHarness) -> None:
     yes = pb.Compare(key=b"a", target=VERSION, result=EQUAL, version=2)
     no = pb.Compare(key=b"b", target=VERSION, result=EQUAL, version=2)
     answer = run(filled, put(b"then"), compare=[yes, no], otherwise=[put(b"else")])
@@ -80,7 +80,7 @@ def test_all_compares_must_hold(filled: Bench) -> None:
     assert filled.store.get(b"else") is not None
 
 
-def test_writes_share_a_revision_and_reads_see_earlier_writes(filled: Bench) -> None:
+def test_writes_share_a_revision_and_reads_see_earlier_writes(filled: ApplierHarness) -> None:
     answer = run(filled, get(b"c"), put(b"c", b"3"), get(b"c"), delete(b"a"), get(b"\0", range_end=b"\0"))
     assert answer.header.revision == 5
     before, _, after, deleted, everything = answer.responses
@@ -93,11 +93,11 @@ def test_writes_share_a_revision_and_reads_see_earlier_writes(filled: Bench) -> 
     assert filled.store.revision == 5
 
 
-def test_a_transaction_without_writes_keeps_the_revision(filled: Bench) -> None:
+def test_a_transaction_without_writes_keeps_the_revision(filled: ApplierHarness) -> None:
     assert run(filled, get(b"a"), delete(b"x")).header.revision == 4
 
 
-def test_nested_compares_see_the_state_before_the_transaction(filled: Bench) -> None:
+def test_nested_compares_see_the_state_before_the_transaction(filled: ApplierHarness) -> None:
     is_new = pb.Compare(key=b"c", target=VERSION, result=EQUAL, version=0)
     inner = nested(compare=[is_new], success=[put(b"d", b"new")], failure=[put(b"d", b"old")])
     answer = run(filled, put(b"c"), inner)
@@ -115,7 +115,9 @@ def test_nested_compares_see_the_state_before_the_transaction(filled: Bench) -> 
         (nested(success=[put(b"z", lease=5)]), errors.LEASE_NOT_FOUND),
     ],
 )
-def test_a_failed_operation_aborts_the_whole_transaction(filled: Bench, operation: Any, error: errors.RpcError) -> None:
+def test_a_failed_operation_aborts_the_whole_transaction(
+    filled: ApplierHarness, operation: Any, error: errors.RpcError
+) -> None:
     assert run(filled, put(b"c"), operation) == error
     assert filled.store.get(b"c") is None
     assert filled.store.revision == 4
@@ -126,7 +128,7 @@ def test_a_failed_operation_aborts_the_whole_transaction(filled: Bench, operatio
     [(None, errors.LEASE_NOT_FOUND), ("3.5.0", errors.LEASE_NOT_FOUND), ("3.6.0", errors.FUTURE_REVISION)],
 )
 def test_error_precedence_depends_on_the_etcd_version(
-    filled: Bench, cluster_version: str | None, told: errors.RpcError
+    filled: ApplierHarness, cluster_version: str | None, told: errors.RpcError
 ) -> None:
     """Up to etcd 3.5, a put's error wins regardless of its position. Later versions return the first error."""
     filled.applier.membership.cluster_version = cluster_version
@@ -135,13 +137,13 @@ def test_error_precedence_depends_on_the_etcd_version(
     assert run(filled, *reversed(operations)) == errors.LEASE_NOT_FOUND
 
 
-def test_ignore_value_after_a_delete_in_the_same_transaction_is_empty(filled: Bench) -> None:
+def test_ignore_value_after_a_delete_in_the_same_transaction_is_empty(filled: ApplierHarness) -> None:
     answer = run(filled, delete(b"a", range_end=b"\0"), put(b"b", ignore_value=True))
     assert answer.responses[0].response_delete_range.deleted == 2
     assert run(filled, get(b"b")).responses[0].response_range.kvs[0].value == b""
 
 
-def test_a_read_only_transaction_bypasses_the_log(filled: Bench) -> None:
+def test_a_read_only_transaction_bypasses_the_log(filled: ApplierHarness) -> None:
     answer = pb.TxnResponse.FromString(
         filled.applier.read_only_txn(parse_transaction(pb.TxnRequest(success=[get(b"a"), get(b"x")])))
     )
@@ -149,7 +151,7 @@ def test_a_read_only_transaction_bypasses_the_log(filled: Bench) -> None:
     assert answer.header.revision == 4
 
 
-def test_events_carry_the_record_from_before_the_transaction(filled: Bench) -> None:
+def test_events_carry_the_record_from_before_the_transaction(filled: ApplierHarness) -> None:
     """etcd reads the previous revision, because a transaction's intermediate values were never visible."""
     filled.store.begin_batch()
     request = pb.TxnRequest(success=[put(b"a", b"2"), delete(b"\0", range_end=b"\0"), put(b"b", b"3")])
@@ -159,7 +161,7 @@ def test_events_carry_the_record_from_before_the_transaction(filled: Bench) -> N
     assert told == [(b"a", False, b"1"), (b"a", True, b"1"), (b"b", True, b"2"), (b"b", False, None)]
 
 
-def test_changes_read_from_history_equal_the_published_changes(filled: Bench) -> None:
+def test_changes_read_from_history_equal_the_published_changes(filled: ApplierHarness) -> None:
     filled.store.begin_batch()
     request = pb.TxnRequest(success=[put(b"a", b"2"), delete(b"\0", range_end=b"\0"), put(b"b", b"3")])
     filled.applier.apply(requests.TXN, parse_transaction(request))

@@ -12,7 +12,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
-from tests.member.state.conftest import Bench
+from tests.member.state.harness import ApplierHarness
 
 READ, WRITE, READWRITE = 0, 1, 2
 
@@ -41,20 +41,20 @@ def permission(kind: int, key: bytes, range_end: bytes = b"") -> Any:
     return authpb.Permission(permType=kind, key=key, range_end=range_end)
 
 
-class Town:
+class AuthHarness:
     """An applier, with helpers that manage its users and roles."""
 
-    def __init__(self, bench: Bench) -> None:
-        self.bench = bench
-        self.accounts = bench.applier.accounts
+    def __init__(self, harness: ApplierHarness) -> None:
+        self.harness = harness
+        self.accounts = harness.applier.accounts
 
     def change(self, kind: int, caller: Caller | None = None, **fields: Any) -> Any:
         """Apply one entry, by default as root, and return its response or error."""
         request = getattr(pb, CHANGES[kind] + "Request")(**fields)
         caller = self.as_user("root") if caller is None else caller
-        return self.bench.apply(kind, request, getattr(pb, CHANGES[kind] + "Response"), caller)
+        return self.harness.apply(kind, request, getattr(pb, CHANGES[kind] + "Response"), caller)
 
-    def done(self, kind: int, **fields: Any) -> None:
+    def must_change(self, kind: int, **fields: Any) -> None:
         """Apply an entry that must succeed."""
         answer = self.change(kind, **fields)
         assert not isinstance(answer, RpcError), answer
@@ -63,23 +63,23 @@ class Town:
         """Return a caller for the user at the current auth revision."""
         return Caller(name, self.accounts.revision)
 
-    def settle(self, *permissions: Any, role: str = "reader", user: str = "alice") -> None:
+    def add_user(self, *permissions: Any, role: str = "reader", user: str = "alice") -> None:
         """Add a user with one role that has these permissions."""
-        self.done(requests.AUTH_USER_ADD, name=user, options=authpb.UserAddOptions(no_password=True))
-        self.done(requests.AUTH_ROLE_ADD, name=role)
+        self.must_change(requests.AUTH_USER_ADD, name=user, options=authpb.UserAddOptions(no_password=True))
+        self.must_change(requests.AUTH_ROLE_ADD, name=role)
         for one in permissions:
-            self.done(requests.AUTH_ROLE_GRANT_PERMISSION, name=role, perm=one)
-        self.done(requests.AUTH_USER_GRANT_ROLE, user=user, role=role)
+            self.must_change(requests.AUTH_ROLE_GRANT_PERMISSION, name=role, perm=one)
+        self.must_change(requests.AUTH_USER_GRANT_ROLE, user=user, role=role)
 
     def enable(self) -> None:
         """Add the root user and enable authentication."""
-        self.done(requests.AUTH_USER_ADD, name="root", hashedPassword=hashed("secret"))
-        self.done(requests.AUTH_USER_GRANT_ROLE, user="root", role="root")
-        self.done(requests.AUTH_ENABLE)
+        self.must_change(requests.AUTH_USER_ADD, name="root", hashedPassword=hashed("secret"))
+        self.must_change(requests.AUTH_USER_GRANT_ROLE, user="root", role="root")
+        self.must_change(requests.AUTH_ENABLE)
 
     def apply(self, kind: int, request: Any, user: str | Caller = ANONYMOUS) -> Any:
         """Apply an entry that is not about users or roles."""
         caller = self.as_user(user) if isinstance(user, str) else user
         name = {requests.PUT: "Put", requests.DELETE_RANGE: "DeleteRange", requests.TXN: "Txn"}.get(kind)
         name = name or {requests.LEASE_GRANT: "LeaseGrant", requests.LEASE_REVOKE: "LeaseRevoke"}[kind]
-        return self.bench.apply(kind, request, getattr(pb, name + "Response"), caller)
+        return self.harness.apply(kind, request, getattr(pb, name + "Response"), caller)

@@ -1,10 +1,6 @@
 """An applier on a real store in a temporary directory, driven as the replica drives it."""
 
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
-
-import pytest
 
 from dualmode.config.settings import AuthSettings
 from dualmode.errors import RpcError
@@ -17,11 +13,10 @@ from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.state.kv.transaction import parse_transaction
-from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 
 
-class Bench:
+class ApplierHarness:
     """An applier with its store and the index of the last applied entry."""
 
     def __init__(self, store: Store) -> None:
@@ -46,18 +41,3 @@ class Bench:
         outcome = self.applier.apply(kind, taken, caller, self.index)
         self.store.end_batch(self.index, 1)
         return outcome if isinstance(outcome, RpcError) else response.FromString(outcome)
-
-
-@pytest.fixture
-def bench(tmp_path: Path) -> Iterator[Bench]:
-    backend = Backend.open(tmp_path / "store")
-    yield Bench(Store(backend))
-    backend.close()
-
-
-@pytest.fixture
-def other_bench(tmp_path: Path) -> Iterator[Bench]:
-    """A second, independent applier for comparing two ways of doing the same thing."""
-    backend = Backend.open(tmp_path / "other")
-    yield Bench(Store(backend))
-    backend.close()
