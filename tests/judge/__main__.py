@@ -29,24 +29,32 @@ from tests.sim.trace import Violation
     default=["dualmode"],
     help=f"{', '.join(PROGRAMS)}, or the path of an etcd. Repeat for a mixed cluster.",
 )
-@click.option("--calls-a-second", default=8.0, show_default=True, help="Request rate of each of the eight clients.")
+@click.option(
+    "--calls-a-second",
+    "calls_per_second",
+    default=8.0,
+    show_default=True,
+    help="Request rate of each of the eight clients.",
+)
 @click.option("--proxy", is_flag=True, help="Put a proxy in front of the members.")
 def main(
-    seconds: float, members: int, seed: int, programs: tuple[str, ...], calls_a_second: float, proxy: bool
+    seconds: float, members: int, seed: int, programs: tuple[str, ...], calls_per_second: float, proxy: bool
 ) -> None:
     """Run clients against failing members, and check every response."""
     ServerProcess.start_child = staticmethod(forked.start_child)
-    folder = Path(tempfile.mkdtemp(prefix="judge-"))
+    directory = Path(tempfile.mkdtemp(prefix="judge-"))
     try:
-        figures = run(folder, Plan(seconds, members, seed, programs, calls_a_second, has_proxy=proxy))
+        statistics = run(directory, Plan(seconds, members, seed, programs, calls_per_second, has_proxy=proxy))
     except Violation as violation:
-        print(f"{violation}\nData and logs are in {folder}")
+        print(f"{violation}\nData and logs are in {directory}")
         sys.exit(1)
-    shutil.rmtree(folder)
-    figures["CPU seconds of the judge and its clients"] = round(time.process_time())
-    figures["and their memory, MiB"] = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
-    for name, figure in figures.items():
-        print(f"{name}: {figure}")
+    shutil.rmtree(directory)
+    statistics["CPU time of the checker and its clients, s"] = round(time.process_time())
+    statistics["peak memory of the checker and its clients, MiB"] = (
+        resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
+    )
+    for name, value in statistics.items():
+        print(f"{name}: {value}")
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol
 import grpc
 
 from dualmode.api import etcdserverpb as pb
-from tests.judge.linearizability import Judge
+from tests.judge.linearizability import Checker
 from tests.judge.operations import Operation
 
 #: For each request type: the gRPC method, the JSON gateway's path and the response type.
@@ -44,7 +44,7 @@ class CallFailedError(Exception):
         self.is_refusal = is_refusal
 
     @classmethod
-    def of_status(cls, code: grpc.StatusCode, message: str) -> CallFailedError:
+    def from_status(cls, code: grpc.StatusCode, message: str) -> CallFailedError:
         return cls(f"{code.name} {message}", code in _REFUSALS)
 
 
@@ -57,14 +57,16 @@ class Caller(Protocol):
     def close(self) -> None: ...
 
 
-def ask(judge: Judge, call: Callable[[Any], Any], draw: Callable[[int], Any], way: str = "") -> Operation:
-    """Send the request that `draw` creates through `call`. `way` labels the call in reports."""
-    operation = judge.begin(draw)
-    operation.way = way
+def send_checked(
+    checker: Checker, call: Callable[[Any], Any], make_request: Callable[[int], Any], label: str = ""
+) -> Operation:
+    """Send the request from `make_request` through `call`. `label` names the kind of call in reports."""
+    operation = checker.begin(make_request)
+    operation.label = label
     try:
         response = call(operation.request)
     except CallFailedError as error:
-        judge.failed(operation, str(error), error.is_refusal)
+        checker.failed(operation, str(error), error.is_refusal)
     else:
-        judge.done(operation, response)
+        checker.done(operation, response)
     return operation

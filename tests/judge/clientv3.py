@@ -20,11 +20,11 @@ from dualmode.api import etcdserverpb as pb
 from tests.interop.grpc_client import CHANNEL_OPTIONS, UNARY, path_of, stream_call
 from tests.judge.calls import METHODS, CallFailedError
 
-_MOST_ATTEMPTS: Final = 100
+_MAX_ATTEMPTS: Final = 100
 _BACKOFF_SECONDS: Final = 0.025
 #: A call that fails this close to its deadline has timed out, since grpcio counts in milliseconds.
 _CLOCK_SLACK_SECONDS: Final = 0.005
-_OUT_OF_TIME: Final = (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
+_TIMEOUT_CODES: Final = (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
 _METADATA: Final = (("client-api-version", "3.7"),)
 _OPTIONS: Final = (
     *CHANNEL_OPTIONS,
@@ -37,7 +37,7 @@ _OPTIONS: Final = (
 
 
 class ClientV3:
-    """A client of several members. `repeated` counts the retried calls."""
+    """A client of several members. `retries` counts the retried calls."""
 
     def __init__(self, targets: list[str]) -> None:
         self._quorum = len(targets) // 2 + 1
@@ -59,35 +59,35 @@ class ClientV3:
         self.keep_alive = stream_call(
             self._channel, "/etcdserverpb.Lease/LeaseKeepAlive", "LeaseKeepAliveRequest", "LeaseKeepAliveResponse"
         )
-        self.repeated = 0
+        self.retries = 0
 
     def call(self, request: Any, timeout_seconds: float) -> Any:
         """See Caller."""
         method = METHODS[type(request)][0]
         deadline, attempt = time.monotonic() + timeout_seconds, 0
         while True:
-            left = max(0.001, deadline - time.monotonic())
+            remaining_seconds = max(0.001, deadline - time.monotonic())
             try:
-                return self._unary[method](request, timeout=left, wait_for_ready=True, metadata=_METADATA)
+                return self._unary[method](request, timeout=remaining_seconds, wait_for_ready=True, metadata=_METADATA)
             except grpc.RpcError as error:
                 attempt += 1
-                is_over = time.monotonic() > deadline - _CLOCK_SLACK_SECONDS
-                if is_over or attempt == _MOST_ATTEMPTS or not _is_repeated(method, error.code()):
-                    raise CallFailedError.of_status(error.code(), error.details()) from None
-            self.repeated += 1
+                has_expired = time.monotonic() > deadline - _CLOCK_SLACK_SECONDS
+                if has_expired or attempt == _MAX_ATTEMPTS or not _is_retried(method, error.code()):
+                    raise CallFailedError.from_status(error.code(), error.details()) from None
+            self.retries += 1
             if attempt % self._quorum == 0:
                 time.sleep(_BACKOFF_SECONDS * random.uniform(0.9, 1.1))
 
     def range_stream(self, request: Any, timeout_seconds: float, pause_seconds: float = 0.0) -> Any:
         """List keys with RangeStream and join the chunks. Pauses between chunks simulate a slow reader."""
-        whole = pb.RangeResponse()
+        joined = pb.RangeResponse()
         try:
             for chunk in self._range_stream(request, timeout=timeout_seconds, wait_for_ready=True, metadata=_METADATA):
-                whole.MergeFrom(chunk.range_response)
+                joined.MergeFrom(chunk.range_response)
                 time.sleep(pause_seconds)
         except grpc.RpcError as error:
-            raise CallFailedError.of_status(error.code(), error.details()) from None
-        return whole
+            raise CallFailedError.from_status(error.code(), error.details()) from None
+        return joined
 
     def watch(self, requests: Iterator[Any]) -> Any:
         """Return a cancellable stream of watch responses, which raises grpc.RpcError when it ends."""
@@ -98,5 +98,5 @@ class ClientV3:
         self._channel.close()
 
 
-def _is_repeated(method: str, code: grpc.StatusCode) -> bool:
-    return code in _OUT_OF_TIME or (method == "Range" and code is grpc.StatusCode.UNAVAILABLE)
+def _is_retried(method: str, code: grpc.StatusCode) -> bool:
+    return code in _TIMEOUT_CODES or (method == "Range" and code is grpc.StatusCode.UNAVAILABLE)

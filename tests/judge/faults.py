@@ -1,67 +1,126 @@
-"""Members with injected bugs that the checker must find: `python -m tests.judge.faults FAULT member ...`.
-
-The bugs are patched into the plain modules, because compiled ones cannot be modified.
-"""
+"""The faults injected into real members: kills, restarts, freezes, partitions and CPU starvation."""
 
 from __future__ import annotations
 
-import sys
+import random
+import threading
+import time
+from collections import Counter, deque
 from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from datetime import UTC, datetime
+from functools import partial
 from typing import Any, Final
 
-from dualmode.main import console
-from dualmode.member.kv import large_responses
-from dualmode.rpc import timeouts
+import grpc
+
+from tests.interop.clusters.cluster import Cluster, eventually
+from tests.interop.grpc_client import Client
+from tests.interop.processes import is_http_ok
+
+#: The time allowed for recovery, which is generous because the machine may be busy.
+RECOVERY_TIMEOUT_SECONDS: Final = 120.0
 
 
-def late_header() -> None:
-    """Make RangeStream report the revision at the end of the list instead of the one that it read."""
-    answers: Any = large_responses.LargeResponses
-    begun = answers._begin_range
+class FaultInjector:
+    """Injects faults one after another. `counts` holds the number of each kind."""
 
-    async def begun_late(self: Any, *args: Any) -> Any:
-        answer = await begun(self, *args)
-        records = answer.records
+    def __init__(
+        self, cluster: Cluster, rng: random.Random, completed_calls: Callable[[], int], only: tuple[str, ...] | None
+    ) -> None:
+        self._cluster = cluster
+        self._rng = rng
+        #: Returns the number of calls that have received a response.
+        self._completed_calls = completed_calls
+        self.counts: Counter[str] = Counter()
+        #: The latest faults, timed by the same clock as the members' logs.
+        self.latest: deque[str] = deque(maxlen=10)
+        self.kinds: dict[str, Callable[[str], None]] = {
+            "killed": self._kill,
+            "stopped": self._stop,
+            "frozen": self._freeze,
+            "starved": self._starve,
+            "maintenance": self._maintain,
+        }
+        if len(cluster.members) > 1:
+            self.kinds |= {"partitioned": self._partition, "all killed": self._kill_all, "all frozen": self._freeze_all}
+        if only is not None:
+            self.kinds = {name: self.kinds[name] for name in only}
 
-        def late() -> Any:
-            yield from records()
-            answer.header_field = self._header_field(self._store.revision)
+    def run(self, is_over: threading.Event, deadline: float) -> None:
+        """Inject faults until a monotonic deadline or `is_over`. Clients must be served again after each one."""
+        rng, members = self._rng, list(self._cluster.members)
+        while time.monotonic() < deadline and not is_over.wait(rng.uniform(0.3, 4.0)):
+            if not self.kinds:
+                continue
+            kind = rng.choice(list(self.kinds))
+            leader = self._cluster.leader() if rng.random() < 0.4 else None
+            name = leader or rng.choice(members)
+            self.counts[kind] += 1
+            started_at = datetime.now(UTC)
+            self.kinds[kind](name)
+            calls_before = self._completed_calls()
+            self.latest.append(f"{started_at:%H:%M:%S.%f} to {datetime.now(UTC):%H:%M:%S.%f}: {kind}, {name}")
+            eventually(
+                lambda: is_over.is_set() or self._completed_calls() > calls_before,  # noqa: B023
+                "a response",
+                RECOVERY_TIMEOUT_SECONDS,
+            )
 
-        answer.records = late
-        return answer
+    def _down_seconds(self) -> float:
+        return self._rng.choice((0.0, 0.3, 1.0, 3.0))
 
-    answers._begin_range = begun_late
+    def _start(self, *names: str) -> None:
+        """Start members and wait until they serve."""
+        members = [self._cluster.members[name] for name in names]
+        for member in members:
+            self._cluster.launch(member)
+        for member in members:
+            is_serving = partial(is_http_ok, "127.0.0.1", member.client_port, "/version")
+            eventually(is_serving, f"{member.name} serves", RECOVERY_TIMEOUT_SECONDS)
 
+    def _kill(self, name: str) -> None:
+        self._cluster.kill(name)
+        time.sleep(self._down_seconds())
+        self._start(name)
 
-def early_deadline() -> None:
-    """Make calls time out too early after a stall, with the code that clients retry even for writes."""
-    deadlines: Any = timeouts.Deadlines
-    tick, last_tick = deadlines.tick, 0.0
+    def _stop(self, name: str) -> None:
+        """Stop a member gracefully, as for an upgrade."""
+        self._cluster.stop(name)
+        time.sleep(self._down_seconds())
+        self._start(name)
 
-    def park(self: Any, call: Any, timeout_seconds: float) -> None:
-        call.deadline_seconds = last_tick + timeout_seconds
-        self._parked.add(call)
+    def _kill_all(self, _: str) -> None:
+        members = list(self._cluster.members)
+        for name in members:
+            self._cluster.kill(name)
+        self._start(*members)
 
-    def noted_tick(self: Any, now: float) -> None:
-        nonlocal last_tick
-        if not last_tick:  # Calls that arrived before the first tick are counted from it.
-            for call in self._parked:
-                call.deadline_seconds += now
-        last_tick = now
-        tick(self, now)
+    def _freeze(self, name: str) -> None:
+        with self._cluster.paused(name):
+            time.sleep(self._rng.choice((0.1, 0.3, 0.8, 3.0)))
 
-    deadlines.park, deadlines.tick = park, noted_tick
-    timeouts.READING = _Everything()  # type: ignore[assignment]
+    def _freeze_all(self, _: str) -> None:
+        """Freeze all members, as a stalled host or disk would."""
+        with ExitStack() as stack:
+            for name in self._cluster.members:
+                stack.enter_context(self._cluster.paused(name))
+            time.sleep(self._rng.choice((0.1, 0.3, 0.8, 2.0)))
 
+    def _starve(self, name: str) -> None:
+        """Let a member run only in short bursts, so that everything in it is late."""
+        deadline = time.monotonic() + self._rng.uniform(0.5, 3.0)
+        while time.monotonic() < deadline:
+            with self._cluster.paused(name):
+                time.sleep(self._rng.uniform(0.02, 0.3))
+            time.sleep(0.01)
 
-class _Everything:
-    def __contains__(self, _: object) -> bool:
-        return True
+    def _maintain(self, name: str) -> None:
+        """Run a slow maintenance operation."""
+        with Client(self._cluster.members[name].target) as client, suppress(grpc.RpcError):
+            requests: list[Callable[[], Any]] = [client.HashKV, client.Defragment]
+            self._rng.choice(requests)()
 
-
-FAULTS: Final[dict[str, Callable[[], None]]] = {"late-header": late_header, "early-deadline": early_deadline}
-
-
-if __name__ == "__main__":
-    FAULTS[sys.argv.pop(1)]()
-    console()
+    def _partition(self, name: str) -> None:
+        with self._cluster.cut_off(name):
+            time.sleep(self._rng.uniform(0.5, 4.0))

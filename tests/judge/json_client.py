@@ -15,7 +15,7 @@ from dualmode.api import etcdserverpb as pb
 from tests.judge.calls import CODES, METHODS, CallFailedError
 
 _HEADERS: Final = {"Content-Type": "application/json"}
-_BROKEN: Final = (OSError, http.client.HTTPException, ValueError)
+_CONNECTION_ERRORS: Final = (OSError, http.client.HTTPException, ValueError)
 _CONNECT_SECONDS: Final = 2.0
 
 
@@ -35,14 +35,14 @@ class JsonClient:
         headers = _HEADERS | {"Grpc-Timeout": f"{timeout_seconds * 1000:.0f}m"}
         try:
             self._connection.request("POST", path, _json(request), headers)
-            answer = self._connection.getresponse()
-            text = answer.read()
-        except _BROKEN as error:
+            response = self._connection.getresponse()
+            text = response.read()
+        except _CONNECTION_ERRORS as error:
             self.close()
             raise CallFailedError(f"{type(error).__name__} {error}") from None
-        if answer.status != 200:
+        if response.status != 200:
             fields = json.loads(text)
-            raise CallFailedError.of_status(CODES[fields["code"]], fields["message"])
+            raise CallFailedError.from_status(CODES[fields["code"]], fields["message"])
         return json_format.Parse(text, response_class())
 
     def _connect(self, timeout_seconds: float) -> http.client.HTTPConnection:
@@ -85,11 +85,11 @@ class JsonWatch:
                 if "result" not in fields:
                     break
                 yield json_format.ParseDict(fields["result"], pb.WatchResponse())
-        except _BROKEN as error:
+        except _CONNECTION_ERRORS as error:
             raise CallFailedError(str(error)) from None
         finally:
             self._connection.close()
-        raise CallFailedError("the answer has ended")
+        raise CallFailedError("the response has ended")
 
     def cancel(self) -> None:
         """Close the stream. This may be called from any thread."""

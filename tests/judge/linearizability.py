@@ -7,7 +7,7 @@ candidate:
 
     the write of revision 2, the reads at revision 2, the write of revision 3, ...
 
-For (1), each revision that a watch of all keys reports (`hear`) must be exactly the effect of its request on the
+For (1), each revision that a watch of all keys reports must be exactly the effect of its request on the
 previous state, and each response must equal the model's. For (2), each operation is compared with the highest revision
 returned before it was invoked: a write must be above it, and a read must not be below it. The order among the reads of
 one revision does not matter.
@@ -26,10 +26,10 @@ from typing import Any, Final
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from tests.judge.answers import check_answer, has_written
-from tests.judge.makers import Makers
+from tests.judge.attribution import Attribution
 from tests.judge.model import Model
-from tests.judge.operations import Ending, Operation, brief
+from tests.judge.operations import Operation, Outcome, brief
+from tests.judge.responses import check_response, has_written
 from tests.judge.store import Changes, Store
 from tests.sim.trace import Violation
 
@@ -37,96 +37,101 @@ from tests.sim.trace import Violation
 KEPT_REVISIONS: Final = 20_000
 
 
-class Judge:
+class Checker:
     """The checker. Its methods are thread-safe, and any of them may raise Violation."""
 
     def __init__(self, clock: Callable[[], float], kept_revisions: int = KEPT_REVISIONS) -> None:
         self.store = Store()
-        self.makers = Makers(self.store)
+        self.attribution = Attribution(self.store)
         self.lock = threading.RLock()
         self.counts: Counter[str] = Counter()
         #: The number of operations that failed in each way.
         self.failures: Counter[str] = Counter()
         #: The highest revision that any client has seen.
-        self.known = 1
+        self.seen_revision = 1
         self.next_number = 0
         #: The latest operations, for error reports.
         self.latest: deque[Operation] = deque(maxlen=40)
         self._clock = clock
         self._kept_revisions = kept_revisions
         self._compacted = 0
-        self._asked_to_compact = 0
+        self._requested_compaction = 0
         self._open: dict[int, Operation] = {}
         #: Reported revisions, each with the next operation number and the time. An earlier operation created it.
         self._unsettled: deque[tuple[int, int, float]] = deque()
         #: Responses at revisions that no watch has reported yet.
-        self._early: dict[int, list[Operation]] = {}
+        self._unreported: dict[int, list[Operation]] = {}
 
     # --- Requests and responses ---------------------------------------------------------------------------------
 
-    def begin(self, draw: Callable[[int], Any]) -> Operation:
-        """Record that a client is about to send the request that `draw` creates for the operation's number."""
+    def begin(self, make_request: Callable[[int], Any]) -> Operation:
+        """Record that a client is about to send a request, which `make_request` creates from the operation's number."""
         with self.lock:
             number = self.next_number
             self.next_number += 1
-            operation = Operation(number, draw(number), self.known, self._compacted)
+            operation = Operation(number, make_request(number), self.seen_revision, self._compacted)
             self._open[number] = operation
             if isinstance(operation.request, pb.CompactionRequest):
-                self._asked_to_compact = max(self._asked_to_compact, operation.request.revision)
+                self._requested_compaction = max(self._requested_compaction, operation.request.revision)
             return operation
 
     def done(self, operation: Operation, response: Any) -> None:
         """Record a response."""
         with self.lock:
             operation.response = response
-            self._end(operation, Ending.DONE)
+            self._record_outcome(operation, Outcome.DONE)
             is_write = has_written(response)
-            if operation.is_linearizable and operation.revision < operation.known + is_write:
-                raise Violation(f"{operation} was answered at {operation.revision} when {operation.known} was known")
-            self.tell(operation.revision)
+            if operation.is_linearizable and operation.revision < operation.seen_revision + is_write:
+                raise Violation(
+                    f"{operation} returned revision {operation.revision} "
+                    f"after a client had seen {operation.seen_revision}"
+                )
+            self.observe_revision(operation.revision)
             if is_write:
-                self.makers.take_answer(operation)
+                self.attribution.record_response(operation)
             elif isinstance(operation.request, pb.CompactionRequest):
                 self._compacted = max(self._compacted, operation.request.revision)
             elif operation.revision <= self.store.revision:
-                self._look_at_read(operation)
+                self._check_read(operation)
             else:
-                self._early.setdefault(operation.revision, []).append(operation)
+                self._unreported.setdefault(operation.revision, []).append(operation)
             self._settle()
 
     def failed(self, operation: Operation, message: str, is_refusal: bool) -> None:
         """Record an error. A refusal guarantees that the request had, and will have, no effect."""
         with self.lock:
             operation.message = message
-            self._end(operation, Ending.REFUSED if is_refusal else Ending.UNKNOWN)
-            self.failures[f"{operation.ending.value}: {message[:60]}"] += 1
-            self.makers.take_failure(operation)
+            self._record_outcome(operation, Outcome.REFUSED if is_refusal else Outcome.UNKNOWN)
+            self.failures[f"{operation.outcome.value}: {message[:60]}"] += 1
+            self.attribution.record_failure(operation)
             self._check_error(operation)
             self._settle()
 
-    def _end(self, operation: Operation, ending: Ending) -> None:
+    def _record_outcome(self, operation: Operation, outcome: Outcome) -> None:
         self.latest.append(operation)
         del self._open[operation.number]
-        operation.ending, operation.ended_at = ending, self._clock()
-        self.counts[f"calls {ending.value}"] += 1
+        operation.outcome, operation.ended_at = outcome, self._clock()
+        self.counts[f"calls {outcome.value}"] += 1
 
-    def tell(self, revision: int) -> None:
+    def observe_revision(self, revision: int) -> None:
         """Record that a client has seen this revision, so later operations must not return an older one."""
         with self.lock:
-            self.known = max(self.known, revision)
+            self.seen_revision = max(self.seen_revision, revision)
 
     def may_be_compacted(self, revision: int) -> bool:
-        """Record that a compaction has been requested."""
-        return revision < self._asked_to_compact
+        """Return whether a client has requested a compaction past this revision."""
+        return revision < self._requested_compaction
 
     # --- Committed changes --------------------------------------------------------------------------------------
 
-    def hear(self, revision: int, changes: Changes) -> None:
+    def record_revision(self, revision: int, changes: Changes) -> None:
         """Record a revision's changes as a watch of all keys reports them. All such watches must agree."""
         with self.lock:
             store = self.store
             if revision > store.revision + 1:
-                raise Violation(f"revision {store.revision + 1} is left out: next is {revision} with {brief(changes)}")
+                raise Violation(
+                    f"revision {store.revision + 1} is missing: the next is {revision} with {brief(changes)}"
+                )
             if revision <= store.revision:
                 if revision > store.oldest and store.changes_at(revision) != changes:
                     raise Violation(
@@ -135,29 +140,29 @@ class Judge:
                 return
             store.append(changes)
             self._unsettled.append((revision, self.next_number, self._clock()))
-            for operation in self._early.pop(revision, ()):
-                self._look_at_read(operation)
+            for operation in self._unreported.pop(revision, ()):
+                self._check_read(operation)
             self._settle()
 
     def _settle(self) -> None:
         """Check the revisions whose possible writers have all finished."""
         oldest_open = next(iter(self._open), self.next_number)
         while self._unsettled and self._unsettled[0][1] <= oldest_open:
-            revision, _, heard_at = self._unsettled.popleft()
-            self.makers.settle(revision, heard_at)
+            revision, _, reported_at = self._unsettled.popleft()
+            self.attribution.settle(revision, reported_at)
             self.store.forget_before(revision - self._kept_revisions)
 
-    def _look_at_read(self, operation: Operation) -> None:
+    def _check_read(self, operation: Operation) -> None:
         revision = getattr(operation.request, "revision", 0) or operation.revision
         if revision < self.store.oldest:
-            self.counts["answers that came too late to be judged"] += 1
+            self.counts["responses too old to check"] += 1
             return
         if operation.is_linearizable and operation.is_read and revision < operation.compacted:
             raise Violation(f"{operation}, but {operation.compacted} was compacted")
         model = Model(self.store, revision)
-        check_answer(operation, model)
+        check_response(operation, model)
         if model.changes:
-            raise Violation(f"{operation} says that it changed nothing, the model {brief(model.changes)}")
+            raise Violation(f"{operation} reports no change, but the model has {brief(model.changes)}")
 
     def _check_error(self, operation: Operation) -> None:
         """Check a revision error: only compaction removes a revision, and a known one cannot be in the future."""
@@ -165,17 +170,17 @@ class Judge:
             return
         wanted = operation.request.revision
         is_future = errors.FUTURE_REVISION.message in operation.message and operation.is_linearizable
-        if is_future and wanted <= operation.known:
-            raise Violation(f"{operation}: revision {wanted} is in the future, but {operation.known} was known")
+        if is_future and wanted <= operation.seen_revision:
+            raise Violation(f"{operation}: revision {wanted} is in the future, but {operation.seen_revision} was known")
         if errors.COMPACTED.message in operation.message and not self.may_be_compacted(wanted):
-            raise Violation(f"{operation}: nobody asked to compact {wanted}")
+            raise Violation(f"{operation}: no client requested a compaction past {wanted}")
 
     def finish(self) -> None:
         """Run the final checks, treating the operations that are still open as unknown."""
         with self.lock:
             for operation in list(self._open.values()):
-                self.failed(operation, "never ended", is_refusal=False)
+                self.failed(operation, "never finished", is_refusal=False)
             self._settle()
-            self.makers.finish()
-            for operations in self._early.values():
-                raise Violation(f"{operations[0]}: nobody has this revision")
+            self.attribution.finish()
+            for operations in self._unreported.values():
+                raise Violation(f"{operations[0]}: no watch reported this revision")

@@ -10,47 +10,53 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
-from tests.judge.calls import ask
+from tests.judge.calls import send_checked
 from tests.judge.clientv3 import ClientV3
 from tests.judge.json_client import JsonClient
-from tests.judge.linearizability import Judge
-from tests.judge.operations import Ending, Operation
-from tests.judge.programs import LISTED
-from tests.judge.watches import Stream, take, wait_for
+from tests.judge.linearizability import Checker
+from tests.judge.operations import Operation, Outcome
+from tests.judge.request_loop import LISTED
+from tests.judge.watches import ResumingWatch, check_watch_response, wait_for_revision
 from tests.sim.trace import Violation
 from tests.sim.watch_check import WatchCheck
 
 _TIMEOUT_SECONDS: Final = 5.0
 
 
-class Informer(Stream):
+class Informer(ResumingWatch):
     """Lists by a random method, watches for a few seconds, and lists again."""
 
-    def __init__(self, judge: Judge, targets: list[str], dice: random.Random) -> None:
+    def __init__(self, checker: Checker, targets: list[str], rng: random.Random) -> None:
         self._v3, self._json = ClientV3(targets), JsonClient(targets)
-        super().__init__(self._v3, dice, longest_seconds=4.0)
-        self._judge = judge
+        super().__init__(self._v3, rng, longest_seconds=4.0)
+        self._checker = checker
         self._keys: dict[bytes, Any] = {}
         self._check: WatchCheck
-        self._ways = (self._by_stream, self._by_stream, self._by_pages, self._at_once, self._by_json)
+        self._list_methods = (
+            self._list_by_stream,
+            self._list_by_stream,
+            self._list_by_pages,
+            self._list_by_range,
+            self._list_by_json,
+        )
 
     def listen(self) -> None:
-        """See Stream."""
-        listed = self._dice.choice(self._ways)()
+        """See ResumingWatch."""
+        listed = self._rng.choice(self._list_methods)()
         if listed is not None:
             revision, kvs = listed
             self._keys = {kv.key: kv for kv in kvs}
-            self._check = WatchCheck(self._judge.store, *LISTED.ends, revision + 1, ())
+            self._check = WatchCheck(self._checker.store, *LISTED.bounds, revision + 1, ())
             super().listen()
             self._compare()
 
     def request(self) -> Any:
-        """See Stream."""
+        """See ResumingWatch."""
         return self._check.request(0)
 
-    def take(self, response: Any) -> None:
-        """See Stream."""
-        take(self._judge, self._check, response)
+    def handle(self, response: Any) -> None:
+        """See ResumingWatch."""
+        check_watch_response(self._checker, self._check, response)
         for event in response.events:
             if event.type == event.DELETE:
                 self._keys.pop(event.kv.key, None)
@@ -60,46 +66,46 @@ class Informer(Stream):
     def _compare(self) -> None:
         if self._check.compactions:
             return  # The client knows that it has missed events.
-        store, revision = self._judge.store, self._check.next_revision - 1
-        wait_for(self._judge, revision)
-        with self._judge.lock:
-            due = {kv.key: kv for kv in store.between(*LISTED.ends, revision)}
-            if self._keys != due:
-                wrong = [key for key in self._keys | due if self._keys.get(key) != due.get(key)]
-                raise Violation(f"who listed and watched up to {revision} has other values of {wrong[:5]}")
-            self._judge.counts["lists that were watched on"] += 1
+        store, revision = self._checker.store, self._check.next_revision - 1
+        wait_for_revision(self._checker, revision)
+        with self._checker.lock:
+            expected = {kv.key: kv for kv in store.between(*LISTED.bounds, revision)}
+            if self._keys != expected:
+                wrong = [key for key in self._keys | expected if self._keys.get(key) != expected.get(key)]
+                raise Violation(f"a client that listed and watched up to {revision} has wrong values for {wrong[:5]}")
+            self._checker.counts["lists followed by a watch"] += 1
 
     # --- Ways to list ---------------------------------------------------------------------------------------------
 
-    def _ask(self, call: Callable[[Any], Any], way: str = "", **fields: Any) -> Operation:
+    def _send_range(self, call: Callable[[Any], Any], label: str = "", **fields: Any) -> Operation:
         request = pb.RangeRequest(**({"key": LISTED.low, "range_end": LISTED.high} | fields))
-        return ask(self._judge, call, lambda _: request, way)
+        return send_checked(self._checker, call, lambda _: request, label)
 
-    def _whole(self, call: Callable[[Any], Any], way: str = "") -> tuple[int, Any] | None:
-        operation = self._ask(call, way)
-        return (operation.revision, operation.response.kvs) if operation.ending is Ending.DONE else None
+    def _list_all(self, call: Callable[[Any], Any], label: str = "") -> tuple[int, Any] | None:
+        operation = self._send_range(call, label)
+        return (operation.revision, operation.response.kvs) if operation.outcome is Outcome.DONE else None
 
-    def _by_stream(self) -> tuple[int, Any] | None:
-        pause_seconds = self._dice.choice((0.0, 0.0, 0.05))
-        return self._whole(
+    def _list_by_stream(self) -> tuple[int, Any] | None:
+        pause_seconds = self._rng.choice((0.0, 0.0, 0.05))
+        return self._list_all(
             lambda request: self._v3.range_stream(request, _TIMEOUT_SECONDS, pause_seconds), "RangeStream of "
         )
 
-    def _at_once(self) -> tuple[int, Any] | None:
-        return self._whole(self._call_v3)
+    def _list_by_range(self) -> tuple[int, Any] | None:
+        return self._list_all(self._call_v3)
 
     def _call_v3(self, request: Any) -> Any:
         return self._v3.call(request, _TIMEOUT_SECONDS)
 
-    def _by_json(self) -> tuple[int, Any] | None:
-        return self._whole(lambda request: self._json.call(request, _TIMEOUT_SECONDS), "JSON of ")
+    def _list_by_json(self) -> tuple[int, Any] | None:
+        return self._list_all(lambda request: self._json.call(request, _TIMEOUT_SECONDS), "JSON of ")
 
-    def _by_pages(self) -> tuple[int, Any] | None:
+    def _list_by_pages(self) -> tuple[int, Any] | None:
         """List page by page, all at the revision of the first page."""
         key, revision, kvs = LISTED.low, 0, []
         while True:
-            page = self._ask(self._call_v3, key=key, revision=revision, limit=250)
-            if page.ending is not Ending.DONE:
+            page = self._send_range(self._call_v3, key=key, revision=revision, limit=250)
+            if page.outcome is not Outcome.DONE:
                 return None
             revision = revision or page.revision
             kvs += page.response.kvs

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
-from tests.judge.ranges import answer
+from tests.judge.ranges import range_response
 from tests.judge.store import Change, Store
 
 _FIELDS: Final = {
@@ -47,7 +47,7 @@ class Model:
                 self.delete(kv.key)
             return pb.DeleteRangeResponse(deleted=len(found), prev_kvs=found if request.prev_kv else [])
         if isinstance(request, pb.RangeRequest):
-            return answer(request, self.select(request))
+            return range_response(request, self.select(request))
         assert isinstance(request, pb.TxnRequest), request
         return self._txn(request)
 
@@ -80,16 +80,16 @@ class Model:
 
     def delete(self, key: bytes) -> None:
         self._changed[key] = None
-        gone = mvccpb.KeyValue(key=key, mod_revision=self._revision + 1)
-        self.changes.append((key, True, gone.SerializeToString()))
+        tombstone = mvccpb.KeyValue(key=key, mod_revision=self._revision + 1)
+        self.changes.append((key, True, tombstone.SerializeToString()))
 
     def _txn(self, request: Any) -> Any:
         holds = all(self._holds(compare) for compare in request.compare)
         response = pb.TxnResponse(succeeded=holds)
         for part in request.success if holds else request.failure:
             kind = part.WhichOneof("request")
-            answer = self.execute(getattr(part, kind))
-            getattr(response.responses.add(), kind.replace("request", "response")).CopyFrom(answer)
+            result = self.execute(getattr(part, kind))
+            getattr(response.responses.add(), kind.replace("request", "response")).CopyFrom(result)
         return response
 
     def _holds(self, compare: Any) -> bool:

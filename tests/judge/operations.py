@@ -12,7 +12,7 @@ from dualmode.api import etcdserverpb as pb
 _PADDING: Final = re.compile("x{4,}")
 
 
-class Ending(Enum):
+class Outcome(Enum):
     """What a client knows about the outcome of its request."""
 
     PENDING = "pending"
@@ -28,16 +28,16 @@ class Operation:
     number: int
     request: Any
     #: The highest revision that any client had seen when it was invoked.
-    known: int
+    seen_revision: int
     #: The highest revision known to be compacted at that time.
     compacted: int = 0
-    ending: Ending = Ending.PENDING
+    outcome: Outcome = Outcome.PENDING
     response: Any = None
     #: The error message.
     message: str = ""
     ended_at: float = 0.0
     #: The kind of client that sent it.
-    way: str = ""
+    label: str = ""
 
     @property
     def is_read(self) -> bool:
@@ -56,9 +56,9 @@ class Operation:
         return revision
 
     def __str__(self) -> str:
-        kind, ending = type(self.request).__name__, f"{self.ending.value} {self.message}".strip()
+        kind, outcome = type(self.request).__name__, f"{self.outcome.value} {self.message}".strip()
         at = f" at {self.revision}" if self.response is not None else ""
-        return f"operation {self.number} ({self.way}{kind} {brief(self.request)}; {ending}{at})"
+        return f"operation {self.number} ({self.label}{kind} {brief(self.request)}; {outcome}{at})"
 
 
 def brief(message: Any) -> str:

@@ -15,7 +15,7 @@ _FIELDS: Final = {
 }
 
 
-def answer(request: Any, found: list[Any]) -> Any:
+def range_response(request: Any, found: list[Any]) -> Any:
     """Return the response, without a header, for the KeyValues `found` in key order. All of them are counted."""
     if request.count_only:
         return pb.RangeResponse(count=len(found))
@@ -47,12 +47,12 @@ def rank(request: Any, kv: Any) -> Any:
     return getattr(kv, _FIELDS[request.sort_target])
 
 
-def is_the_same_but_for_ties(request: Any, got: Any, due: Any, found: list[Any]) -> bool:
+def is_equal_except_for_ties(request: Any, actual: Any, expected: Any, found: list[Any]) -> bool:
     """Return whether two responses differ only in the order of ties, or in which ties a limit cuts off."""
     by_key = {kv.key: kv for kv in found}
     return (
-        (got.count, got.more) == (due.count, due.more)
-        and [rank(request, kv) for kv in got.kvs] == [rank(request, kv) for kv in due.kvs]
-        and all(by_key.get(kv.key) == kv for kv in got.kvs)
-        and len({kv.key for kv in got.kvs}) == len(got.kvs)
+        (actual.count, actual.more) == (expected.count, expected.more)
+        and [rank(request, kv) for kv in actual.kvs] == [rank(request, kv) for kv in expected.kvs]
+        and all(by_key.get(kv.key) == kv for kv in actual.kvs)
+        and len({kv.key for kv in actual.kvs}) == len(actual.kvs)
     )

@@ -16,18 +16,18 @@ from typing import Any, Final
 from dualmode.api import etcdserverpb as pb
 from tests.interop.clusters.cluster import PROGRAMS, Cluster, eventually
 from tests.interop.servers import start_proxy
-from tests.judge.accidents import Accidents
-from tests.judge.calls import Caller, ask
+from tests.judge.bugs import BUGS
+from tests.judge.calls import Caller, send_checked
 from tests.judge.clientv3 import ClientV3
-from tests.judge.faults import FAULTS
+from tests.judge.faults import FaultInjector
 from tests.judge.json_client import JsonClient
-from tests.judge.leases import Holder
-from tests.judge.linearizability import Judge
+from tests.judge.leases import LeaseHolder
+from tests.judge.linearizability import Checker
 from tests.judge.lists import Informer
-from tests.judge.operations import Ending
-from tests.judge.programs import HOT, LISTED, Program
+from tests.judge.operations import Outcome
+from tests.judge.request_loop import HOT, LISTED, RequestLoop
 from tests.judge.threads import Threads
-from tests.judge.watches import Stream, Watcher, Witness
+from tests.judge.watches import ResumingWatch, Watcher, Witness
 from tests.sim.trace import Violation
 from tests.sim.watch_check import WatchCheck
 
@@ -35,8 +35,8 @@ _FLAGS: Final = (
     "--snapshot-count=2000",
     "--experimental-watch-progress-notify-interval=1s",
 )
-_PUTS_A_TXN: Final = 100
-_RECKONING_SECONDS: Final = 300.0
+_PUTS_PER_TXN: Final = 100
+_FINAL_CHECKS_SECONDS: Final = 300.0
 _WATCHES: Final[tuple[Any, ...]] = (
     (ClientV3, HOT, ()),
     (ClientV3, LISTED, ()),
@@ -44,7 +44,7 @@ _WATCHES: Final[tuple[Any, ...]] = (
     (JsonClient, HOT, ()),
 )
 
-PROGRAMS.update({fault: (sys.executable, "-m", "tests.judge.faults", fault, "member") for fault in FAULTS})
+PROGRAMS.update({bug: (sys.executable, "-m", "tests.judge.bugs", bug, "member") for bug in BUGS})
 
 
 @dataclass(frozen=True)
@@ -57,9 +57,9 @@ class Plan:
     #: The programs that the members run, assigned in turn.
     programs: tuple[str, ...] = ("dualmode",)
     #: The request rate of each client that writes and reads.
-    calls_a_second: float = 8.0
+    calls_per_second: float = 8.0
     #: The kinds of faults, or None for all.
-    accidents: tuple[str, ...] | None = None
+    faults: tuple[str, ...] | None = None
     #: Whether clients connect through `dualmode proxy`.
     has_proxy: bool = False
 
@@ -69,92 +69,94 @@ class Run:
 
     def __init__(self, plan: Plan, cluster: Cluster, targets: list[str]) -> None:
         self._cluster = cluster
-        self._until = time.monotonic() + plan.seconds
-        self._dice = random.Random(plan.seed)
+        self._deadline = time.monotonic() + plan.seconds
+        self._rng = random.Random(plan.seed)
         self._targets = targets
         members = [member.target for member in cluster.members.values()]
-        self.judge = judge = Judge(time.monotonic)
-        self.accidents = Accidents(cluster, self._dice, lambda: judge.counts["calls done"], plan.accidents)
+        self.checker = checker = Checker(time.monotonic)
+        self.faults = FaultInjector(cluster, self._rng, lambda: checker.counts["calls done"], plan.faults)
         self._threads = Threads()
-        self._witnesses = [Witness(judge, ClientV3([target]), self._fork()) for target in members]
+        self._witnesses = [Witness(checker, ClientV3([target]), self._fork()) for target in members]
         self._watchers = [
-            Watcher(judge, client(targets), self._fork(), WatchCheck(judge.store, *keys.ends, 2, filters))
+            Watcher(checker, client(targets), self._fork(), WatchCheck(checker.store, *keys.bounds, 2, filters))
             for client, keys, filters in _WATCHES
         ]
-        self._informers = [Informer(judge, targets, self._fork()) for _ in range(2)]
-        self._holders = [Holder(judge, targets, self._fork()) for _ in range(2)]
+        self._informers = [Informer(checker, targets, self._fork()) for _ in range(2)]
+        self._holders = [LeaseHolder(checker, targets, self._fork()) for _ in range(2)]
         callers: list[Caller] = [ClientV3(targets) for _ in range(6)]
         callers += [JsonClient(targets) for _ in range(2)]
-        self._programs = [Program(judge, caller, self._fork(), plan.calls_a_second) for caller in callers]
+        self._request_loops = [RequestLoop(checker, caller, self._fork(), plan.calls_per_second) for caller in callers]
 
     def _fork(self) -> random.Random:
-        return random.Random(self._dice.getrandbits(32))
+        return random.Random(self._rng.getrandbits(32))
 
-    def live(self) -> None:
+    def execute(self) -> None:
         """Run the clients and faults. Raises Violation."""
-        asking, is_over = Threads(), self._threads.is_over
-        asking.is_over = is_over
-        streams: list[Stream] = [*self._witnesses, *self._watchers]
+        clients, is_over = Threads(), self._threads.is_over
+        clients.is_over = is_over
+        streams: list[ResumingWatch] = [*self._witnesses, *self._watchers]
         try:
             for stream in streams:
                 self._threads.start(stream.run)
             self._fill()
-            for client in (*self._programs, *self._holders):
-                asking.start(client.run, is_over)
+            for client in (*self._request_loops, *self._holders):
+                clients.start(client.run, is_over)
             for informer in self._informers:
-                asking.start(informer.run)
-            self.accidents.run(is_over, self._until)
+                clients.start(informer.run)
+            self.faults.run(is_over, self._deadline)
             is_over.set()
             for informer in self._informers:
                 informer.stop()
             self._threads.check()  # A violation ends the run even if clients are still waiting.
-            asking.join()
+            clients.join()
             self._threads.check()
-            self._reckon()
+            self._check_final_state()
         finally:
             is_over.set()
             for stream in (*streams, *self._informers):
                 stream.stop()
         self._threads.join()
-        self.judge.finish()
+        self.checker.finish()
 
     def _fill(self) -> None:
         """Write the keys that lists read."""
-        for first in range(0, len(LISTED.keys), _PUTS_A_TXN):
-            self._ask(ClientV3(self._targets), partial(_puts, LISTED.keys[first : first + _PUTS_A_TXN]))
+        for first in range(0, len(LISTED.keys), _PUTS_PER_TXN):
+            self._send(ClientV3(self._targets), partial(_puts, LISTED.keys[first : first + _PUTS_PER_TXN]))
 
-    def _reckon(self) -> None:
+    def _check_final_state(self) -> None:
         """After recovery, check that all leases expire, the members agree, and the watches report everything."""
-        self._wait("the ends of leases", lambda: [holder.check() for holder in self._holders].count(False) == 0)
+        self._wait("the expiry of all leases", lambda: [holder.check() for holder in self._holders].count(False) == 0)
         newest, _ = self._cluster.wait_until_equal()
         everything = pb.RangeRequest(key=b"a", range_end=b"z", serializable=True)
         for member in self._cluster.members.values():
-            self._ask(ClientV3([member.target]), lambda _: everything)
-        self._wait("the witnesses", lambda: all(one.next_revision > newest for one in self._witnesses))
-        self._wait("the watches", lambda: all(one.check.next_revision > newest for one in self._watchers))
+            self._send(ClientV3([member.target]), lambda _: everything)
+        self._wait("the witnesses", lambda: all(witness.next_revision > newest for witness in self._witnesses))
+        self._wait("the watches", lambda: all(watcher.check.next_revision > newest for watcher in self._watchers))
 
-    def _wait(self, what: str, is_so: Callable[[], bool]) -> None:
-        eventually(lambda: self._threads.error or is_so(), what, _RECKONING_SECONDS)
+    def _wait(self, description: str, condition: Callable[[], bool]) -> None:
+        eventually(lambda: self._threads.error or condition(), description, _FINAL_CHECKS_SECONDS)
         self._threads.check()
 
-    def _ask(self, client: ClientV3, draw: Callable[[int], Any]) -> None:
+    def _send(self, client: ClientV3, make_request: Callable[[int], Any]) -> None:
         """Make a request that must succeed."""
-        operation = ask(self.judge, lambda request: client.call(request, _RECKONING_SECONDS), draw)
-        assert operation.ending is Ending.DONE, operation
+        operation = send_checked(
+            self.checker, lambda request: client.call(request, _FINAL_CHECKS_SECONDS), make_request
+        )
+        assert operation.outcome is Outcome.DONE, operation
         client.close()
 
-    def figures(self) -> dict[str, Any]:
+    def statistics(self) -> dict[str, Any]:
         """Return the run's statistics."""
-        judge, makers = self.judge, self.judge.makers
+        checker, attribution = self.checker, self.checker.attribution
         return {
-            "accidents": dict(self.accidents.counts),
-            "revisions": judge.store.revision,
-            **judge.counts,
-            "failures": dict(judge.failures),
-            "writes without an answer that were done": makers.found,
-            "the last of them, seconds after its end": round(makers.latest_effect_seconds, 2),
-            "that one": makers.latest,
-            "events of watches": sum(one.check.events for one in self._watchers),
+            "faults": dict(self.faults.counts),
+            "revisions": checker.store.revision,
+            **checker.counts,
+            "failures": dict(checker.failures),
+            "writes applied without a response": attribution.applied_without_response,
+            "longest delay from such a write's failure to its effect, s": round(attribution.latest_effect_seconds, 2),
+            "write with the longest delay": attribution.latest,
+            "watch events": sum(watcher.check.events for watcher in self._watchers),
         }
 
 
@@ -173,10 +175,10 @@ def run(directory: Path, plan: Plan) -> dict[str, Any]:
         if plan.has_proxy:
             proxy = start_proxy(directory, ",".join(f"http://{target}" for target in targets))
             targets = [stack.enter_context(proxy).target]
-        one = Run(plan, cluster, targets)
+        current = Run(plan, cluster, targets)
         try:
-            one.live()
+            current.execute()
         except Violation as violation:
-            lines = map(str, (*one.judge.latest, *one.accidents.latest, violation))
+            lines = map(str, (*current.checker.latest, *current.faults.latest, violation))
             raise Violation("\n".join(lines)) from None
-        return one.figures()
+        return current.statistics()

@@ -67,8 +67,8 @@ class Store:
 
     def get(self, key: bytes, revision: int) -> Any:
         """Return a key's KeyValue at a revision, or None."""
-        for made, kv in reversed(self._versions.get(key, ())):
-            if made <= revision:
+        for written_at, kv in reversed(self._versions.get(key, ())):
+            if written_at <= revision:
                 return kv
         return None
 

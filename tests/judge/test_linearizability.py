@@ -11,63 +11,65 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.errors import RpcError
-from tests.judge.linearizability import Judge
+from tests.judge.linearizability import Checker
 from tests.judge.model import Model
 from tests.judge.operations import Operation
 from tests.judge.store import Store
 from tests.sim.trace import Violation
 
-Draw = Callable[[int], Any]
+RequestFactory = Callable[[int], Any]
 
 
-class Scene:
-    """A sequential store and a checker that observes it. `act` executes a request immediately."""
+class History:
+    """A sequential store and a checker that observes it. `complete` executes a request immediately."""
 
     def __init__(self) -> None:
         self.now = 0.0
-        self.judge = Judge(lambda: self.now)
+        self.checker = Checker(lambda: self.now)
         self.store = Store()
 
-    def begin(self, draw: Draw | Any) -> Operation:
-        return self.judge.begin(draw if callable(draw) else lambda number: draw)
+    def begin(self, make_request: RequestFactory | Any) -> Operation:
+        return self.checker.begin(make_request if callable(make_request) else lambda number: make_request)
 
-    def take_effect(self, request: Any) -> Any:
+    def apply(self, request: Any) -> Any:
         """Execute a request and return its response."""
         model = Model(self.store, getattr(request, "revision", 0) or self.store.revision)
         response = model.execute(request)
         if model.changes:
-            self.change(model)
+            self.commit(model)
         response.header.revision = self.store.revision
         return response
 
-    def change(self, model: Model) -> None:
+    def commit(self, model: Model) -> None:
         self.store.append(tuple(model.changes))
-        self.judge.hear(self.store.revision, tuple(model.changes))
+        self.checker.record_revision(self.store.revision, tuple(model.changes))
 
-    def act(self, draw: Draw | Any) -> Operation:
-        operation = self.begin(draw)
-        self.judge.done(operation, self.take_effect(operation.request))
+    def complete(self, make_request: RequestFactory | Any) -> Operation:
+        """Execute a request and report its correct response."""
+        operation = self.begin(make_request)
+        self.checker.done(operation, self.apply(operation.request))
         return operation
 
-    def lose(self, draw: Draw | Any, has_effect: bool) -> Operation:
-        operation = self.begin(draw)
+    def time_out(self, make_request: RequestFactory | Any, has_effect: bool) -> Operation:
+        """Report a timeout for a request, which is applied if `has_effect`."""
+        operation = self.begin(make_request)
         if has_effect:
-            self.take_effect(operation.request)
-        self.judge.failed(operation, "request timed out", is_refusal=False)
+            self.apply(operation.request)
+        self.checker.failed(operation, "request timed out", is_refusal=False)
         return operation
 
-    def refuse(self, draw: Draw | Any, error: RpcError) -> None:
-        self.judge.failed(self.begin(draw), error.message, is_refusal=True)
+    def refuse(self, make_request: RequestFactory | Any, error: RpcError) -> None:
+        self.checker.failed(self.begin(make_request), error.message, is_refusal=True)
 
-    def answer(self, request: Any, spoil: Callable[[Any], None]) -> None:
-        """Execute a request and report a response that `spoil` has corrupted."""
+    def complete_corrupted(self, request: Any, corrupt: Callable[[Any], None]) -> None:
+        """Execute a request and report a response that `corrupt` has modified."""
         operation = self.begin(request)
-        response = self.take_effect(operation.request)
-        spoil(response)
-        self.judge.done(operation, response)
+        response = self.apply(operation.request)
+        corrupt(response)
+        self.checker.done(operation, response)
 
 
-def put(key: bytes = b"k", **fields: Any) -> Draw:
+def put(key: bytes = b"k", **fields: Any) -> RequestFactory:
     return lambda number: pb.PutRequest(key=key, value=b"%d x" % number, **fields)
 
 
@@ -85,50 +87,53 @@ def put_and_read(number: int) -> Any:
 
 
 def test_a_linearizable_history_is_accepted() -> None:
-    scene = Scene()
-    scene.act(read())
-    scene.act(put())
-    scene.lose(put(), has_effect=True)
-    scene.lose(put(), has_effect=False)
-    scene.act(read())
-    scene.act(read(revision=2))
-    scene.act(delete())
-    scene.act(delete())
-    scene.act(put_and_read)
-    scene.lose(delete(), has_effect=True)
-    scene.act(read(b"k", range_end=b"l"))
-    scene.judge.finish()
-    assert scene.judge.counts == {"calls done": 8, "calls unknown": 3}
+    history = History()
+    history.complete(read())
+    history.complete(put())
+    history.time_out(put(), has_effect=True)
+    history.time_out(put(), has_effect=False)
+    history.complete(read())
+    history.complete(read(revision=2))
+    history.complete(delete())
+    history.complete(delete())
+    history.complete(put_and_read)
+    history.time_out(delete(), has_effect=True)
+    history.complete(read(b"k", range_end=b"l"))
+    history.checker.finish()
+    assert history.checker.counts == {"calls done": 8, "calls unknown": 3}
 
 
 def test_a_write_may_take_effect_after_it_was_abandoned() -> None:
-    scene = Scene()
-    late = scene.lose(put(), has_effect=False)
-    scene.act(put())
-    scene.now = 2.5
-    scene.take_effect(late.request)
-    scene.act(read())
-    scene.judge.finish()
-    assert (scene.judge.makers.found, scene.judge.makers.latest_effect_seconds) == (1, 2.5)
+    history = History()
+    late = history.time_out(put(), has_effect=False)
+    history.complete(put())
+    history.now = 2.5
+    history.apply(late.request)
+    history.complete(read())
+    history.checker.finish()
+    assert (
+        history.checker.attribution.applied_without_response,
+        history.checker.attribution.latest_effect_seconds,
+    ) == (1, 2.5)
 
 
 def test_a_response_may_arrive_before_its_watch_event() -> None:
-    scene = Scene()
-    hear, scene.judge.hear = scene.judge.hear, lambda revision, changes: None  # type: ignore[method-assign]
-    scene.act(put())
-    scene.act(read())
-    hear(2, scene.store.changes_at(2))
-    scene.judge.finish()
+    history = History()
+    record_revision, history.checker.record_revision = history.checker.record_revision, lambda revision, changes: None  # type: ignore[method-assign]
+    history.complete(put())
+    history.complete(read())
+    record_revision(2, history.store.changes_at(2))
+    history.checker.finish()
 
 
-def newest_two(scene: Scene, swap: Callable[[Any], None]) -> None:
+def read_newest_two(history: History, swap: Callable[[Any], None]) -> None:
     """Read the newest two of three keys, two of which share a revision."""
-    scene.act(put(b"k0"))
-    scene.act(
+    history.complete(put(b"k0"))
+    history.complete(
         lambda number: pb.TxnRequest(success=[pb.RequestOp(request_put=put(key)(number)) for key in (b"k1", b"k2")])
     )
     newest = read(b"k", range_end=b"l", sort_target=pb.RangeRequest.MOD, sort_order=pb.RangeRequest.DESCEND, limit=2)
-    scene.answer(newest, swap)
+    history.complete_corrupted(newest, swap)
 
 
 def test_ties_in_a_sorted_range_may_be_in_any_order() -> None:
@@ -136,210 +141,210 @@ def test_ties_in_a_sorted_range_may_be_in_any_order() -> None:
         assert [kv.key for kv in response.kvs] == [b"k1", b"k2"]
         response.kvs.reverse()
 
-    newest_two(Scene(), swap)
+    read_newest_two(History(), swap)
 
 
-def wrong_among_equals(scene: Scene) -> None:
-    newest_two(scene, lambda response: response.kvs[0].CopyFrom(response.kvs[1]))
+def duplicate_among_ties(history: History) -> None:
+    read_newest_two(history, lambda response: response.kvs[0].CopyFrom(response.kvs[1]))
 
 
-def stale_read(scene: Scene) -> None:
-    scene.act(put())
-    stale = scene.begin(read())
-    response = scene.take_effect(stale.request)
-    scene.judge.done(stale, response)
-    scene.act(put())
-    scene.judge.done(scene.begin(read()), response)
+def stale_read(history: History) -> None:
+    history.complete(put())
+    stale = history.begin(read())
+    response = history.apply(stale.request)
+    history.checker.done(stale, response)
+    history.complete(put())
+    history.checker.done(history.begin(read()), response)
 
 
-def same_revision_twice(scene: Scene) -> None:
-    one, other = scene.begin(put()), scene.begin(put())
-    response = scene.take_effect(one.request)
-    scene.judge.done(one, response)
-    scene.judge.done(other, response)
+def same_revision_twice(history: History) -> None:
+    one, other = history.begin(put()), history.begin(put())
+    response = history.apply(one.request)
+    history.checker.done(one, response)
+    history.checker.done(other, response)
 
 
-def lost_write(scene: Scene) -> None:
-    lost = scene.begin(put())
-    scene.judge.done(lost, pb.PutResponse(header=pb.ResponseHeader(revision=2)))
-    scene.lose(put(), has_effect=True)
+def lost_write(history: History) -> None:
+    lost = history.begin(put())
+    history.checker.done(lost, pb.PutResponse(header=pb.ResponseHeader(revision=2)))
+    history.time_out(put(), has_effect=True)
 
 
-def lost_last_write(scene: Scene) -> None:
-    scene.judge.done(scene.begin(put()), pb.PutResponse(header=pb.ResponseHeader(revision=2)))
+def lost_last_write(history: History) -> None:
+    history.checker.done(history.begin(put()), pb.PutResponse(header=pb.ResponseHeader(revision=2)))
 
 
-def done_twice(scene: Scene) -> None:
-    scene.take_effect(scene.lose(put(), has_effect=True).request)
+def applied_twice(history: History) -> None:
+    history.apply(history.time_out(put(), has_effect=True).request)
 
 
-def done_again_by_a_library(scene: Scene) -> None:
+def applied_again_after_retry(history: History) -> None:
     """Apply a request twice and report only the second response, as after a retry by a client library."""
-    operation = scene.begin(put())
-    scene.take_effect(operation.request)
-    scene.judge.done(operation, scene.take_effect(operation.request))
+    operation = history.begin(put())
+    history.apply(operation.request)
+    history.checker.done(operation, history.apply(operation.request))
 
 
-def refused_and_done(scene: Scene) -> None:
-    operation = scene.begin(put())
-    scene.take_effect(operation.request)
-    scene.judge.failed(operation, "", is_refusal=True)
+def refused_but_applied(history: History) -> None:
+    operation = history.begin(put())
+    history.apply(operation.request)
+    history.checker.failed(operation, "", is_refusal=True)
 
 
-def wrong_value(scene: Scene) -> None:
-    scene.act(put())
-    scene.answer(read(), lambda response: setattr(response.kvs[0], "version", 2))
+def wrong_value(history: History) -> None:
+    history.complete(put())
+    history.complete_corrupted(read(), lambda response: setattr(response.kvs[0], "version", 2))
 
 
-def later_header(scene: Scene) -> None:
+def later_header(history: History) -> None:
     """Report a list from one revision with the header of another."""
-    scene.act(put())
-    listing = scene.begin(read())
-    response = scene.take_effect(listing.request)
-    scene.act(put())
+    history.complete(put())
+    listing = history.begin(read())
+    response = history.apply(listing.request)
+    history.complete(put())
     response.header.revision = 3
-    scene.judge.done(listing, response)
+    history.checker.done(listing, response)
 
 
-def wrong_previous(scene: Scene) -> None:
-    scene.act(put())
-    scene.answer(put(prev_kv=True), lambda response: response.ClearField("prev_kv"))
+def wrong_previous(history: History) -> None:
+    history.complete(put())
+    history.complete_corrupted(put(prev_kv=True), lambda response: response.ClearField("prev_kv"))
 
 
-def wrong_branch(scene: Scene) -> None:
+def wrong_branch(history: History) -> None:
     compare = pb.Compare(key=b"k", target=pb.Compare.MOD, mod_revision=7)
     request = pb.TxnRequest(compare=[compare], failure=[pb.RequestOp(request_range=read())])
-    scene.answer(request, lambda response: setattr(response, "succeeded", True))
+    history.complete_corrupted(request, lambda response: setattr(response, "succeeded", True))
 
 
-def nobody_deleted(scene: Scene) -> None:
-    scene.act(put())
-    scene.take_effect(delete())
+def unrequested_deletion(history: History) -> None:
+    history.complete(put())
+    history.apply(delete())
 
 
-def deleted_once_too_often(scene: Scene) -> None:
-    scene.act(put())
-    scene.lose(delete(), has_effect=True)
-    scene.act(put())
-    scene.take_effect(delete())
+def deleted_once_too_often(history: History) -> None:
+    history.complete(put())
+    history.time_out(delete(), has_effect=True)
+    history.complete(put())
+    history.apply(delete())
 
 
-def deleted_by_who_came_later(scene: Scene) -> None:
-    scene.act(put())
-    scene.take_effect(delete())
-    scene.act(read())
-    scene.lose(delete(), has_effect=False)
+def deletion_before_its_request(history: History) -> None:
+    history.complete(put())
+    history.apply(delete())
+    history.complete(read())
+    history.time_out(delete(), has_effect=False)
 
 
-def write_before_it_was_asked_for(scene: Scene) -> None:
-    scene.judge.tell(2)
-    scene.lose(put(), has_effect=True)
+def write_before_its_request(history: History) -> None:
+    history.checker.observe_revision(2)
+    history.time_out(put(), has_effect=True)
 
 
-def part_of_a_lease(scene: Scene) -> None:
+def partial_lease_expiry(history: History) -> None:
     for key in (b"l/1", b"l/2"):
-        scene.act(put(key, lease=7))
-    end_lease(scene, b"l/1")
+        history.complete(put(key, lease=7))
+    end_lease(history, b"l/1")
 
 
-def end_lease(scene: Scene, *keys: bytes) -> None:
-    model = Model(scene.store, scene.store.revision)
+def end_lease(history: History, *keys: bytes) -> None:
+    model = Model(history.store, history.store.revision)
     for key in keys:
         model.delete(key)
-    scene.change(model)
+    history.commit(model)
 
 
-def future(scene: Scene) -> None:
-    scene.act(put())
-    scene.refuse(read(revision=2), errors.FUTURE_REVISION)
+def known_revision_reported_as_future(history: History) -> None:
+    history.complete(put())
+    history.refuse(read(revision=2), errors.FUTURE_REVISION)
 
 
-def compacted_by_nobody(scene: Scene) -> None:
-    scene.act(put())
-    scene.refuse(read(revision=1), errors.COMPACTED)
+def unrequested_compaction(history: History) -> None:
+    history.complete(put())
+    history.refuse(read(revision=1), errors.COMPACTED)
 
 
-def read_of_what_is_compacted(scene: Scene) -> None:
-    scene.act(put())
-    scene.act(put())
-    compaction = scene.begin(pb.CompactionRequest(revision=3))
-    scene.judge.done(compaction, pb.CompactionResponse(header=pb.ResponseHeader(revision=3)))
-    scene.act(read(revision=2))
+def read_of_compacted_revision(history: History) -> None:
+    history.complete(put())
+    history.complete(put())
+    compaction = history.begin(pb.CompactionRequest(revision=3))
+    history.checker.done(compaction, pb.CompactionResponse(header=pb.ResponseHeader(revision=3)))
+    history.complete(read(revision=2))
 
 
-def missing_revision(scene: Scene) -> None:
-    scene.judge.hear(3, ())
+def missing_revision(history: History) -> None:
+    history.checker.record_revision(3, ())
 
 
-def told_otherwise(scene: Scene) -> None:
-    scene.act(put())
-    scene.judge.hear(2, ((b"k", True, b""),))
+def watches_disagree(history: History) -> None:
+    history.complete(put())
+    history.checker.record_revision(2, ((b"k", True, b""),))
 
 
 @pytest.mark.parametrize(
-    ("spoil", "fault"),
+    ("corrupt", "message"),
     [
-        (stale_read, "was answered at 2 when 3 was known"),
+        (stale_read, "returned revision 2 after a client had seen 3"),
         (same_revision_twice, "both made revision 2"),
         (lost_write, "is lost: revision 2"),
-        (lost_last_write, "nobody has"),
-        (done_twice, "was done at 3, too"),
-        (done_again_by_a_library, "was done at 2, too"),
-        (refused_and_done, "refused.* was done at 2"),
-        (wrong_value, "should be"),
-        (later_header, "should be"),
-        (wrong_among_equals, "should be"),
-        (wrong_previous, "should be"),
-        (wrong_branch, "should be"),
-        (nobody_deleted, "nobody asked for revision 3"),
-        (deleted_once_too_often, "nobody asked for revision"),
-        (deleted_by_who_came_later, "nobody asked for revision 3"),
-        (write_before_it_was_asked_for, "when 2 was known already"),
-        (part_of_a_lease, "the end of lease 7"),
-        (future, "is in the future"),
-        (compacted_by_nobody, "nobody asked to compact"),
-        (read_of_what_is_compacted, "but 3 was compacted"),
-        (missing_revision, "revision 2 is left out"),
-        (told_otherwise, "elsewhere"),
+        (lost_last_write, "no watch reported"),
+        (applied_twice, "also applied at revision 3"),
+        (applied_again_after_retry, "also applied at revision 2"),
+        (refused_but_applied, "refused.* also applied at revision 2"),
+        (wrong_value, "expected"),
+        (later_header, "expected"),
+        (duplicate_among_ties, "expected"),
+        (wrong_previous, "expected"),
+        (wrong_branch, "expected"),
+        (unrequested_deletion, "no request explains revision 3"),
+        (deleted_once_too_often, "no request explains revision"),
+        (deletion_before_its_request, "no request explains revision 3"),
+        (write_before_its_request, "when 2 was already known"),
+        (partial_lease_expiry, "the end of lease 7"),
+        (known_revision_reported_as_future, "is in the future"),
+        (unrequested_compaction, "no client requested a compaction"),
+        (read_of_compacted_revision, "but 3 was compacted"),
+        (missing_revision, "revision 2 is missing"),
+        (watches_disagree, "elsewhere"),
     ],
 )
-def test_invalid_histories_are_violations(spoil: Callable[[Scene], None], fault: str) -> None:
-    scene = Scene()
-    with pytest.raises(Violation, match=fault):  # noqa: PT012  # some violations surface only at the end
-        spoil(scene)
-        scene.judge.finish()
+def test_invalid_histories_are_violations(corrupt: Callable[[History], None], message: str) -> None:
+    history = History()
+    with pytest.raises(Violation, match=message):  # noqa: PT012  # some violations surface only at the end
+        corrupt(history)
+        history.checker.finish()
 
 
 def test_deletions_are_rematched_to_requests_after_a_wrong_first_match() -> None:
-    scene = Scene()
-    scene.act(put(b"k1"))
-    narrow = scene.lose(delete(b"k1"), has_effect=False)
-    scene.lose(delete(b"k1", b"k3"), has_effect=True)  # the narrow deletion would also match
-    scene.act(put(b"k1"))
-    scene.act(put(b"k2"))
-    scene.take_effect(narrow.request)  # only the narrow deletion leaves k2
-    scene.judge.finish()
+    history = History()
+    history.complete(put(b"k1"))
+    narrow = history.time_out(delete(b"k1"), has_effect=False)
+    history.time_out(delete(b"k1", b"k3"), has_effect=True)  # the narrow deletion would also match
+    history.complete(put(b"k1"))
+    history.complete(put(b"k2"))
+    history.apply(narrow.request)  # only the narrow deletion leaves k2
+    history.checker.finish()
 
 
 def test_the_end_time_of_a_lease_is_recorded() -> None:
-    scene = Scene()
-    scene.act(put(b"l/1", lease=7))
-    scene.now = 12.5
-    end_lease(scene, b"l/1")
-    assert scene.judge.makers.lease_ends == {7: 12.5}
+    history = History()
+    history.complete(put(b"l/1", lease=7))
+    history.now = 12.5
+    end_lease(history, b"l/1")
+    assert history.checker.attribution.lease_ends == {7: 12.5}
 
 
 def test_old_revisions_are_forgotten() -> None:
-    scene = Scene()
-    scene.judge = Judge(lambda: 0.0, kept_revisions=3)
-    scene.act(put(b"gone"))
-    scene.act(delete(b"gone"))
+    history = History()
+    history.checker = Checker(lambda: 0.0, kept_revisions=3)
+    history.complete(put(b"gone"))
+    history.complete(delete(b"gone"))
     for _ in range(5):
-        scene.act(put())
-    store = scene.judge.store
+        history.complete(put())
+    store = history.checker.store
     assert (store.oldest, store.revision) == (5, 8)
     assert store.keys_between(b"a", b"z") == [b"k"]
     assert [kv.version for revision in (4, 5, 8) if (kv := store.get(b"k", revision))] == [2, 5]
-    scene.act(read(revision=4))
-    assert scene.judge.counts["answers that came too late to be judged"] == 1
+    history.complete(read(revision=4))
+    assert history.checker.counts["responses too old to check"] == 1
     assert isinstance(store.get(b"k", 5), mvccpb.KeyValue)

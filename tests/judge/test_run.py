@@ -15,17 +15,20 @@ pytestmark = pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.parametrize("members", [1, 3])
 def test_a_short_run_with_failing_members_is_linearizable(members: int, tmp_path: Path) -> None:
-    figures = run(tmp_path, Plan(seconds=8.0, members=members))
-    assert figures["calls done"]
+    statistics = run(tmp_path, Plan(seconds=8.0, members=members))
+    assert statistics["calls done"]
 
 
 @pytest.mark.slow
 @pytest.mark.plain
 @pytest.mark.parametrize(
-    ("fault", "accidents", "found"),
-    [("late-header", (), "answered key|has other values"), ("early-deadline", ("busy",), "too|nobody asked")],
+    ("bug", "faults", "message"),
+    [
+        ("late-header", (), "returned key|has wrong values"),
+        ("early-deadline", ("starved",), "was also applied|no request explains"),
+    ],
 )
-def test_an_injected_bug_is_detected(fault: str, accidents: tuple[str, ...], found: str, tmp_path: Path) -> None:
-    plan = Plan(seconds=600.0, members=1, programs=(fault,), calls_a_second=20.0, accidents=accidents)
-    with pytest.raises(Violation, match=found):
+def test_an_injected_bug_is_detected(bug: str, faults: tuple[str, ...], message: str, tmp_path: Path) -> None:
+    plan = Plan(seconds=600.0, members=1, programs=(bug,), calls_per_second=20.0, faults=faults)
+    with pytest.raises(Violation, match=message):
         run(tmp_path, plan)

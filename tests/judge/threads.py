@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from typing import Any, Final
 
-_END_SECONDS: Final = 120.0
+_JOIN_TIMEOUT_SECONDS: Final = 120.0
 
 
 class Threads:
@@ -35,7 +35,7 @@ class Threads:
         """Wait for all threads, but raise the first error as soon as there is one."""
         for thread in self._threads:
             if self.error is None:
-                thread.join(_END_SECONDS)
+                thread.join(_JOIN_TIMEOUT_SECONDS)
                 assert not thread.is_alive() or self.error, "a call hangs"
         self._threads.clear()
         self.check()

@@ -12,8 +12,8 @@ import trio
 
 from dualmode import errors
 from dualmode.errors import Code, RpcError
-from tests.judge.linearizability import Judge
-from tests.judge.makers import number_in
+from tests.judge.attribution import operation_number_of
+from tests.judge.linearizability import Checker
 from tests.judge.operations import Operation
 from tests.judge.store import Changes
 from tests.sim.trace import Trace, Violation
@@ -27,24 +27,24 @@ class History:
 
     def __init__(self, trace: Trace) -> None:
         self._trace = trace
-        self.judge = Judge(trio.current_time)
+        self.checker = Checker(trio.current_time)
         #: The operations that failed before their timeout and may have been applied by then, by number.
         self._failed_early: dict[int, Operation] = {}
 
     def hear(self, revision: int, changes: Changes) -> None:
         """Record a revision when the first member applies it. Raises Violation."""
-        number = number_in(changes)
+        number = operation_number_of(changes)
         if number in self._failed_early:
             raise Violation(f"{self._failed_early[number]} was applied after it had failed, at revision {revision}")
-        self.judge.hear(revision, changes)
+        self.checker.record_revision(revision, changes)
 
     def begin(self, draw: Callable[[int], Any]) -> Operation:
         """Record that a client sends a request."""
-        return self.judge.begin(draw)
+        return self.checker.begin(draw)
 
     def done(self, operation: Operation, response: Any) -> None:
         """Record a response."""
-        self.judge.done(operation, response)
+        self.checker.done(operation, response)
         self._note(operation)
 
     def failed(self, operation: Operation, error: RpcError | None) -> None:
@@ -52,9 +52,9 @@ class History:
         is_refusal = error is not None and (error.code in _REFUSALS or error == errors.LEADER_CHANGED)
         if error == errors.TIMEOUT_LEADER_FAIL:  # Clients give up before the request timeout, so this came early.
             self._failed_early[operation.number] = operation
-        self.judge.failed(operation, "" if error is None else error.message, is_refusal)
+        self.checker.failed(operation, "" if error is None else error.message, is_refusal)
         self._note(operation)
 
     def _note(self, operation: Operation) -> None:
         kind = type(operation.request).__name__
-        self._trace.note(operation.ending.value, f"{operation.number} {kind} {operation.message}")
+        self._trace.note(operation.outcome.value, f"{operation.number} {kind} {operation.message}")

@@ -18,8 +18,8 @@ import trio
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
-from tests.judge.makers import LEASED
-from tests.judge.operations import Ending
+from tests.judge.attribution import LEASED
+from tests.judge.operations import Outcome
 from tests.sim.history import History
 from tests.sim.node import Life, LostError
 from tests.sim.streams import ClientStream
@@ -87,7 +87,7 @@ class LeaseHolder:
         )
         if operation.message == errors.LEASE_NOT_FOUND.message and trio.current_time() < lease.until:
             raise Violation(f"lease {lease.lease_id:x} is gone before {lease.until:.3f}")
-        return operation.ending is Ending.DONE
+        return operation.outcome is Outcome.DONE
 
     async def _keep(self, lease: Held) -> None:
         give_up_at = trio.current_time() + self._dice.choice((0.0, 1.0, 3.0, 8.0))

@@ -58,13 +58,13 @@ class Load:
 
     def check(self) -> None:
         """Run the final checks. Raises Violation."""
-        judge = self.history.judge
-        judge.finish()
+        checker = self.history.checker
+        checker.finish()
         for holder in self.holders:
-            holder.check(judge.makers.lease_ends)
+            holder.check(checker.attribution.lease_ends)
         counts = self._world.trace.counts
-        counts["operations answered"] = judge.counts["calls done"]
-        counts["operations"] = judge.next_number
+        counts["operations answered"] = checker.counts["calls done"]
+        counts["operations"] = checker.next_number
         counts["revisions"] = self._world.ledger.revision
         counts["watch events"] = sum(one.events for watcher in self.watchers for one in watcher.checks)
         counts["leases"] = sum(len(holder.held) for holder in self.holders)

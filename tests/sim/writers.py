@@ -10,7 +10,7 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
-from tests.judge.operations import Ending, Operation
+from tests.judge.operations import Operation, Outcome
 from tests.judge.traffic import Keys, Traffic
 from tests.sim.history import History
 from tests.sim.node import Life, LostError
@@ -57,7 +57,7 @@ class Writer:
         self._history = history
         self._dice = world.fork(name)
         compactions = 0.1 if world.plan.compacts else 0.0
-        self._traffic = Traffic(self._dice, _ALL, _ALL, lambda: history.judge.store.revision, 20, compactions)
+        self._traffic = Traffic(self._dice, _ALL, _ALL, lambda: history.checker.store.revision, 20, compactions)
 
     async def run(self) -> None:
         """Run until the faults have ended."""
@@ -65,6 +65,6 @@ class Writer:
         while not world.is_over.is_set():
             life = await any_life(world, dice)
             operation = await ask(self._history, life, self._traffic.draw)
-            if operation.ending is Ending.DONE:
+            if operation.outcome is Outcome.DONE:
                 self._traffic.learn(operation.response)
             await trio.sleep(dice.expovariate(1 / 0.03))

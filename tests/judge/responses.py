@@ -7,7 +7,7 @@ from typing import Any
 from dualmode.api import etcdserverpb as pb
 from tests.judge.model import Model
 from tests.judge.operations import Operation, brief
-from tests.judge.ranges import is_the_same_but_for_ties
+from tests.judge.ranges import is_equal_except_for_ties
 from tests.sim.trace import Violation
 
 
@@ -22,17 +22,17 @@ def has_written(response: Any) -> bool:
     return False
 
 
-def check_answer(operation: Operation, model: Model) -> None:
+def check_response(operation: Operation, model: Model) -> None:
     """Execute the request on the model, and raise Violation unless the responses are equal."""
-    request, got = operation.request, type(operation.response)()
-    got.CopyFrom(operation.response)
-    _clear_headers(got)
-    due = model.execute(request)
-    if got == due:
+    request, actual = operation.request, type(operation.response)()
+    actual.CopyFrom(operation.response)
+    _clear_headers(actual)
+    expected = model.execute(request)
+    if actual == expected:
         return
-    if operation.is_read and is_the_same_but_for_ties(request, got, due, model.select(request)):
+    if operation.is_read and is_equal_except_for_ties(request, actual, expected, model.select(request)):
         return
-    raise Violation(f"{operation}: {_difference(got, due)}")
+    raise Violation(f"{operation}: {_difference(actual, expected)}")
 
 
 def _clear_headers(response: Any) -> None:
@@ -42,11 +42,11 @@ def _clear_headers(response: Any) -> None:
             _clear_headers(getattr(part, part.WhichOneof("response")))
 
 
-def _difference(got: Any, due: Any) -> str:
-    if isinstance(got, pb.RangeResponse):
-        for one, other in zip(got.kvs, due.kvs, strict=False):
+def _difference(actual: Any, expected: Any) -> str:
+    if isinstance(actual, pb.RangeResponse):
+        for one, other in zip(actual.kvs, expected.kvs, strict=False):
             if one != other:
-                return f"answered {brief(one)}, should be {brief(other)}"
-        found, wanted = ((len(one.kvs), one.count, one.more) for one in (got, due))
-        return f"answered {found} as keys, count and more, should be {wanted}"
-    return f"answered {brief(got)}, should be {brief(due)}"
+                return f"returned {brief(one)}, expected {brief(other)}"
+        found, wanted = ((len(one.kvs), one.count, one.more) for one in (actual, expected))
+        return f"returned {found} as (keys, count, more), expected {wanted}"
+    return f"returned {brief(actual)}, expected {brief(expected)}"

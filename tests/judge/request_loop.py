@@ -7,9 +7,9 @@ import threading
 from functools import partial
 from typing import Final
 
-from tests.judge.calls import Caller, ask
-from tests.judge.linearizability import Judge
-from tests.judge.operations import Ending
+from tests.judge.calls import Caller, send_checked
+from tests.judge.linearizability import Checker
+from tests.judge.operations import Outcome
 from tests.judge.traffic import Keys, Traffic
 
 HOT: Final = Keys(tuple(b"h/%d" % number for number in range(8)), b"h/", b"h0")
@@ -19,21 +19,21 @@ LISTED: Final = Keys(tuple(b"o/%04d" % number for number in range(1200)), b"o/",
 _TIMEOUTS_SECONDS: Final = (0.2, 0.5, 2.0, 5.0)
 
 
-class Program:
+class RequestLoop:
     """A client that reports all its requests and responses to the checker."""
 
-    def __init__(self, judge: Judge, caller: Caller, dice: random.Random, calls_a_second: float) -> None:
-        self._judge = judge
+    def __init__(self, checker: Checker, caller: Caller, rng: random.Random, calls_per_second: float) -> None:
+        self._checker = checker
         self._caller = caller
-        self._dice = dice
-        self._calls_a_second = calls_a_second
-        self._traffic = Traffic(dice, HOT, LISTED, lambda: judge.store.revision)
+        self._rng = rng
+        self._calls_per_second = calls_per_second
+        self._traffic = Traffic(rng, HOT, LISTED, lambda: checker.store.revision)
 
     def run(self, is_over: threading.Event) -> None:
         """Run until `is_over` is set."""
-        while not is_over.wait(self._dice.expovariate(self._calls_a_second)):
-            call = partial(self._caller.call, timeout_seconds=self._dice.choice(_TIMEOUTS_SECONDS))
-            operation = ask(self._judge, call, self._traffic.draw)
-            if operation.ending is Ending.DONE:
+        while not is_over.wait(self._rng.expovariate(self._calls_per_second)):
+            call = partial(self._caller.call, timeout_seconds=self._rng.choice(_TIMEOUTS_SECONDS))
+            operation = send_checked(self._checker, call, self._traffic.draw)
+            if operation.outcome is Outcome.DONE:
                 self._traffic.learn(operation.response)
         self._caller.close()
