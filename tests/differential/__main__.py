@@ -72,7 +72,7 @@ def compare(
         with replay.open() as lines:
             report = Run(a, b, None, revision).replay(parse(lines))
     else:
-        report = Run(a, b, seed, revision).draw(operations)
+        report = Run(a, b, seed, revision).run_random(operations)
     a.close()
     b.close()
     show(report, time.monotonic() - started)
@@ -86,7 +86,7 @@ def compare(
 
 def show(report: Report, seconds: float) -> None:
     print(f"seed {report.seed}: {len(report.history)} operations, {report.events} watch events, {seconds:.1f} s")
-    for name, count in sorted(report.answers.items()):
+    for name, count in sorted(report.counts.items()):
         print(f"{count:8d}  {name}")
     for name, count in report.known.items():
         print(f"{count:8d}  known difference: {name}")

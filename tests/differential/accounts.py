@@ -45,15 +45,15 @@ class Accounts:
                 self.enabled = True
             case "AuthDisable":
                 self.enabled = False
-                self._end(*self.tokens)
+                self._invalidate_tokens(*self.tokens)
             case "UserAdd":
                 self.passwords[request.name] = "" if request.options.no_password else request.password
             case "UserChangePassword":
                 self.passwords[request.name] = request.password
-                self._end(request.name)
+                self._invalidate_tokens(request.name)
             case "UserDelete":
                 self.passwords.pop(request.name, None)
-                self._end(request.name)
+                self._invalidate_tokens(request.name)
             case "RoleGrantPermission":
                 self.permissions[request.name] = self.permissions.get(request.name, 0) + 1
             case "RoleRevokePermission":
@@ -65,17 +65,17 @@ class Accounts:
                 self.logins[request.name] = self.logins.get(request.name, 0) + 1
                 self.stale.discard(request.name)
 
-    def _end(self, *users: str) -> None:
-        ended = self.tokens & set(users)
-        self.tokens -= ended
-        self.stale |= ended
+    def _invalidate_tokens(self, *users: str) -> None:
+        invalidated = self.tokens & set(users)
+        self.tokens -= invalidated
+        self.stale |= invalidated
 
 
-class DrawAccounts:
+class AuthGenerator:
     """A generator of Auth service calls, each made as the user that `caller` picks."""
 
     def __init__(self, random: Random, accounts: Accounts) -> None:
-        self._random = random
+        self._rng = random
         self._accounts = accounts
         self.kinds: tuple[tuple[int, Callable[[], Requests]], ...] = (
             (3, self._enable),
@@ -98,21 +98,21 @@ class DrawAccounts:
         )
 
     def operations(self) -> list[Operation]:
-        (kind,) = self._random.choices([kind for _, kind in self.kinds], [weight for weight, _ in self.kinds])
+        (kind,) = self._rng.choices([kind for _, kind in self.kinds], [weight for weight, _ in self.kinds])
         caller = self.caller()
         return [Operation(method, request, user=caller) for method, request in kind()]
 
     def caller(self) -> str:
         """Pick a caller: usually root, often another user, and sometimes none or one with an invalid token."""
-        draw, accounts = self._random.randrange(100), self._accounts
+        roll, accounts = self._rng.randrange(100), self._accounts
         if not accounts.enabled:
             return ""
-        if draw < 4:
+        if roll < 4:
             return ""
-        if draw < 7 and accounts.stale:
-            return self._random.choice(sorted(accounts.stale))
-        if draw < 45 and accounts.tokens:
-            return self._random.choice(sorted(accounts.tokens))
+        if roll < 7 and accounts.stale:
+            return self._rng.choice(sorted(accounts.stale))
+        if roll < 45 and accounts.tokens:
+            return self._rng.choice(sorted(accounts.tokens))
         return ROOT
 
     def log_in(self, user: str) -> Operation:
@@ -120,27 +120,27 @@ class DrawAccounts:
         return Operation("Authenticate", etcdserverpb.AuthenticateRequest(name=user, password=password))
 
     def _user(self) -> str:
-        return "" if self._random.randrange(50) == 0 else self._random.choice(USERS)
+        return "" if self._rng.randrange(50) == 0 else self._rng.choice(USERS)
 
     def _role(self) -> str:
-        return "" if self._random.randrange(50) == 0 else self._random.choice(ROLES)
+        return "" if self._rng.randrange(50) == 0 else self._rng.choice(ROLES)
 
     def _enable(self) -> Requests:
         """Return AuthEnable, usually preceded by the calls that create the root user."""
         if self._accounts.enabled:
             return [("AuthEnable", etcdserverpb.AuthEnableRequest())]
-        wanted: Requests = [
+        setup: Requests = [
             ("UserAdd", etcdserverpb.AuthUserAddRequest(name=ROOT, password=PASSWORDS[0])),
             ("UserGrantRole", etcdserverpb.AuthUserGrantRoleRequest(user=ROOT, role="root")),
         ]
-        if self._random.randrange(5) == 0:
-            wanted = []
-        return [*wanted, ("AuthEnable", etcdserverpb.AuthEnableRequest())]
+        if self._rng.randrange(5) == 0:
+            setup = []
+        return [*setup, ("AuthEnable", etcdserverpb.AuthEnableRequest())]
 
     def _authenticate(self) -> Requests:
         user = self._user()
-        password = self._random.choice(PASSWORDS)
-        if self._random.randrange(4):
+        password = self._rng.choice(PASSWORDS)
+        if self._rng.randrange(4):
             password = self._accounts.passwords.get(user, password)
         return [("Authenticate", etcdserverpb.AuthenticateRequest(name=user, password=password))]
 
@@ -165,25 +165,25 @@ class DrawAccounts:
         return [("UserRevokeRole", request)]
 
     def _password_for(self, user: str) -> str:
-        return self._random.choice(PASSWORDS[:3] if user == ROOT else PASSWORDS)
+        return self._rng.choice(PASSWORDS[:3] if user == ROOT else PASSWORDS)
 
     def _interval(self) -> tuple[bytes, bytes]:
-        key = self._random.choice(KEYS)
-        form = self._random.randrange(4)
+        key = self._rng.choice(KEYS)
+        form = self._rng.randrange(4)
         if form == 0:
             return key, b""
         if form == 1:
             return key, b"\x00"
         later = [end for end in (*KEYS, b"b\x00", b"n0", b"o") if end > key]
-        return key, self._random.choice(later) if later else b"\x00"
+        return key, self._rng.choice(later) if later else b"\x00"
 
     def _grant_permission(self) -> Requests:
         request = etcdserverpb.AuthRoleGrantPermissionRequest(name=self._role())
         if self._accounts.permissions.get(request.name, 0) >= MAX_PERMISSIONS:
             return [("RoleDelete", etcdserverpb.AuthRoleDeleteRequest(role=request.name))]
-        if self._random.randrange(30):
+        if self._rng.randrange(30):
             key, range_end = self._interval()
-            kind = self._random.choice(KINDS)
+            kind = self._rng.choice(KINDS)
             request.perm.CopyFrom(authpb.Permission(permType=kind, key=key, range_end=range_end))
         return [("RoleGrantPermission", request)]
 

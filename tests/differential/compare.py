@@ -29,10 +29,10 @@ class Outcome:
     text: str = ""
 
     def __str__(self) -> str:
-        return f"error {self.code}: {self.text}" if self.response is None else shown(self.response)
+        return f"error {self.code}: {self.text}" if self.response is None else abbreviate(self.response)
 
 
-def shown(value: Any) -> str:
+def abbreviate(value: Any) -> str:
     """Format a value as one line of limited length."""
     text = " ".join(str(value).split()) if hasattr(value, "DESCRIPTOR") else repr(value)
     return text if len(text) <= MAX_SHOWN_CHARACTERS else f"{text[:MAX_SHOWN_CHARACTERS]}... ({len(text)} characters)"
@@ -45,12 +45,12 @@ def differences(operation: Operation, a: Outcome, b: Outcome, lease_ids: Mapping
             return []
         return [f"outcome: {a} != {b}"]
     for response in (a.response, b.response):
-        _without_own(operation.method, response)
+        _clear_server_specific_fields(operation.method, response)
     if _without_identity(a.response) == _without_identity(b.response):
         return []
     comparison = Comparison(lease_ids)
-    comparison.answer(operation.method, operation.request, a.response, b.response)
-    return comparison.faults
+    comparison.response(operation.method, operation.request, a.response, b.response)
+    return comparison.mismatches
 
 
 def _without_identity(response: Any) -> Any:
@@ -60,7 +60,7 @@ def _without_identity(response: Any) -> Any:
     return response
 
 
-def _without_own(method: str, response: Any) -> None:
+def _clear_server_specific_fields(method: str, response: Any) -> None:
     """Clear the fields of a response that describe the server itself, such as its files, log and member names."""
     match method:
         case "Status":
@@ -82,21 +82,21 @@ def _without_own(method: str, response: Any) -> None:
             if method == "MemberAdd":
                 response.member.ClearField("ID")
             # Keep only the server itself and the run's learners, because a tested cluster may have more voters.
-            own = [one for one in response.members if one.isLearner or response.header.member_id == one.ID]
-            kept = sorted((member.isLearner, member.isLearner and member.peerURLs[0]) for member in own)
+            relevant = [one for one in response.members if one.isLearner or response.header.member_id == one.ID]
+            kept = sorted((member.isLearner, member.isLearner and member.peerURLs[0]) for member in relevant)
             del response.members[:]
             for is_learner, url in kept:
                 response.members.add(isLearner=is_learner, peerURLs=[url] if url else [])
 
 
 class Comparison:
-    """A walk over two messages that collects their differences in `faults`."""
+    """A walk over two messages that collects their differences in `mismatches`."""
 
     def __init__(self, lease_ids: Mapping[int, int]) -> None:
-        self.faults: list[str] = []
+        self.mismatches: list[str] = []
         self._lease_ids = lease_ids
 
-    def answer(self, method: str, request: Any, a: Any, b: Any) -> None:
+    def response(self, method: str, request: Any, a: Any, b: Any) -> None:
         match method:
             case "Range":
                 self.range("", request, a, b)
@@ -117,28 +117,28 @@ class Comparison:
             name = descriptor.name
             if name not in names or name in skip:
                 continue
-            here = f"{path}.{name}" if path else name
+            field_path = f"{path}.{name}" if path else name
             if name == "header":
-                self._value(f"{here}.revision", a.header.revision, b.header.revision)
+                self._value(f"{field_path}.revision", a.header.revision, b.header.revision)
             elif descriptor.is_repeated:
-                self._sequence(here, getattr(a, name), getattr(b, name))
+                self._sequence(field_path, getattr(a, name), getattr(b, name))
             elif descriptor.message_type is not None:
-                if self._value(f"{here} is set", a.HasField(name), b.HasField(name)):
-                    self.message(here, getattr(a, name), getattr(b, name))
+                if self._value(f"{field_path} is set", a.HasField(name), b.HasField(name)):
+                    self.message(field_path, getattr(a, name), getattr(b, name))
             elif name in _LEASE_FIELDS:
                 left = getattr(a, name)
-                self._value(here, self._lease_ids.get(left, left), getattr(b, name))
+                self._value(field_path, self._lease_ids.get(left, left), getattr(b, name))
             else:
-                self._value(here, getattr(a, name), getattr(b, name))
+                self._value(field_path, getattr(a, name), getattr(b, name))
 
     def range(self, path: str, request: Any, a: Any, b: Any) -> None:
         self.message(path, a, b, skip=frozenset(("kvs",)))
-        here = f"{path}.kvs" if path else "kvs"
+        field_path = f"{path}.kvs" if path else "kvs"
         # unsorted, or by unique keys
         if request.sort_order not in (0, 1, 2) or request.sort_target not in (1, 2, 3, 4):
-            self._sequence(here, a.kvs, b.kvs)
+            self._sequence(field_path, a.kvs, b.kvs)
             return
-        if not self._value(f"{here} count", len(a.kvs), len(b.kvs)):
+        if not self._value(f"{field_path} count", len(a.kvs), len(b.kvs)):
             return
         hidden = request.keys_only and request.sort_target == 4  # sorted by values that the response omits
 
@@ -147,15 +147,15 @@ class Comparison:
                 return None
             return (kv.key, kv.version, kv.create_revision, kv.mod_revision, kv.value)[request.sort_target]
 
-        if not self._value(f"{here} sort keys", [*map(sort_key, a.kvs)], [*map(sort_key, b.kvs)]):
+        if not self._value(f"{field_path} sort keys", [*map(sort_key, a.kvs)], [*map(sort_key, b.kvs)]):
             return
         start = 0
         for _, group in groupby(a.kvs, sort_key):
             size = sum(1 for _ in group)
-            is_cut = a.more and start + size == len(a.kvs)  # a limit may keep any of the tied records
-            if not is_cut:
+            is_truncated = a.more and start + size == len(a.kvs)  # a limit may keep any of the tied records
+            if not is_truncated:
                 self._same_records(
-                    f"{here}[{start}:{start + size}]", a.kvs[start : start + size], b.kvs[start : start + size]
+                    f"{field_path}[{start}:{start + size}]", a.kvs[start : start + size], b.kvs[start : start + size]
                 )
             start += size
 
@@ -166,22 +166,22 @@ class Comparison:
 
     def txn(self, path: str, request: Any, a: Any, b: Any) -> None:
         self.message(path, a, b, skip=frozenset(("responses",)))
-        here = f"{path}.responses" if path else "responses"
+        field_path = f"{path}.responses" if path else "responses"
         branch = request.success if a.succeeded else request.failure
-        if not self._value(f"{here} count", len(a.responses), len(b.responses)):
+        if not self._value(f"{field_path} count", len(a.responses), len(b.responses)):
             return
         for index, (operation, left, right) in enumerate(zip(branch, a.responses, b.responses, strict=True)):
             kind = operation.WhichOneof("request").removeprefix("request_")
-            spot = f"{here}[{index}].response_{kind}"
-            if not self._value(f"{spot} kind", left.WhichOneof("response"), right.WhichOneof("response")):
+            item_path = f"{field_path}[{index}].response_{kind}"
+            if not self._value(f"{item_path} kind", left.WhichOneof("response"), right.WhichOneof("response")):
                 continue
             left, right = getattr(left, f"response_{kind}"), getattr(right, f"response_{kind}")
             if kind == "range":
-                self.range(spot, operation.request_range, left, right)
+                self.range(item_path, operation.request_range, left, right)
             elif kind == "txn":
-                self.txn(spot, operation.request_txn, left, right)
+                self.txn(item_path, operation.request_txn, left, right)
             else:
-                self.message(spot, left, right)
+                self.message(item_path, left, right)
 
     def time_to_live(self, a: Any, b: Any) -> None:
         self.message("", a, b, skip=frozenset(("TTL", "keys")))
@@ -203,7 +203,7 @@ class Comparison:
 
     def _value(self, path: str, a: Any, b: Any) -> bool:
         if a != b:
-            self.faults.append(f"{path}: {shown(a)} != {shown(b)}")
+            self.mismatches.append(f"{path}: {abbreviate(a)} != {abbreviate(b)}")
         return bool(a == b)
 
 

@@ -26,23 +26,23 @@ _STREAMS: Final = SERVER_STREAMS | {"LeaseKeepAlive"}
 _WATCH_PATH: Final = "/v3/watch"
 
 
-def body_of(message: Any) -> str:
+def encode_body(message: Any) -> str:
     return json_format.MessageToJson(message, preserving_proto_field_name=True, indent=None, ensure_ascii=False)
 
 
-def parsed(answer: dict[str, Any], message: Any) -> Outcome:
+def parse_response(fields: dict[str, Any], message: Any) -> Outcome:
     """Parse a JSON response into `message`, or return an error outcome if it is not in etcd's canonical form.
 
     That form has 64-bit numbers as strings, enums by name, the proto's field names and no default values.
     """
-    json_format.ParseDict(answer, message)
+    json_format.ParseDict(fields, message)
     canonical = json_format.MessageToDict(message, preserving_proto_field_name=True)
-    if canonical != answer:
-        return Outcome(code=-1, text=f"not etcd's JSON: {json.dumps(answer)[:300]}")
+    if canonical != fields:
+        return Outcome(code=-1, text=f"not etcd's JSON: {json.dumps(fields)[:300]}")
     return Outcome(message)
 
 
-def refused(error: dict[str, Any]) -> Outcome:
+def parse_error(error: dict[str, Any]) -> Outcome:
     """Convert a JSON error. etcd 3.5.1 names a stream's status code `grpc_code`, and later releases `code`."""
     inner = error.get("error")
     if not isinstance(inner, dict):
@@ -54,7 +54,7 @@ class JsonTransport:
     """One HTTP/1.1 connection for calls, and a gRPC `client` that resets the store before a run."""
 
     with_hash_kv = False
-    are_watches_apart = True
+    has_stream_per_watch = True
 
     def __init__(self, target: str) -> None:
         self.client = Client(target)
@@ -68,7 +68,7 @@ class JsonTransport:
 
     def begin(self, operation: Operation) -> Callable[[], Outcome]:
         path = METHODS[operation.method].json_path
-        body = body_of(operation.request).encode()
+        body = encode_body(operation.request).encode()
         self._connection.request("POST", path, body, self.headers(operation.user))
 
         def outcome() -> Outcome:
@@ -76,7 +76,7 @@ class JsonTransport:
                 return self._outcome(operation)
             except (OSError, http.client.HTTPException) as error:
                 self._connection.close()
-                return Outcome(code=-1, text=f"no answer: {error!r}")
+                return Outcome(code=-1, text=f"no response: {error!r}")
 
         return outcome
 
@@ -89,12 +89,12 @@ class JsonTransport:
                 self._connection.close()  # only the first message is compared
             else:
                 response.read()
-        answer = json.loads(text)
-        if is_stream and "result" in answer:
-            answer = answer["result"]
-        elif response.status != 200 or "error" in answer:
-            return refused(answer)
-        return self.tokens.learn(operation, parsed(answer, METHODS[operation.method].response()))
+        fields = json.loads(text)
+        if is_stream and "result" in fields:
+            fields = fields["result"]
+        elif response.status != 200 or "error" in fields:
+            return parse_error(fields)
+        return self.tokens.learn(operation, parse_response(fields, METHODS[operation.method].response()))
 
     def open_watch(self, user: str) -> JsonWatches:
         return JsonWatches(self._target, self.headers(user))
@@ -115,7 +115,7 @@ class JsonWatches(HistoryKeeper):
 
     def create(self, request: Any) -> Outcome:
         connection = self._connections[request.watch_id] = http.client.HTTPConnection(self._target, timeout=None)
-        body = body_of(etcdserverpb.WatchRequest(create_request=request)).encode()
+        body = encode_body(etcdserverpb.WatchRequest(create_request=request)).encode()
         seen = len(self.created)
         self.end = None
         connection.request("POST", _WATCH_PATH, body, self._headers)
@@ -128,22 +128,22 @@ class JsonWatches(HistoryKeeper):
         try:
             response = connection.getresponse()
             while line := response.readline():
-                answer = json.loads(line)
-                if "error" in answer:
-                    self.ended(str(refused(answer)))
+                fields = json.loads(line)
+                if "error" in fields:
+                    self.record_end(str(parse_error(fields)))
                     return
-                outcome = parsed(answer["result"], etcdserverpb.WatchResponse())
+                outcome = parse_response(fields["result"], etcdserverpb.WatchResponse())
                 if outcome.response is None:
-                    self.ended(outcome.text)
+                    self.record_end(outcome.text)
                     return
-                self.take(outcome.response)
+                self.record(outcome.response)
         except (OSError, AttributeError, ValueError, http.client.HTTPException):  # closed while being read
             pass
 
     def cancel(self, watch_id: int) -> Outcome:
         """Cancel a watch by closing its connection. The server sends no response."""
         connection = self._connections.pop(watch_id)
-        hang_up(connection)
+        disconnect(connection)
         return Outcome(etcdserverpb.WatchResponse())
 
     def progress(self) -> Outcome:
@@ -151,10 +151,10 @@ class JsonWatches(HistoryKeeper):
 
     def close(self) -> None:
         for connection in self._connections.values():
-            hang_up(connection)
+            disconnect(connection)
 
 
-def hang_up(connection: http.client.HTTPConnection) -> None:
+def disconnect(connection: http.client.HTTPConnection) -> None:
     """Close a connection that another thread is reading from."""
     sock = connection.sock
     if sock is not None:

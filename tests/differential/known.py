@@ -19,7 +19,7 @@ Applies = Callable[[Operation, Outcome, Outcome], bool]
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class KnownDifference:
     """An intended difference. `applies` takes the operation, the older server's outcome and the newer one's."""
 
     name: str
@@ -27,31 +27,33 @@ class Known:
     applies: Applies
 
 
-def _has_odd_sort(request: Any) -> bool:
+def _has_unknown_sort_option(request: Any) -> bool:
     return request.sort_order not in range(3) or request.sort_target not in range(5)
 
 
 def _sort_option(operation: Operation, older: Outcome, newer: Outcome) -> bool:
     return (
-        operation.method == "Range" and _has_odd_sort(operation.request) and newer.text.endswith("invalid sort option")
+        operation.method == "Range"
+        and _has_unknown_sort_option(operation.request)
+        and newer.text.endswith("invalid sort option")
     )
 
 
 def _hash_revision(operation: Operation, older: Outcome, newer: Outcome) -> bool:
     if operation.method != "HashKV" or older.response is None or newer.response is None:
         return False
-    was, told = type(older.response)(), type(newer.response)()
-    was.CopyFrom(older.response)
-    told.CopyFrom(newer.response)
-    told.hash_revision = 0
-    for answer in (was, told):
-        answer.ClearField("header")
-    return bool(newer.response.hash_revision) and was.SerializeToString() == told.SerializeToString()
+    older_copy, newer_copy = type(older.response)(), type(newer.response)()
+    older_copy.CopyFrom(older.response)
+    newer_copy.CopyFrom(newer.response)
+    newer_copy.hash_revision = 0
+    for copy in (older_copy, newer_copy):
+        copy.ClearField("header")
+    return bool(newer.response.hash_revision) and older_copy.SerializeToString() == newer_copy.SerializeToString()
 
 
 #: Methods that 3.5.1 serves to anyone and later releases only to an authenticated or authorized user. `operations.py`
 #: sends only read-only calls as other users.
-_CLOSED_LATER: Final = frozenset(
+_RESTRICTED_LATER: Final = frozenset(
     ("Status", "MemberList", "Alarm", "MoveLeader", "Downgrade", "LeaseTimeToLive", "LeaseLeases")
 )
 _REFUSALS: Final = tuple(
@@ -59,15 +61,15 @@ _REFUSALS: Final = tuple(
 )
 
 
-def _closed_later(operation: Operation, older: Outcome, newer: Outcome) -> bool:
-    if operation.method not in _CLOSED_LATER or operation.user == ROOT:
+def _restricted_later(operation: Operation, older: Outcome, newer: Outcome) -> bool:
+    if operation.method not in _RESTRICTED_LATER or operation.user == ROOT:
         return False
     return newer.text in _REFUSALS and older.text not in _REFUSALS
 
 
-def _asks_first(operation: Operation, older: Outcome, newer: Outcome) -> bool:
-    is_one = operation.method == "MemberAdd" and operation.user != ROOT
-    return is_one and older.text == "etcdserver: given member URLs are invalid" and newer.text in _REFUSALS
+def _authorizes_before_validation(operation: Operation, older: Outcome, newer: Outcome) -> bool:
+    is_match = operation.method == "MemberAdd" and operation.user != ROOT
+    return is_match and older.text == "etcdserver: given member URLs are invalid" and newer.text in _REFUSALS
 
 
 def _identity_before_validation(operation: Operation, older: Outcome, newer: Outcome) -> bool:
@@ -77,7 +79,7 @@ def _identity_before_validation(operation: Operation, older: Outcome, newer: Out
     return is_large and is_invalid and newer.text in (errors.USER_EMPTY.message, errors.INVALID_AUTH_TOKEN.message)
 
 
-def _opened_later(operation: Operation, older: Outcome, newer: Outcome) -> bool:
+def _unrestricted_later(operation: Operation, older: Outcome, newer: Outcome) -> bool:
     return operation.method == "AuthStatus" and older.text in _REFUSALS and newer.response is not None
 
 
@@ -88,8 +90,8 @@ def _root_role(operation: Operation, older: Outcome, newer: Outcome) -> bool:
 
 
 def _auth_prefix(operation: Operation, older: Outcome, newer: Outcome) -> bool:
-    is_one = operation.method in ("Hash", "HashKV", "Defragment", "Snapshot")
-    return is_one and older.code == 2 and older.text.replace("auth: ", "etcdserver: ", 1) == newer.text in _REFUSALS
+    is_match = operation.method in ("Hash", "HashKV", "Defragment", "Snapshot")
+    return is_match and older.code == 2 and older.text.replace("auth: ", "etcdserver: ", 1) == newer.text in _REFUSALS
 
 
 def _watch_refusal(operation: Operation, older: Outcome, newer: Outcome) -> bool:
@@ -103,58 +105,62 @@ def _watch_refusal(operation: Operation, older: Outcome, newer: Outcome) -> bool
 
 
 def _cancelled_downgrade(operation: Operation, older: Outcome, newer: Outcome) -> bool:
-    is_one = operation.method == "Downgrade" and operation.request.action == operation.request.CANCEL
-    return is_one and older.text == "etcdserver: no inflight downgrade job" and newer.response is not None
+    is_match = operation.method == "Downgrade" and operation.request.action == operation.request.CANCEL
+    return is_match and older.text == "etcdserver: no inflight downgrade job" and newer.response is not None
 
 
-def _first_fault(operation: Operation, older: Outcome, newer: Outcome) -> bool:
-    of_puts = (errors.LEASE_NOT_FOUND.message, errors.KEY_NOT_FOUND.message)
-    of_ranges = (errors.COMPACTED.message, errors.FUTURE_REVISION.message)
-    return operation.method == "Txn" and older.text in of_puts and newer.text in of_ranges
+def _first_txn_error(operation: Operation, older: Outcome, newer: Outcome) -> bool:
+    put_errors = (errors.LEASE_NOT_FOUND.message, errors.KEY_NOT_FOUND.message)
+    range_errors = (errors.COMPACTED.message, errors.FUTURE_REVISION.message)
+    return operation.method == "Txn" and older.text in put_errors and newer.text in range_errors
 
 
 def _forgotten_promotion(operation: Operation, older: Outcome, newer: Outcome) -> bool:
-    is_one = operation.method == "MemberPromote" and older.text.startswith("no answer")
-    return is_one and newer.text == errors.MEMBER_NOT_FOUND.message
+    is_match = operation.method == "MemberPromote" and older.text.startswith("no response")
+    return is_match and newer.text == errors.MEMBER_NOT_FOUND.message
 
 
 KNOWN: Final = (
-    Known(
+    KnownDifference(
         "identity before validation",
         "dualmode identifies the caller before it converts a JSON request of over 4 KiB, which etcd validates first",
         _identity_before_validation,
     ),
-    Known(
-        "unanswered promotion",
+    KnownDifference(
+        "promotion without a response",
         "etcd never responds to a membership change that arrives before the previous one is applied",
         _forgotten_promotion,
     ),
-    Known(
+    KnownDifference(
         "authorization added later",
         "3.5.1 does not authorize these calls; releases since CVE-2026-33413 and dualmode do",
-        _closed_later,
+        _restricted_later,
     ),
-    Known(
+    KnownDifference(
         "order of MemberAdd checks",
         "etcd validates the URLs before it authorizes; dualmode does the reverse",
-        _asks_first,
+        _authorizes_before_validation,
     ),
-    Known("AuthStatus for everyone", "3.7 serves AuthStatus without a token", _opened_later),
-    Known("role root", "3.6 reports full access for the root role, 3.5.1 its granted permissions", _root_role),
-    Known("cancelled downgrade", "3.6 only logs that no downgrade was in progress", _cancelled_downgrade),
-    Known(
+    KnownDifference("AuthStatus for everyone", "3.7 serves AuthStatus without a token", _unrestricted_later),
+    KnownDifference(
+        "role root", "3.6 reports full access for the root role, 3.5.1 its granted permissions", _root_role
+    ),
+    KnownDifference("cancelled downgrade", "3.6 only logs that no downgrade was in progress", _cancelled_downgrade),
+    KnownDifference(
         "unmapped refusal",
         "3.5 returns Maintenance auth errors as Unknown 'auth: ...'; 3.6 maps them",
         _auth_prefix,
     ),
-    Known(
+    KnownDifference(
         "refused watch",
         "3.5.1 always reports permission denied with the next watch ID; later releases use -1 and the real cause",
         _watch_refusal,
     ),
-    Known("two errors in a Txn", "3.6 reports the first error; 3.5 reports a put's before a range's", _first_fault),
-    Known("hash_revision", "3.6 reports which revision HashKV hashed; 3.5 has no such field", _hash_revision),
-    Known(
+    KnownDifference(
+        "two errors in a Txn", "3.6 reports the first error; 3.5 reports a put's before a range's", _first_txn_error
+    ),
+    KnownDifference("hash_revision", "3.6 reports which revision HashKV hashed; 3.5 has no such field", _hash_revision),
+    KnownDifference(
         "unknown sort option", "3.6 refuses unknown sort_order and sort_target; 3.4 and 3.5 ignore them", _sort_option
     ),
 )
@@ -189,7 +195,7 @@ NOT_GENERATED: Final = {
 }
 
 
-def explanation(operation: Operation, a: Outcome, b: Outcome) -> Known | None:
+def explanation(operation: Operation, a: Outcome, b: Outcome) -> KnownDifference | None:
     for row in KNOWN:
         if row.applies(operation, a, b) or row.applies(operation, b, a):
             return row

@@ -34,8 +34,8 @@ def key_state(client: Client, token: str) -> KeyState:
         request_serializer=etcdserverpb.HashKVRequest.SerializeToString,
         response_deserializer=etcdserverpb.HashKVResponse.FromString,
     )
-    found = call(etcdserverpb.HashKVRequest(), timeout=TIMEOUT_SECONDS, metadata=metadata_of(token))
-    return KeyState(found.header.revision, found.compact_revision, found.hash)
+    response = call(etcdserverpb.HashKVRequest(), timeout=TIMEOUT_SECONDS, metadata=metadata_of(token))
+    return KeyState(response.header.revision, response.compact_revision, response.hash)
 
 
 def buckets(client: Client, token: str) -> dict[bytes, list[tuple[bytes, bytes]]]:
@@ -45,8 +45,8 @@ def buckets(client: Client, token: str) -> dict[bytes, list[tuple[bytes, bytes]]
         request_serializer=etcdserverpb.SnapshotRequest.SerializeToString,
         response_deserializer=etcdserverpb.SnapshotResponse.FromString,
     )
-    pieces = call(etcdserverpb.SnapshotRequest(), timeout=TIMEOUT_SECONDS, metadata=metadata_of(token))
-    data = b"".join(piece.blob for piece in pieces)
+    chunks = call(etcdserverpb.SnapshotRequest(), timeout=TIMEOUT_SECONDS, metadata=metadata_of(token))
+    data = b"".join(chunk.blob for chunk in chunks)
     file = BboltFile(data, len(data) - len(data) % 512)
     return {name: [row for row in file.items(name) if row not in DEFAULT_ROWS] for name in BUCKETS}
 

@@ -75,26 +75,28 @@ class Method:
     response: Any
 
 
-def _named(package: Any, package_name: str, service: str, folder: str, paths: dict[str, str]) -> dict[str, Method]:
-    made = {}
+def _service_methods(
+    package: Any, package_name: str, service: str, json_prefix: str, paths: dict[str, str]
+) -> dict[str, Method]:
+    methods = {}
     for name, path in paths.items():
         plain = f"Auth{name}" if name.startswith(("User", "Role")) else name
         request, response = _MESSAGE_NAMES.get(name, (plain, plain))
-        made[name] = Method(
+        methods[name] = Method(
             f"/{package_name}.{service}/{name}",
-            f"/v3/{folder}/{path}",
+            f"/v3/{json_prefix}/{path}",
             getattr(package, f"{request}Request"),
             getattr(package, f"{response}Response"),
         )
-    return made
+    return methods
 
 
 METHODS: Final = {
-    **_named(etcdserverpb, "etcdserverpb", "KV", "kv", _KV),
-    **_named(etcdserverpb, "etcdserverpb", "Lease", "lease", _LEASE),
-    **_named(etcdserverpb, "etcdserverpb", "Cluster", "cluster", _CLUSTER),
-    **_named(etcdserverpb, "etcdserverpb", "Maintenance", "maintenance", _MAINTENANCE),
-    **_named(etcdserverpb, "etcdserverpb", "Auth", "auth", _AUTH),
-    **_named(v3electionpb, "v3electionpb", "Election", "election", _ELECTION),
-    **_named(v3lockpb, "v3lockpb", "Lock", "lock", _LOCK),
+    **_service_methods(etcdserverpb, "etcdserverpb", "KV", "kv", _KV),
+    **_service_methods(etcdserverpb, "etcdserverpb", "Lease", "lease", _LEASE),
+    **_service_methods(etcdserverpb, "etcdserverpb", "Cluster", "cluster", _CLUSTER),
+    **_service_methods(etcdserverpb, "etcdserverpb", "Maintenance", "maintenance", _MAINTENANCE),
+    **_service_methods(etcdserverpb, "etcdserverpb", "Auth", "auth", _AUTH),
+    **_service_methods(v3electionpb, "v3electionpb", "Election", "election", _ELECTION),
+    **_service_methods(v3lockpb, "v3lockpb", "Lock", "lock", _LOCK),
 }

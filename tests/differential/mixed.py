@@ -11,7 +11,7 @@ from typing import Final
 import click
 
 from tests.differential.history import line_of
-from tests.differential.mixed_run import MixedRun, Report, lines_of, sent_of
+from tests.differential.mixed_run import MixedRun, Report, format_history, parse_history
 from tests.interop import forked, processes
 from tests.interop.clusters.cluster import Cluster
 
@@ -22,19 +22,21 @@ FLAGS: Final = ("--bcrypt-cost=4", "--unsafe-no-fsync")
 START_SECONDS: Final = 300.0
 
 
-def members_of(theirs: str, etcds: int, ours: int) -> dict[str, str]:
+def members_of(etcd_program: str, etcds: int, dualmodes: int) -> dict[str, str]:
     """Return the program of each member by name."""
-    members = {f"e{number}": theirs for number in range(1, etcds + 1)}
-    return members | {f"d{number}": "dualmode" for number in range(1, ours + 1)}
+    members = {f"e{number}": etcd_program for number in range(1, etcds + 1)}
+    return members | {f"d{number}": "dualmode" for number in range(1, dualmodes + 1)}
 
 
 @click.command()
 @click.option("--seed", default=1, show_default=True, help="Seed of the first cluster.")
 @click.option("--seconds", default=60.0, show_default=True, help="Total duration of the run.")
 @click.option("--seconds-each", default=300.0, show_default=True, help="Time spent on each cluster.")
-@click.option("--theirs", default="etcd", show_default=True, help="etcd, etcd-3.4, or the path of an etcd.")
+@click.option(
+    "--theirs", "etcd_program", default="etcd", show_default=True, help="etcd, etcd-3.4, or the path of an etcd."
+)
 @click.option("--etcds", default=1, show_default=True, help="Number of etcd members.")
-@click.option("--ours", default=2, show_default=True, help="Number of dualmode members.")
+@click.option("--ours", "dualmodes", default=2, show_default=True, help="Number of dualmode members.")
 @click.option("--odd", default=0.0, show_default=True, help="Probability in percent of each unusual encoding.")
 @click.option(
     "--replay", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Replay this history file."
@@ -44,9 +46,9 @@ def main(
     seed: int,
     seconds: float,
     seconds_each: float,
-    theirs: str,
+    etcd_program: str,
     etcds: int,
-    ours: int,
+    dualmodes: int,
     odd: float,
     replay: Path | None,
     history: Path,
@@ -56,19 +58,19 @@ def main(
     processes.READY_TIMEOUT_SECONDS = START_SECONDS
     end = time.monotonic() + seconds
     while time.monotonic() < end:
-        began = time.monotonic()
+        started_at = time.monotonic()
         with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory)) as cluster:
-            cluster.start_new(members_of(theirs, etcds, ours), FLAGS)
+            cluster.start_new(members_of(etcd_program, etcds, dualmodes), FLAGS)
             run = MixedRun(cluster, seed, odd)
             if replay is not None:
                 with replay.open() as lines:
-                    report = run.replay(sent_of(lines))
+                    report = run.replay(parse_history(lines))
             else:
-                until = min(end, began + seconds_each)
-                report = run.draw(lambda _, until=until: time.monotonic() >= until)
-        show(report, time.monotonic() - began)
-        if report.fault:
-            history.write_text("\n".join(lines_of(report)) + "\n")
+                until = min(end, started_at + seconds_each)
+                report = run.run_random(lambda _, until=until: time.monotonic() >= until)
+        show(report, time.monotonic() - started_at)
+        if report.difference:
+            history.write_text("\n".join(format_history(report)) + "\n")
             click.echo(f"\nto replay: python -m tests.differential.mixed --replay {history}")
             sys.exit(1)
         if replay is not None:
@@ -80,10 +82,10 @@ def show(report: Report, seconds: float) -> None:
     click.echo(
         f"seed {report.seed}: {len(report.history)} operations, {report.comparisons} comparisons, {seconds:.0f} s"
     )
-    for name, count in sorted(report.answers.items()):
+    for name, count in sorted(report.counts.items()):
         click.echo(f"{count:8d}  {name}")
-    if report.fault:
-        click.echo(f"\nDIFFERENCE: {report.fault}\n\nsince the last successful comparison:")
+    if report.difference:
+        click.echo(f"\nDIFFERENCE: {report.difference}\n\nsince the last successful comparison:")
         for name, operation in report.history[report.since :]:
             click.echo(f"  {name} {line_of(operation)[:300]}")
 

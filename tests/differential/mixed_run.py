@@ -23,10 +23,10 @@ from tests.differential.accounts import PASSWORDS, ROOT
 from tests.differential.compare import Outcome
 from tests.differential.history import line_of, operation_of
 from tests.differential.member_state import buckets, key_state, without_password
-from tests.differential.odd_bytes import OddBytes
+from tests.differential.odd_bytes import UnusualEncoder
 from tests.differential.operation import Operation
 from tests.differential.operations import Draw, World, flattened, without_etcd_panics
-from tests.differential.reset import ask, has_auth_status
+from tests.differential.reset import call_method, has_auth_status
 from tests.differential.services import SELF_ID
 from tests.differential.transport import GrpcTransport, Tokens
 from tests.interop.clusters.cluster import Cluster
@@ -46,32 +46,32 @@ class Report:
     """The result of a run. `since` is the length that `history` had when all members were last found equal."""
 
     seed: int
-    fault: str = ""
+    difference: str = ""
     comparisons: int = 0
     history: list[Sent] = field(default_factory=list)
     since: int = 0
-    answers: Counter[str] = field(default_factory=Counter)
+    counts: Counter[str] = field(default_factory=Counter)
 
 
-class DrawMixed:
+class MixedGenerator:
     """A generator of the operations of `Draw`, plus alarms that stay raised for a while."""
 
     def __init__(self, random: Random, world: World, members: list[int]) -> None:
-        self._random = random
-        self._draw = Draw(random, world)
+        self._rng = random
+        self._generator = Draw(random, world)
         self._members = members
         self._world = world
         self.alarm = 0
 
     def operations(self) -> list[Operation]:
-        draw = self._random.random()
+        roll = self._rng.random()
         root = ROOT if self._world.accounts.enabled else ""
-        if self.alarm and draw < 0.02:
+        if self.alarm and roll < 0.02:
             return [self._alarm(2, member, root) for member in self._members]
-        if not self.alarm and draw < 0.003:
-            self.alarm = self._random.choice((NOSPACE, NOSPACE, NOSPACE, CORRUPT))
-            return [self._alarm(1, self._random.choice(self._members), root)]
-        return self._draw.operations()
+        if not self.alarm and roll < 0.003:
+            self.alarm = self._rng.choice((NOSPACE, NOSPACE, NOSPACE, CORRUPT))
+            return [self._alarm(1, self._rng.choice(self._members), root)]
+        return self._generator.operations()
 
     def _alarm(self, action: int, member: int, user: str) -> Operation:
         request = etcdserverpb.AlarmRequest(action=action, memberID=member, alarm=self.alarm)
@@ -84,35 +84,33 @@ class MixedRun:
     def __init__(self, cluster: Cluster, seed: int, odd_percent: float = 0.0) -> None:
         """`odd_percent` is the probability of each unusual encoding of `odd_bytes.py`."""
         self._cluster = cluster
-        self._random = Random(seed)
-        odd = OddBytes(Random(seed), odd_percent).serialised if odd_percent else None
+        self._rng = Random(seed)
+        odd = UnusualEncoder(Random(seed), odd_percent).encode if odd_percent else None
         self.tokens = Tokens()
-        self._transports = {
-            name: GrpcTransport(member.target, serialised=odd) for name, member in cluster.members.items()
-        }
+        self._transports = {name: GrpcTransport(member.target, encode=odd) for name, member in cluster.members.items()}
         for transport in self._transports.values():
             transport.tokens = self.tokens  # a token is valid on every member
         self._ids = [member.id for member in cluster.members.values()]
-        self._is_etcd_alone = sum(member.program != "dualmode" for member in cluster.members.values()) == 1
+        self._has_one_etcd = sum(member.program != "dualmode" for member in cluster.members.values()) == 1
         self.world = World(attach_assigned_leases=True, with_member_changes=False, is_one_cluster=True)
-        self._draw = DrawMixed(self._random, self.world, self._ids)
+        self._generator = MixedGenerator(self._rng, self.world, self._ids)
         self.report = Report(seed)
-        self._unseen = 0
+        self._since_comparison = 0
         self._is_3_4 = not all(has_auth_status(it.client) for it in self._transports.values())
-        versions = [ask(it.client, "Status").version for it in self._transports.values()]
+        versions = [call_method(it.client, "Status").version for it in self._transports.values()]
         self._is_before_3_5_16 = any(is_before(version, 3, 5, 16) for version in versions)
 
     def close(self) -> None:
         for transport in self._transports.values():
             transport.close()
 
-    def draw(self, is_over: Callable[[Report], bool]) -> Report:
+    def run_random(self, is_over: Callable[[Report], bool]) -> Report:
         """Send random operations until `is_over` returns True or the members differ."""
-        while not is_over(self.report) and not self.report.fault:
-            operations = [one for one in self._draw.operations() if self._may_be_sent(one)]
-            if len(operations) == 1 and self._random.random() < 0.2:
-                for _ in range(self._random.randrange(MAX_CONCURRENT)):
-                    more = self._draw.operations()
+        while not is_over(self.report) and not self.report.difference:
+            operations = [one for one in self._generator.operations() if self._may_be_sent(one)]
+            if len(operations) == 1 and self._rng.random() < 0.2:
+                for _ in range(self._rng.randrange(MAX_CONCURRENT)):
+                    more = self._generator.operations()
                     operations += [one for one in more if len(more) == 1 and self._may_be_sent(one)]
                 self.send([(self._member_for(one), one) for one in operations])
             else:
@@ -125,13 +123,13 @@ class MixedRun:
         for one in sent:
             self.send([one])
             self.compare_members()
-            if self.report.fault:
+            if self.report.difference:
                 break
         return self.finish()
 
     def finish(self) -> Report:
-        if not self.report.fault:
-            self.compare_members(whole=True)
+        if not self.report.difference:
+            self.compare_members(with_buckets=True)
         self.close()
         return self.report
 
@@ -142,9 +140,9 @@ class MixedRun:
         names = [
             name
             for name, member in self._cluster.members.items()
-            if member.program == "dualmode" or may_go_to_etcd(operation, self._is_etcd_alone)
+            if member.program == "dualmode" or may_go_to_etcd(operation, self._has_one_etcd)
         ]
-        return self._random.choice(names)
+        return self._rng.choice(names)
 
     def send(self, sent: list[Sent]) -> None:
         self.report.history += sent
@@ -155,30 +153,30 @@ class MixedRun:
             pending.append((operation, self._transports[name].begin(self._with_ids(operation))))
         for operation, outcome_of in pending:
             self._learn(operation, outcome_of())
-        self._unseen += len(sent)
-        if self._unseen >= OPERATIONS_BETWEEN_COMPARISONS:
-            self.compare_members(whole=self.report.comparisons % COMPARISONS_BETWEEN_SNAPSHOTS == 0)
+        self._since_comparison += len(sent)
+        if self._since_comparison >= OPERATIONS_BETWEEN_COMPARISONS:
+            self.compare_members(with_buckets=self.report.comparisons % COMPARISONS_BETWEEN_SNAPSHOTS == 0)
 
     def _with_ids(self, operation: Operation) -> Operation:
         if operation.method != "MoveLeader" or operation.request.targetID != SELF_ID:
             return operation
-        return replace(operation, request=etcdserverpb.MoveLeaderRequest(targetID=self._random.choice(self._ids)))
+        return replace(operation, request=etcdserverpb.MoveLeaderRequest(targetID=self._rng.choice(self._ids)))
 
     def _learn(self, operation: Operation, outcome: Outcome) -> None:
-        world, request, answer = self.world, operation.request, outcome.response
-        self.report.answers[operation.method + (f": {outcome.text}" if answer is None else "")] += 1
+        world, request, response = self.world, operation.request, outcome.response
+        self.report.counts[operation.method + (f": {outcome.text}" if response is None else "")] += 1
         if operation.method == "Campaign":
-            world.has_leader = answer is not None
-        if answer is None:
+            world.has_leader = response is not None
+        if response is None:
             return
         world.accounts.learn(operation)
         if operation.method in ("Put", "DeleteRange", "Txn", "Range", "LeaseRevoke", "Campaign"):
-            world.revision = max(world.revision, answer.header.revision)
+            world.revision = max(world.revision, response.header.revision)
         match operation.method:
             case "Compact":
                 world.compacted = max(world.compacted, request.revision)
             case "LeaseGrant" if request.ID == 0:
-                world.assigned_leases.append(answer.ID)
+                world.assigned_leases.append(response.ID)
             case "LeaseGrant":
                 world.leases.add(request.ID)
             case "LeaseRevoke":
@@ -186,37 +184,40 @@ class MixedRun:
                 if request.ID in world.assigned_leases:
                     world.assigned_leases.remove(request.ID)
             case "Alarm" if request.action == 2:
-                self._draw.alarm = 0
+                self._generator.alarm = 0
 
     # --- Comparing the members ----------------------------------------------------------------------------------
 
-    def compare_members(self, whole: bool = False) -> None:
-        """Wait until all members have the same state, and report a difference that outlasts `SETTLE_SECONDS`."""
-        self._unseen = 0
+    def compare_members(self, with_buckets: bool = False) -> None:
+        """Wait until all members have the same state, and report a difference that outlasts `SETTLE_SECONDS`.
+
+        Keys are always compared; `with_buckets` adds leases, alarms, users and roles.
+        """
+        self._since_comparison = 0
         deadline = time.monotonic() + SETTLE_SECONDS
         while True:
             for name, member in self._cluster.members.items():
                 if not member.running.is_alive:
-                    self.report.fault = f"{name} has exited\n{member.running.describe()}"
+                    self.report.difference = f"{name} has exited\n{member.running.describe()}"
                     return
-            difference = self._difference(whole)
+            difference = self._difference(with_buckets)
             if not difference:
                 self.report.comparisons += 1
                 self.report.since = len(self.report.history)
                 return
             if time.monotonic() > deadline:
-                self.report.fault = difference
+                self.report.difference = difference
                 return
             time.sleep(0.05)
 
-    def _difference(self, whole: bool) -> str:
+    def _difference(self, with_buckets: bool) -> str:
         """Describe how the members differ, or return an empty string if they do not."""
         try:
             token = self._root_token()
             keys = {name: key_state(it.client, token) for name, it in self._transports.items()}
             if len(set(keys.values())) > 1:
                 return f"keys: {keys}"
-            if not whole:
+            if not with_buckets:
                 return ""
             found = {name: buckets(it.client, token) for name, it in self._transports.items()}
             if self._is_3_4:
@@ -232,13 +233,13 @@ class MixedRun:
         return ""
 
     def _root_token(self) -> str:
-        ours = next(name for name, member in self._cluster.members.items() if member.program == "dualmode")
-        client = self._transports[ours].client  # dualmode serves AuthStatus without a token
-        if not ask(client, "AuthStatus").enabled:
+        name_of_dualmode = next(name for name, member in self._cluster.members.items() if member.program == "dualmode")
+        client = self._transports[name_of_dualmode].client  # dualmode serves AuthStatus without a token
+        if not call_method(client, "AuthStatus").enabled:
             return ""
         for password in (self.world.accounts.passwords.get(ROOT, ""), *PASSWORDS):
             try:
-                return str(ask(client, "Authenticate", name=ROOT, password=password).token)
+                return str(call_method(client, "Authenticate", name=ROOT, password=password).token)
             except grpc.RpcError as error:
                 last = error
         raise last
@@ -260,31 +261,31 @@ def may_put_again(operation: Operation) -> bool:
     return "request_put" in kinds and b"\0" in ends
 
 
-def may_go_to_etcd(operation: Operation, is_alone: bool) -> bool:
+def may_go_to_etcd(operation: Operation, has_one_etcd: bool) -> bool:
     """Return whether an etcd member can accept this request from a client without a crash or a divergence.
 
-    `is_alone` means that the cluster has only one etcd member. Before 3.7, only the member that received a transaction
-    checks whether its ranges can be read.
+    `has_one_etcd` means that the cluster has only one etcd member. Before 3.7, only the member that received a
+    transaction checks whether its ranges can be read.
     """
     request = operation.request
     if operation.method == "RoleGrantPermission":
         return bool(request.HasField("perm"))  # etcd 3.4 crashes without one
     if operation.method != "Txn":
         return True
-    if not is_alone and may_fail(parse_transaction(request), operation.user not in ("", ROOT)):
+    if not has_one_etcd and may_fail(parse_transaction(request), operation.user not in ("", ROOT)):
         return False
     kept = type(request)()
     kept.CopyFrom(request)
     return bool(without_etcd_panics(kept) == request)
 
 
-def lines_of(report: Report) -> Iterator[str]:
+def format_history(report: Report) -> Iterator[str]:
     yield f"# seed {report.seed}"
     for name, operation in report.history:
         yield f"{name} {line_of(operation)}"
 
 
-def sent_of(lines: Iterator[str]) -> Iterator[Sent]:
+def parse_history(lines: Iterator[str]) -> Iterator[Sent]:
     for line in lines:
         if line.strip() and not line.startswith("#"):
             name, _, rest = line.partition(" ")

@@ -16,17 +16,17 @@ _UINT64: Final = (1 << 64) - 1
 _LONGEST_LENGTH: Final = 5
 
 
-class OddBytes:
+class UnusualEncoder:
     """A random encoder that applies each variation with a probability of `percent`."""
 
     def __init__(self, random: Random, percent: float) -> None:
-        self._random = random
+        self._rng = random
         self._percent = percent
 
     def _chance(self) -> bool:
-        return self._random.random() * 100 < self._percent
+        return self._rng.random() * 100 < self._percent
 
-    def serialised(self, message: Any) -> bytes:
+    def encode(self, message: Any) -> bytes:
         """Encode a message and its nested messages."""
         present = {field.number for field, _ in message.ListFields()}
         #: The encoded parts of each field or oneof, whose order must be preserved.
@@ -53,7 +53,7 @@ class OddBytes:
             return b"".join(part for row in rows for part in row)
         parts = []
         while rows:
-            row = self._random.choice(rows)
+            row = self._rng.choice(rows)
             parts.append(row.pop(0))
             if not row:
                 rows.remove(row)
@@ -62,7 +62,7 @@ class OddBytes:
     def _other_choices(self, field: Any) -> list[bytes]:
         if not self._chance():
             return []
-        other = self._random.choice(field.containing_oneof.fields)
+        other = self._rng.choice(field.containing_oneof.fields)
         return [self._decoy(other)] if other.message_type is None or other.number != field.number else []
 
     def _decoy(self, field: Any) -> bytes:
@@ -74,7 +74,7 @@ class OddBytes:
 
     def _field(self, field: Any, value: Any) -> bytes:
         if field.message_type is not None:
-            content = self.serialised(value)
+            content = self.encode(value)
         elif field.type == field.TYPE_BYTES:
             content = value
         elif field.type == field.TYPE_STRING:
@@ -85,9 +85,9 @@ class OddBytes:
 
     def _number(self, field: Any, value: int) -> bytes:
         if field.type == field.TYPE_BOOL and value and self._chance():
-            value = self._random.choice((2, 128, 1 << 32, 1 << 63))
+            value = self._rng.choice((2, 128, 1 << 32, 1 << 63))
         elif field.type == field.TYPE_ENUM and self._chance():
-            value = value & 0xFFFF_FFFF | self._random.choice((0, 0, 1 << 32))
+            value = value & 0xFFFF_FFFF | self._rng.choice((0, 0, 1 << 32))
         return self._varint(value & _UINT64)
 
     def _tag(self, number: int, kind: int) -> bytes:
@@ -100,14 +100,14 @@ class OddBytes:
             number >>= 7
         data.append(number)
         if len(data) < longest and self._chance():
-            more = self._random.randint(1, longest - len(data))
+            more = self._rng.randint(1, longest - len(data))
             data[-1] |= 0x80
             data += b"\x80" * (more - 1) + b"\0"
         return bytes(data)
 
     def _unknown(self) -> bytes:
-        number = self._random.choice(_UNKNOWN_NUMBERS)
-        kind = self._random.choice((_VARINT, _FIXED64, _WITH_LENGTH, _GROUP, _FIXED32))
+        number = self._rng.choice(_UNKNOWN_NUMBERS)
+        kind = self._rng.choice((_VARINT, _FIXED64, _WITH_LENGTH, _GROUP, _FIXED32))
         content = {
             _VARINT: b"\x01",
             _FIXED64: b"\xff" * 8,

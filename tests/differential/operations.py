@@ -13,9 +13,9 @@ from random import Random
 from typing import Any, Final
 
 from dualmode.api import etcdserverpb
-from tests.differential.accounts import ROOT, USERS, Accounts, DrawAccounts
+from tests.differential.accounts import ROOT, USERS, Accounts, AuthGenerator
 from tests.differential.operation import Operation
-from tests.differential.services import DrawServices
+from tests.differential.services import ServiceGenerator
 
 MAX_INT64: Final = 2**63 - 1
 MIN_INT64: Final = -(2**63)
@@ -52,7 +52,7 @@ class World:
     #: Server-assigned lease IDs differ, and so do the hashes of keys that use them. A run tests only one of the two.
     attach_assigned_leases: bool = False
     with_hash_kv: bool = True  # JSON has HashKV only since etcd 3.5.10
-    are_watches_apart: bool = False  # each watch has its own stream, as with JSON
+    has_stream_per_watch: bool = False  # each watch has its own stream, as with JSON
     is_basic: bool = False  # one server is older than 3.5, so only keys, leases and watches are compared
     with_member_changes: bool = True  # both servers implement membership changes
     #: Whether this is one mixed cluster, which also gets the requests that releases handle differently.
@@ -65,7 +65,7 @@ class Draw:
     """A generator of operations. The same seed and the same responses produce the same sequence."""
 
     def __init__(self, random: Random, world: World) -> None:
-        self.random = random
+        self.rng = random
         self.world = world
         self._polled: list[Any] = []
         self._kinds: tuple[tuple[int, Callable[[], list[Operation]]], ...] = (
@@ -83,8 +83,8 @@ class Draw:
             (4, self.lease_edge),
             (4, self.hash_kv),
         )
-        self._accounts = DrawAccounts(random, world.accounts)
-        self._services = DrawServices(random, LEASE_IDS, world.with_member_changes)
+        self._accounts = AuthGenerator(random, world.accounts)
+        self._services = ServiceGenerator(random, LEASE_IDS, world.with_member_changes)
         #: Generators that choose their own user.
         self._named_kinds: tuple[tuple[int, Callable[[], list[Operation]]], ...] = (
             (957, self.as_callers),
@@ -102,21 +102,19 @@ class Draw:
         if accounts.enabled and ROOT not in accounts.tokens:
             return [self._accounts.log_in(ROOT)]
         if accounts.enabled and self.chance(1):
-            return [self._accounts.log_in(self.random.choice(USERS))]
-        (kind,) = self.random.choices(
-            [kind for _, kind in self._named_kinds], [weight for weight, _ in self._named_kinds]
-        )
+            return [self._accounts.log_in(self.rng.choice(USERS))]
+        (kind,) = self.rng.choices([kind for _, kind in self._named_kinds], [weight for weight, _ in self._named_kinds])
         return kind()
 
     def as_callers(self) -> list[Operation]:
-        (kind,) = self.random.choices([kind for _, kind in self._kinds], [weight for weight, _ in self._kinds])
+        (kind,) = self.rng.choices([kind for _, kind in self._kinds], [weight for weight, _ in self._kinds])
         caller = self._accounts.caller()
-        return [self._as(caller, operation) for operation in kind()]
+        return [self._with_caller(caller, operation) for operation in kind()]
 
     def _root(self) -> str:
         return ROOT if self.world.accounts.enabled else ""
 
-    def _as(self, caller: str, operation: Operation) -> Operation:
+    def _with_caller(self, caller: str, operation: Operation) -> Operation:
         """Return the operation as `caller`, or as root if etcd releases authorize it differently (see `known.py`)."""
         request = operation.request
         if self.world.accounts.enabled and caller != ROOT and not self.world.is_one_cluster:
@@ -153,18 +151,18 @@ class Draw:
     # --- Fields ----------------------------------------------------------------------------------------------
 
     def chance(self, percent: float) -> bool:
-        return self.random.random() * 100 < percent
+        return self.rng.random() * 100 < percent
 
     def key(self) -> bytes:
-        return b"" if self.chance(1) else self.random.choice(KEYS)
+        return b"" if self.chance(1) else self.rng.choice(KEYS)
 
     def value(self) -> bytes:
-        return self.random.choice(VALUES)
+        return self.rng.choice(VALUES)
 
     def interval(self) -> tuple[bytes, bytes]:
         """Return a key and a range end in any of etcd's forms, including reversed ranges."""
         key = self.key()
-        form = self.random.randrange(10)
+        form = self.rng.randrange(10)
         if form < 4:
             return key, b""
         if form < 6:
@@ -173,7 +171,7 @@ class Draw:
             return key, b"\x00"
         if form == 7:
             return b"\x00", b"\x00"
-        return key, self.random.choice((*KEYS, b"\x00", key))
+        return key, self.rng.choice((*KEYS, b"\x00", key))
 
     def revision(self) -> int:
         """Return a revision to read at: usually the latest, often an old one, and sometimes an invalid one."""
@@ -182,19 +180,19 @@ class Draw:
         now, compacted = self.world.revision, self.world.compacted
         edges = (-1, 1, now, now - 1, now + 1, now + 1000, compacted - 1, compacted, compacted + 1)
         if self.chance(50):
-            return self.random.choice((*edges, MAX_INT64, MIN_INT64))
-        return self.random.randint(max(1, now - 200), now)
+            return self.rng.choice((*edges, MAX_INT64, MIN_INT64))
+        return self.rng.randint(max(1, now - 200), now)
 
     def bound(self) -> int:
         """Return a value for a minimum or maximum revision filter, usually 0 for no filter."""
         if self.chance(88):
             return 0
-        return self.random.choice((-1, 1, self.random.randint(1, self.world.revision + 1), MAX_INT64))
+        return self.rng.choice((-1, 1, self.rng.randint(1, self.world.revision + 1), MAX_INT64))
 
     def lease_id(self) -> int:
         if self.world.assigned_leases and self.world.attach_assigned_leases and self.chance(30):
-            return self.random.choice(self.world.assigned_leases)
-        return 0 if self.chance(3) else self.random.choice(LEASE_IDS)
+            return self.rng.choice(self.world.assigned_leases)
+        return 0 if self.chance(3) else self.rng.choice(LEASE_IDS)
 
     # --- KV --------------------------------------------------------------------------------------------------
 
@@ -202,13 +200,13 @@ class Draw:
         key, range_end = self.interval()
         request = etcdserverpb.RangeRequest(key=key, range_end=range_end, revision=self.revision())
         if self.chance(40):
-            request.limit = self.random.choice((1, 2, 3, 5, 10, 1000, -1, MAX_INT64, MIN_INT64))
+            request.limit = self.rng.choice((1, 2, 3, 5, 10, 1000, -1, MAX_INT64, MIN_INT64))
         if self.chance(40):
-            request.sort_order = self.random.randrange(3)
-            request.sort_target = self.random.randrange(5)
+            request.sort_order = self.rng.randrange(3)
+            request.sort_target = self.rng.randrange(5)
         if any_enum and self.chance(0.5):
-            request.sort_order = self.random.choice((3, -1))
-            request.sort_target = self.random.choice((0, 5, -1))
+            request.sort_order = self.rng.choice((3, -1))
+            request.sort_target = self.rng.choice((0, 5, -1))
         request.serializable = self.chance(20)
         request.keys_only = self.chance(15)
         request.count_only = self.chance(10)
@@ -220,7 +218,7 @@ class Draw:
         """Return one of a few ranges that are read repeatedly between writes, as by a polling client."""
         if len(self._polled) < POLLED_RANGES or self.chance(2):
             self._polled = [*self._polled[1 - POLLED_RANGES :], self.range()]
-        return [Operation("Range", self.random.choice(self._polled))] * self.random.randint(1, 3)
+        return [Operation("Range", self.rng.choice(self._polled))] * self.rng.randint(1, 3)
 
     def put(self) -> Any:
         request = etcdserverpb.PutRequest(key=self.key(), prev_kv=self.chance(30))
@@ -240,18 +238,18 @@ class Draw:
 
     def compare(self) -> Any:
         key, range_end = self.interval()
-        compare = etcdserverpb.Compare(key=key, result=self.random.randrange(4), target=self.random.randrange(5))
+        compare = etcdserverpb.Compare(key=key, result=self.rng.randrange(4), target=self.rng.randrange(5))
         if self.chance(30):
             compare.range_end = range_end
         if self.chance(1):
-            compare.result = self.random.choice((4, -1))
+            compare.result = self.rng.choice((4, -1))
         if self.chance(1):
-            compare.target = self.random.choice((5, -1))
-        target = compare.target if self.chance(95) else self.random.randrange(6)  # sometimes a mismatched value or none
-        revision = self.random.choice((0, 1, self.world.revision, self.random.randint(0, self.world.revision), -1))
+            compare.target = self.rng.choice((5, -1))
+        target = compare.target if self.chance(95) else self.rng.randrange(6)  # sometimes a mismatched value or none
+        revision = self.rng.choice((0, 1, self.world.revision, self.rng.randint(0, self.world.revision), -1))
         match target:
             case 0:
-                compare.version = self.random.choice((0, 1, 2, 3, -1, MAX_INT64))
+                compare.version = self.rng.choice((0, 1, 2, 3, -1, MAX_INT64))
             case 1:
                 compare.create_revision = revision
             case 2:
@@ -269,18 +267,18 @@ class Draw:
     def txn(self, depth: int = 0) -> Any:
         request = etcdserverpb.TxnRequest()
         if depth == 0 and self.chance(0.5):
-            return self.crowded_txn()
-        request.compare.extend(self.compare() for _ in range(self.random.choice((0, 1, 1, 2, 3))))
+            return self.oversized_txn()
+        request.compare.extend(self.compare() for _ in range(self.rng.choice((0, 1, 1, 2, 3))))
         for branch in (request.success, request.failure):
             put_keys: set[bytes] = set()
-            for _ in range(self.random.choice((0, 1, 1, 2, 3, 5))):
+            for _ in range(self.rng.choice((0, 1, 1, 2, 3, 5))):
                 branch.append(self.request_op(depth, put_keys))
         return request
 
     def request_op(self, depth: int, put_keys: set[bytes]) -> Any:
         """Return one operation of a branch. It usually avoids `put_keys`, because a duplicate put fails the Txn."""
         operation = etcdserverpb.RequestOp()
-        kind = self.random.randrange(100)
+        kind = self.rng.randrange(100)
         if kind < 1:
             return operation  # an empty operation
         if kind < 40:
@@ -297,31 +295,31 @@ class Draw:
             delete = self.delete_range()
             if self.chance(70):
                 delete.range_end = b""
-                delete.key = self.random.choice([key for key in KEYS if key not in put_keys])
+                delete.key = self.rng.choice([key for key in KEYS if key not in put_keys])
             operation.request_delete_range.CopyFrom(delete)
         else:
             operation.request_txn.CopyFrom(self.txn(depth + 1))
         return operation
 
-    def crowded_txn(self) -> Any:
+    def oversized_txn(self) -> Any:
         """Return a transaction near the limit of 128 operations, possibly reached through a nested one."""
         request = etcdserverpb.TxnRequest()
-        branch = self.random.choice((request.success, request.failure))
-        for number in range(self.random.choice((127, 128, 129))):
+        branch = self.rng.choice((request.success, request.failure))
+        for number in range(self.rng.choice((127, 128, 129))):
             branch.add().request_range.key = b"n/%02d" % (number % 12)
         if self.chance(50):
             del branch[60:]
             nested = branch.add().request_txn
-            for number in range(self.random.choice((66, 67, 68, 69))):
+            for number in range(self.rng.choice((66, 67, 68, 69))):
                 nested.success.add().request_range.key = b"n/%02d" % (number % 12)
         if self.chance(30):
-            request.compare.extend(self.compare() for _ in range(self.random.choice((128, 129))))
+            request.compare.extend(self.compare() for _ in range(self.rng.choice((128, 129))))
         return request
 
     def compaction(self) -> Any:
         now, compacted = self.world.revision, self.world.compacted
         edges = (0, -1, MIN_INT64, MAX_INT64, compacted, compacted - 1, compacted + 1, now, now + 1)
-        revision = self.random.choice(edges) if self.chance(40) else self.random.randint(max(1, now - 300), now)
+        revision = self.rng.choice(edges) if self.chance(40) else self.rng.randint(max(1, now - 300), now)
         return etcdserverpb.CompactionRequest(revision=revision, physical=self.chance(50))
 
     def hash_kv(self) -> list[Operation]:
@@ -333,27 +331,27 @@ class Draw:
     # --- Leases ----------------------------------------------------------------------------------------------
 
     def lease_grant(self) -> list[Operation]:
-        lease_id = 0 if self.chance(30) else self.random.choice(LEASE_IDS)
-        ttl = LONG_TTL_SECONDS + self.random.randrange(1000)
+        lease_id = 0 if self.chance(30) else self.rng.choice(LEASE_IDS)
+        ttl = LONG_TTL_SECONDS + self.rng.randrange(1000)
         return [Operation("LeaseGrant", etcdserverpb.LeaseGrantRequest(ID=lease_id, TTL=ttl))]
 
     def lease_revoke(self) -> list[Operation]:
         lease_id = self.lease_id()
         if self.world.assigned_leases and self.chance(30):
-            lease_id = self.random.choice(self.world.assigned_leases)
+            lease_id = self.rng.choice(self.world.assigned_leases)
         return [Operation("LeaseRevoke", etcdserverpb.LeaseRevokeRequest(ID=lease_id))]
 
     def lease_time_to_live(self) -> list[Operation]:
         lease_id = self.lease_id()
         if self.world.assigned_leases and self.chance(30):
-            lease_id = self.random.choice(self.world.assigned_leases)
+            lease_id = self.rng.choice(self.world.assigned_leases)
         request = etcdserverpb.LeaseTimeToLiveRequest(ID=lease_id, keys=self.chance(70))
         return [Operation("LeaseTimeToLive", request)]
 
     def lease_edge(self) -> list[Operation]:
         """Grant a lease with an edge-case TTL, query it, and revoke it before it can expire."""
-        lease_id = 5_000 + self.random.randrange(1000)
-        ttl = self.random.choice(EDGE_TTL_SECONDS)
+        lease_id = 5_000 + self.rng.randrange(1000)
+        ttl = self.rng.choice(EDGE_TTL_SECONDS)
         return [
             Operation("LeaseGrant", etcdserverpb.LeaseGrantRequest(ID=lease_id, TTL=ttl)),
             Operation("LeaseGrant", etcdserverpb.LeaseGrantRequest(ID=lease_id, TTL=LONG_TTL_SECONDS)),
@@ -373,44 +371,46 @@ class Draw:
             range_end = b""
         stream = self._stream_of(caller)
         watch_id = self.world.next_watch_id
-        taken = [(its_stream, its_id) for its_stream, its_id in self.world.watches if its_stream == stream]
+        taken = [
+            (watch_stream, existing_id) for watch_stream, existing_id in self.world.watches if watch_stream == stream
+        ]
         may_fail = self.world.accounts.enabled and caller != ROOT
-        if taken and self.chance(30) and not self.world.are_watches_apart and not may_fail:
-            stream, watch_id = self.random.choice(taken)
+        if taken and self.chance(30) and not self.world.has_stream_per_watch and not may_fail:
+            stream, watch_id = self.rng.choice(taken)
         request = etcdserverpb.WatchCreateRequest(key=key, range_end=range_end, watch_id=watch_id)
         now, compacted = self.world.revision, self.world.compacted
         if self.chance(50):
             starts = (now, now + 1, now + 5, now + 200, max(1, compacted - 1), compacted + 1, max(1, now - 300))
-            request.start_revision = self.random.choice(starts)
+            request.start_revision = self.rng.choice(starts)
             if request.start_revision == compacted:
                 request.start_revision += 1
         request.prev_kv = self.chance(50)
         request.fragment = self.chance(20)
         request.progress_notify = self.chance(20)
         if self.chance(25):
-            request.filters.extend(self.random.choice(((0,), (1,), (0, 1), (1, 1))))
+            request.filters.extend(self.rng.choice(((0,), (1,), (0, 1), (1, 1))))
         return [Operation("WatchCreate", request, stream, caller)]
 
     def _stream_of(self, caller: str) -> int:
         """Pick a watch stream for `caller`. A stream keeps its token, so each user and login has separate streams."""
         logins = self.world.accounts.logins.get(caller, 0)
         number = (*USERS, "").index(caller) + logins * (len(USERS) + 1)
-        return number * MAX_WATCH_STREAMS + self.random.randrange(MAX_WATCH_STREAMS)
+        return number * MAX_WATCH_STREAMS + self.rng.randrange(MAX_WATCH_STREAMS)
 
     def watch_progress(self) -> list[Operation]:
         """Request progress on a stream that has watches, none at a future revision, for which etcd 3.6 would wait."""
         alive = [(stream, start) for (stream, _), start in self.world.watches.items() if start >= 0]
         waiting = {stream for stream, start in alive if start > self.world.revision}
         streams = sorted({stream for stream, _ in alive} - waiting)
-        if not streams or self.world.are_watches_apart:
+        if not streams or self.world.has_stream_per_watch:
             return []
-        stream = self.random.choice(streams)
+        stream = self.rng.choice(streams)
         return [Operation("WatchProgress", etcdserverpb.WatchProgressRequest(), stream)]
 
     def watch_cancel(self) -> list[Operation]:
         if not self.world.watches:
             return []
-        stream, watch_id = self.random.choice(list(self.world.watches))
+        stream, watch_id = self.rng.choice(list(self.world.watches))
         return [Operation("WatchCancel", etcdserverpb.WatchCancelRequest(watch_id=watch_id), stream)]
 
 

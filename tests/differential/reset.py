@@ -13,16 +13,16 @@ from tests.differential.methods import METHODS
 from tests.interop import grpc_client
 from tests.interop.grpc_client import Client
 
-_LEVEL_ROLE: Final = "level"
+_ALIGNMENT_ROLE: Final = "level"
 
 
-def ask(client: Client, method: str, token: str = "", /, **fields: Any) -> Any:
+def call_method(client: Client, method: str, token: str = "", /, **fields: Any) -> Any:
     """Make a unary call to any service and return the response. Raises `grpc.RpcError`."""
-    it = METHODS[method]
+    rpc = METHODS[method]
     call = client.channel.unary_unary(
-        it.grpc_path, request_serializer=it.request.SerializeToString, response_deserializer=it.response.FromString
+        rpc.grpc_path, request_serializer=rpc.request.SerializeToString, response_deserializer=rpc.response.FromString
     )
-    return call(it.request(**fields), timeout=20, metadata=(("token", token),) if token else ())
+    return call(rpc.request(**fields), timeout=20, metadata=(("token", token),) if token else ())
 
 
 def reset_servers(*clients: Client) -> int:
@@ -33,15 +33,15 @@ def reset_servers(*clients: Client) -> int:
     if newer != list(clients):
         return grpc_client.reset_servers(*clients)
     for client in clients:
-        for alarm in ask(client, "Alarm").alarms:
-            ask(client, "Alarm", action=2, memberID=alarm.memberID, alarm=alarm.alarm)
-        for member in ask(client, "MemberList").members:
+        for alarm in call_method(client, "Alarm").alarms:
+            call_method(client, "Alarm", action=2, memberID=alarm.memberID, alarm=alarm.alarm)
+        for member in call_method(client, "MemberList").members:
             if member.isLearner:
-                ask(client, "MemberRemove", ID=member.ID)
-        for user in ask(client, "UserList").users:
-            ask(client, "UserDelete", name=user)
-        for role in ask(client, "RoleList").roles:
-            ask(client, "RoleDelete", role=role)
+                call_method(client, "MemberRemove", ID=member.ID)
+        for user in call_method(client, "UserList").users:
+            call_method(client, "UserDelete", name=user)
+        for role in call_method(client, "RoleList").roles:
+            call_method(client, "RoleDelete", role=role)
     align_auth_revisions(*clients)
     return grpc_client.reset_servers(*clients)
 
@@ -49,7 +49,7 @@ def reset_servers(*clients: Client) -> int:
 def has_auth_status(client: Client) -> bool:
     """Return whether the server is newer than etcd 3.4."""
     try:
-        ask(client, "AuthStatus")
+        call_method(client, "AuthStatus")
     except grpc.RpcError as error:
         return bool(error.code() is not grpc.StatusCode.UNIMPLEMENTED)
     return True
@@ -58,34 +58,34 @@ def has_auth_status(client: Client) -> bool:
 def disable_auth(client: Client) -> None:
     """Disable authentication if an earlier run left it enabled, trying each password that root may have."""
     with contextlib.suppress(grpc.RpcError):
-        ask(client, "AuthDisable")
+        call_method(client, "AuthDisable")
         return
     for password in PASSWORDS:
         with contextlib.suppress(grpc.RpcError):
-            ask(client, "AuthDisable", ask(client, "Authenticate", name=ROOT, password=password).token)
+            call_method(client, "AuthDisable", call_method(client, "Authenticate", name=ROOT, password=password).token)
             return
     raise AssertionError("authentication is enabled and root has none of the known passwords")
 
 
 def align_auth_revisions(*clients: Client) -> None:
     """Change a role on the servers whose auth revision lags, until all revisions are equal."""
-    revisions = [ask(client, "AuthStatus").authRevision for client in clients]
+    revisions = [call_method(client, "AuthStatus").authRevision for client in clients]
     goal = max(revisions) + 2
     for client, revision in zip(clients, revisions, strict=True):
-        ask(client, "RoleAdd", name=_LEVEL_ROLE)
+        call_method(client, "RoleAdd", name=_ALIGNMENT_ROLE)
         for _ in range(goal - revision - 2):
-            ask(client, "RoleGrantPermission", name=_LEVEL_ROLE, perm=authpb.Permission(key=b"a"))
-        ask(client, "RoleDelete", role=_LEVEL_ROLE)
+            call_method(client, "RoleGrantPermission", name=_ALIGNMENT_ROLE, perm=authpb.Permission(key=b"a"))
+        call_method(client, "RoleDelete", role=_ALIGNMENT_ROLE)
 
 
 def can_change_members(client: Client) -> bool:
     """Return whether the server implements membership changes."""
     try:
-        ask(client, "MemberPromote", ID=1)
+        call_method(client, "MemberPromote", ID=1)
     except grpc.RpcError as error:
         return bool(error.code() is not grpc.StatusCode.UNIMPLEMENTED)
     raise AssertionError("the promotion of a nonexistent member succeeded")
 
 
 def member_ids(*clients: Client) -> list[int]:
-    return [ask(client, "Status").header.member_id for client in clients]
+    return [call_method(client, "Status").header.member_id for client in clients]

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Any, Final
 
-from tests.differential.compare import Comparison, Outcome, differences, shown
+from tests.differential.compare import Comparison, Outcome, abbreviate, differences
 from tests.differential.history import line_of
 from tests.differential.known import explanation
 from tests.differential.operation import Operation
@@ -30,11 +30,11 @@ class Difference:
 
     index: int
     operation: Operation
-    faults: list[str]
+    mismatches: list[str]
 
     def __str__(self) -> str:
         return f"operation {self.index}: {line_of(self.operation)[:500]}\n" + "\n".join(
-            f"  {it}" for it in self.faults[:20]
+            f"  {it}" for it in self.mismatches[:20]
         )
 
 
@@ -45,7 +45,7 @@ class Report:
     seed: int | None
     difference: Difference | None = None
     history: list[Operation] = field(default_factory=list)
-    answers: Counter[str] = field(default_factory=Counter)  # counts by method and error message
+    counts: Counter[str] = field(default_factory=Counter)  # counts by method and error message
     known: Counter[str] = field(default_factory=Counter)
     events: int = 0
 
@@ -70,17 +70,17 @@ class Run:
             compacted=revision,
             attach_assigned_leases=seed is not None and seed % 2 == 0,
             with_hash_kv=a.with_hash_kv and b.with_hash_kv,
-            are_watches_apart=a.are_watches_apart,
+            has_stream_per_watch=a.has_stream_per_watch,
             is_basic=not all(has_auth_status(it.client) for it in (a, b)),
             with_member_changes=all(can_change_members(it.client) for it in (a, b)),
         )
         self.report = Report(seed)
 
-    def draw(self, count: int) -> Report:
+    def run_random(self, count: int) -> Report:
         """Run `count` operations generated from the seed."""
-        draw = Draw(Random(self.report.seed), self.world)
+        generator = Draw(Random(self.report.seed), self.world)
         while len(self.report.history) < count and self.report.difference is None:
-            for operation in draw.operations():
+            for operation in generator.operations():
                 if self.report.difference is None:
                     self.step(operation)
         return self.finish()
@@ -111,30 +111,30 @@ class Run:
             if operation.method == "Compact":
                 # A server reads an event's previous value when it sends the event, and a compaction could delete it.
                 self._wait_for_events()
-            a, b = self._ask(operation)
+            a, b = self._send_to_both(operation)
             if operation.method == "HashKV" and _hash(a) != _hash(b):
                 # etcd 3.5.1 hashes records that a running compaction has not deleted yet, so wait for it to finish.
-                wait_until(lambda: _hash_pair_agrees(self._ask(operation)), WATCH_SETTLE_SECONDS)
-                a, b = self._ask(operation)
-        self.report.answers[operation.method + (f": {a.text}" if a.response is None else "")] += 1
-        self._note_learner(operation, a, b)
-        faults = differences(operation, a, b, {**self._lease_ids, **self._granted(operation, a, b)})
-        if faults and (known := explanation(operation, a, b)):
+                wait_until(lambda: _hash_pair_agrees(self._send_to_both(operation)), WATCH_SETTLE_SECONDS)
+                a, b = self._send_to_both(operation)
+        self.report.counts[operation.method + (f": {a.text}" if a.response is None else "")] += 1
+        self._record_learner(operation, a, b)
+        mismatches = differences(operation, a, b, {**self._lease_ids, **self._granted(operation, a, b)})
+        if mismatches and (known := explanation(operation, a, b)):
             self.report.known[known.name] += 1
-        elif faults:
-            self.report.difference = Difference(index, operation, faults)
+        elif mismatches:
+            self.report.difference = Difference(index, operation, mismatches)
             return
         self._learn(operation, a, b)
         if index % CHECKPOINT_OPERATIONS == CHECKPOINT_OPERATIONS - 1:
             self.compare_watches()
 
-    def _ask(self, operation: Operation) -> tuple[Outcome, Outcome]:
+    def _send_to_both(self, operation: Operation) -> tuple[Outcome, Outcome]:
         """Send an operation to both servers concurrently."""
         pending = tuple(it.begin(self._for_side(side, operation)) for side, it in enumerate(self._transports))
         a, b = (outcome() for outcome in pending)
         return a, b
 
-    def _note_learner(self, operation: Operation, a: Outcome, b: Outcome) -> None:
+    def _record_learner(self, operation: Operation, a: Outcome, b: Outcome) -> None:
         """Record the IDs of an added learner before the comparison clears them."""
         if operation.method == "MemberAdd":
             for own, outcome in zip(self._own_ids, (a, b), strict=True):
@@ -151,10 +151,10 @@ class Run:
 
     def _for_side(self, side: int, operation: Operation) -> Operation:
         """Return the operation with one server's IDs in place of the placeholders and, for B, of A's lease IDs."""
-        names = self._own_ids[side] | (self._lease_ids if side else {})
+        id_map = self._own_ids[side] | (self._lease_ids if side else {})
         request = type(operation.request)()
         request.CopyFrom(operation.request)
-        _translate(request, names)
+        _translate(request, id_map)
         return replace(operation, request=request)
 
     # --- Tracking the servers' state ---------------------------------------------------------------------------
@@ -259,35 +259,35 @@ class Run:
         wait_until(lambda: len(a.events) == len(b.events), WATCH_SETTLE_SECONDS)
         comparison = Comparison(self._lease_ids)
         for label, history in (("A", a), ("B", b)):
-            comparison.faults.extend(f"{label}: {fault}" for fault in history.faults)
+            comparison.mismatches.extend(f"{label}: {mismatch}" for mismatch in history.mismatches)
         if len(a.events) != len(b.events):
-            comparison.faults.append(f"events: {len(a.events)} != {len(b.events)}")
+            comparison.mismatches.append(f"events: {len(a.events)} != {len(b.events)}")
         for index, (left, right) in enumerate(zip(a.events, b.events, strict=False)):
             if left != right:
                 comparison.message(f"events[{index}]", left, right)
-                if comparison.faults:
-                    comparison.faults += [f"A: {shown(left)}", f"B: {shown(right)}"]
-            if comparison.faults:
+                if comparison.mismatches:
+                    comparison.mismatches += [f"A: {abbreviate(left)}", f"B: {abbreviate(right)}"]
+            if comparison.mismatches:
                 break
         self.report.events += len(a.events)
         a.events.clear()
         b.events.clear()
-        if comparison.faults and self.report.difference is None:
+        if comparison.mismatches and self.report.difference is None:
             operation = next(
                 it
                 for it in self.report.history
                 if it.method == "WatchCreate" and (it.stream, it.request.watch_id) == (stream, watch_id)
             )
-            self.report.difference = Difference(len(self.report.history) - 1, operation, comparison.faults)
+            self.report.difference = Difference(len(self.report.history) - 1, operation, comparison.mismatches)
 
 
-def _translate(message: Any, names: dict[int, int]) -> None:
+def _translate(message: Any, id_map: dict[int, int]) -> None:
     for descriptor, value in message.ListFields():
         if descriptor.message_type is not None:
             for part in value if descriptor.is_repeated else (value,):
-                _translate(part, names)
-        elif descriptor.name in ("lease", "ID", "targetID", "rev") and value in names:
-            setattr(message, descriptor.name, names[value])
+                _translate(part, id_map)
+        elif descriptor.name in ("lease", "ID", "targetID", "rev") and value in id_map:
+            setattr(message, descriptor.name, id_map[value])
 
 
 def _hash(outcome: Outcome) -> int | None:
@@ -300,4 +300,4 @@ def _hash_pair_agrees(pair: tuple[Outcome, Outcome]) -> bool:
 
 def compare_servers(a: Transport, b: Transport, seed: int, count: int) -> Report:
     """Reset both servers and run `count` random operations."""
-    return Run(a, b, seed, reset_servers(a.client, b.client)).draw(count)
+    return Run(a, b, seed, reset_servers(a.client, b.client)).run_random(count)

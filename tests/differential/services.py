@@ -26,19 +26,19 @@ NAMES: Final = (b"lock", b"election", b"n/", b"")
 Requests = list[tuple[str, Any]]
 
 
-class DrawServices:
+class ServiceGenerator:
     """A generator of requests for these services.
 
     `lease_ids` must be chosen by the client, because the keys of locks and elections contain them.
     """
 
     def __init__(self, random: Random, lease_ids: Sequence[int], with_member_changes: bool) -> None:
-        self._random = random
+        self._rng = random
         self._lease_ids = lease_ids
         #: The weight, the permitted caller ("any" or "root") and the generator of each kind of request.
         self.kinds: tuple[tuple[int, str, Callable[[], Requests]], ...] = (
             (3, "any", lambda: [("Status", etcdserverpb.StatusRequest())]),
-            (2, "any", lambda: [("Alarm", self._ask_alarms())]),
+            (2, "any", lambda: [("Alarm", self._list_alarms())]),
             (2, "any", lambda: [("Hash", etcdserverpb.HashRequest())]),
             (1, "any", lambda: [("Defragment", etcdserverpb.DefragmentRequest())]),
             (1, "any", lambda: [("Snapshot", etcdserverpb.SnapshotRequest())]),
@@ -52,46 +52,46 @@ class DrawServices:
         )
 
     def operations(self, caller: Callable[[], str], root: str) -> list[Operation]:
-        (kind,) = self._random.choices(self.kinds, [weight for weight, _, _ in self.kinds])
-        _, who, draw = kind
-        user = root if who == "root" else caller()
-        return [Operation(method, request, user=user) for method, request in draw()]
+        (kind,) = self._rng.choices(self.kinds, [weight for weight, _, _ in self.kinds])
+        _, permitted, generate = kind
+        user = root if permitted == "root" else caller()
+        return [Operation(method, request, user=user) for method, request in generate()]
 
     def alarm_group(self, between: list[Operation]) -> list[Operation]:
         """Return operations that raise an alarm, run `between` and disarm it.
 
         Use this only while authentication is disabled, because an alarm disables the auth checks of etcd 3.5.
         """
-        kind = self._random.choice((0, 1, 1, 1, 2, 2, 2))
-        member = self._random.choice(ALARM_MEMBERS)
+        kind = self._rng.choice((0, 1, 1, 1, 2, 2, 2))
+        member = self._rng.choice(ALARM_MEMBERS)
 
         def alarm(action: int) -> Operation:
             return Operation("Alarm", etcdserverpb.AlarmRequest(action=action, memberID=member, alarm=kind))
 
-        looks = [Operation("Alarm", self._ask_alarms()), Operation("Status", etcdserverpb.StatusRequest())]
-        again = [alarm(1)] if self._random.random() < 0.2 else []
-        return [alarm(1), *again, *looks, *between, alarm(2), alarm(2), *looks]
+        queries = [Operation("Alarm", self._list_alarms()), Operation("Status", etcdserverpb.StatusRequest())]
+        again = [alarm(1)] if self._rng.random() < 0.2 else []
+        return [alarm(1), *again, *queries, *between, alarm(2), alarm(2), *queries]
 
-    def _ask_alarms(self) -> Any:
+    def _list_alarms(self) -> Any:
         return etcdserverpb.AlarmRequest(
-            action=0, memberID=self._random.choice(ALARM_MEMBERS), alarm=self._random.choice((0, 1, 2))
+            action=0, memberID=self._rng.choice(ALARM_MEMBERS), alarm=self._rng.choice((0, 1, 2))
         )
 
     def _member_id(self) -> int:
-        return self._random.choice((0, 1, SELF_ID, 2**64 - 1))
+        return self._rng.choice((0, 1, SELF_ID, 2**64 - 1))
 
     def _downgrade(self) -> Any:
         """Return a downgrade request whose target is invalid for both servers."""
-        version = self._random.choice(("", "x", "3", "3.a", "1.2.3.4", "2.0", "2.0.0", "4.1", "9.9.9"))
-        return etcdserverpb.DowngradeRequest(action=self._random.choice((0, 0, 1, 1, 2, 3)), version=version)
+        version = self._rng.choice(("", "x", "3", "3.a", "1.2.3.4", "2.0", "2.0.0", "4.1", "9.9.9"))
+        return etcdserverpb.DowngradeRequest(action=self._rng.choice((0, 0, 1, 1, 2, 3)), version=version)
 
     def _refused_change(self) -> Requests:
-        urls = self._random.choice(BAD_PEER_URLS)
-        unknown = self._random.choice((0, 1, 2**64 - 1))
+        urls = self._rng.choice(BAD_PEER_URLS)
+        unknown = self._rng.choice((0, 1, 2**64 - 1))
         return [
-            self._random.choice(
+            self._rng.choice(
                 (
-                    ("MemberAdd", etcdserverpb.MemberAddRequest(peerURLs=urls, isLearner=self._random.random() < 0.5)),
+                    ("MemberAdd", etcdserverpb.MemberAddRequest(peerURLs=urls, isLearner=self._rng.random() < 0.5)),
                     ("MemberRemove", etcdserverpb.MemberRemoveRequest(ID=unknown)),
                     ("MemberUpdate", etcdserverpb.MemberUpdateRequest(ID=unknown, peerURLs=[LEARNER_URL])),
                     ("MemberUpdate", etcdserverpb.MemberUpdateRequest(ID=unknown, peerURLs=urls)),
@@ -115,26 +115,26 @@ class DrawServices:
         ]
 
     def _lock(self) -> Requests:
-        name, lease = self._random.choice(NAMES), self._random.choice(self._lease_ids)
+        name, lease = self._rng.choice(NAMES), self._rng.choice(self._lease_ids)
         key = name + b"/" + f"{lease:x}".encode()
         lock = v3lockpb.LockRequest(name=name, lease=lease)
         requests: Requests = [("Lock", lock)]
-        if self._random.random() < 0.3:
+        if self._rng.random() < 0.3:
             requests.append(("Lock", lock))
         requests.append(("Range", etcdserverpb.RangeRequest(key=name + b"/", range_end=name + b"0")))
-        if self._random.random() < 0.1:
-            requests.append(("Unlock", v3lockpb.UnlockRequest(key=self._random.choice((b"", b"no such key")))))
+        if self._rng.random() < 0.1:
+            requests.append(("Unlock", v3lockpb.UnlockRequest(key=self._rng.choice((b"", b"no such key")))))
         return [*requests, ("Unlock", v3lockpb.UnlockRequest(key=key)), ("Unlock", v3lockpb.UnlockRequest(key=key))]
 
     def _election(self) -> Requests:
-        name, lease = self._random.choice(NAMES), self._random.choice(self._lease_ids)
+        name, lease = self._rng.choice(NAMES), self._rng.choice(self._lease_ids)
         key = name + b"/" + f"{lease:x}".encode()
-        value = self._random.choice((b"", b"x", b"y" * 100))
+        value = self._rng.choice((b"", b"x", b"y" * 100))
         leader = v3electionpb.LeaderKey(name=name, key=key, rev=LEADER_REVISION, lease=lease)
         wrong = v3electionpb.LeaderKey(name=name, key=key, rev=1, lease=lease)
-        ask = ("Leader", v3electionpb.LeaderRequest(name=name))
+        get_leader = ("Leader", v3electionpb.LeaderRequest(name=name))
         middle: Requests = [
-            ask,
+            get_leader,
             ("Observe", v3electionpb.LeaderRequest(name=name)),
             ("Proclaim", v3electionpb.ProclaimRequest(leader=leader, value=b"new")),
             ("Proclaim", v3electionpb.ProclaimRequest(leader=wrong, value=b"new")),
@@ -143,13 +143,13 @@ class DrawServices:
             ("Resign", v3electionpb.ResignRequest(leader=wrong)),
             ("Resign", v3electionpb.ResignRequest()),
         ]
-        chosen = [step for step in middle if self._random.random() < 0.5]
+        chosen = [step for step in middle if self._rng.random() < 0.5]
         return [
             ("Campaign", v3electionpb.CampaignRequest(name=name, lease=lease, value=value)),
             *chosen,
             ("Resign", v3electionpb.ResignRequest(leader=leader)),
             ("DeleteRange", etcdserverpb.DeleteRangeRequest(key=key)),
-            ask,
+            get_leader,
         ]
 
 

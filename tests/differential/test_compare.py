@@ -23,7 +23,7 @@ def range_response(*kvs: Any, revision: int = 9, **fields: Any) -> Outcome:
     return Outcome(etcdserverpb.RangeResponse(header=header, kvs=kvs, **fields))
 
 
-def faults(request: Any, a: Outcome, b: Outcome, lease_ids: dict[int, int] | None = None) -> list[str]:
+def range_differences(request: Any, a: Outcome, b: Outcome, lease_ids: dict[int, int] | None = None) -> list[str]:
     return differences(Operation("Range", request), a, b, lease_ids or {})
 
 
@@ -32,11 +32,11 @@ BY_VERSION = etcdserverpb.RangeRequest(key=b"a", range_end=b"z", sort_target=1, 
 
 
 def test_server_identity_is_ignored() -> None:
-    assert faults(RANGE, range_response(kv(b"a")), range_response(kv(b"a"))) == []
+    assert range_differences(RANGE, range_response(kv(b"a")), range_response(kv(b"a"))) == []
 
 
 @pytest.mark.parametrize(
-    ("b", "fault"),
+    ("b", "expected"),
     [
         (range_response(kv(b"a"), revision=10), "header.revision: 9 != 10"),
         (range_response(kv(b"a", version=2)), "kvs[0].version: 1 != 2"),
@@ -45,53 +45,53 @@ def test_server_identity_is_ignored() -> None:
         (range_response(kv(b"a", lease=3)), "kvs[0].lease: 0 != 3"),
     ],
 )
-def test_every_field_is_compared(b: Outcome, fault: str) -> None:
-    assert faults(RANGE, range_response(kv(b"a")), b) == [fault]
+def test_every_field_is_compared(b: Outcome, expected: str) -> None:
+    assert range_differences(RANGE, range_response(kv(b"a")), b) == [expected]
 
 
 def test_errors_are_compared_by_code_and_text() -> None:
     refused = Outcome(code=3, text="etcdserver: key is not provided")
-    assert faults(RANGE, refused, refused) == []
-    assert faults(RANGE, refused, Outcome(code=3, text="key is not provided")) != []
-    assert faults(RANGE, refused, Outcome(code=2, text=refused.text)) != []
-    assert faults(RANGE, refused, range_response()) != []
+    assert range_differences(RANGE, refused, refused) == []
+    assert range_differences(RANGE, refused, Outcome(code=3, text="key is not provided")) != []
+    assert range_differences(RANGE, refused, Outcome(code=2, text=refused.text)) != []
+    assert range_differences(RANGE, refused, range_response()) != []
 
 
 def test_chosen_lease_ids_are_mapped() -> None:
     a, b = range_response(kv(b"a", lease=77)), range_response(kv(b"a", lease=88))
-    assert faults(RANGE, a, b, {77: 88}) == []
-    assert faults(RANGE, a, b, {77: 89}) == ["kvs[0].lease: 89 != 88"]
+    assert range_differences(RANGE, a, b, {77: 88}) == []
+    assert range_differences(RANGE, a, b, {77: 89}) == ["kvs[0].lease: 89 != 88"]
 
 
 def test_sort_ties_may_appear_in_any_order() -> None:
     a = range_response(kv(b"c", 2), kv(b"a"), kv(b"b"))
-    assert faults(BY_VERSION, a, range_response(kv(b"c", 2), kv(b"b"), kv(b"a"))) == []
-    assert faults(BY_VERSION, a, range_response(kv(b"a"), kv(b"c", 2), kv(b"b"))) != []
-    assert faults(BY_VERSION, a, range_response(kv(b"c", 2), kv(b"b"), kv(b"b"))) != []
+    assert range_differences(BY_VERSION, a, range_response(kv(b"c", 2), kv(b"b"), kv(b"a"))) == []
+    assert range_differences(BY_VERSION, a, range_response(kv(b"a"), kv(b"c", 2), kv(b"b"))) != []
+    assert range_differences(BY_VERSION, a, range_response(kv(b"c", 2), kv(b"b"), kv(b"b"))) != []
 
 
 def test_a_limit_may_keep_any_of_the_tied_keys() -> None:
     a = range_response(kv(b"c", 2), kv(b"a"), more=True)
-    assert faults(BY_VERSION, a, range_response(kv(b"c", 2), kv(b"b"), more=True)) == []
-    assert faults(BY_VERSION, a, range_response(kv(b"d", 2), kv(b"a"), more=True)) != []
+    assert range_differences(BY_VERSION, a, range_response(kv(b"c", 2), kv(b"b"), more=True)) == []
+    assert range_differences(BY_VERSION, a, range_response(kv(b"d", 2), kv(b"a"), more=True)) != []
 
 
 def test_transaction_responses_are_compared_by_their_own_requests() -> None:
     request = etcdserverpb.TxnRequest(success=[etcdserverpb.RequestOp(request_range=BY_VERSION)])
 
-    def answer(*kvs: Any) -> Outcome:
+    def txn_response(*kvs: Any) -> Outcome:
         inner = etcdserverpb.ResponseOp(response_range=etcdserverpb.RangeResponse(kvs=kvs))
         return Outcome(etcdserverpb.TxnResponse(succeeded=True, responses=[inner]))
 
     operation = Operation("Txn", request)
-    assert differences(operation, answer(kv(b"a"), kv(b"b")), answer(kv(b"b"), kv(b"a")), {}) == []
-    assert differences(operation, answer(kv(b"a"), kv(b"b")), answer(kv(b"a"), kv(b"b", 2)), {}) != []
+    assert differences(operation, txn_response(kv(b"a"), kv(b"b")), txn_response(kv(b"b"), kv(b"a")), {}) == []
+    assert differences(operation, txn_response(kv(b"a"), kv(b"b")), txn_response(kv(b"a"), kv(b"b", 2)), {}) != []
 
 
 def test_histories_round_trip() -> None:
-    draw = Draw(Random(5), World(revision=50, compacted=7))
+    generator = Draw(Random(5), World(revision=50, compacted=7))
     for _ in range(500):
-        for operation in draw.operations():
+        for operation in generator.operations():
             assert operation_of(line_of(operation)) == operation
 
 

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from tests.differential.compare import Outcome
-from tests.differential.json_transport import refused
+from tests.differential.json_transport import parse_error
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "error_body",
     [
         {"error": "no", "message": "no", "code": 3},  # 3.5.1
         {"error": {"grpc_code": 3, "http_code": 400, "message": "no", "http_status": "Bad Request"}},
@@ -19,5 +19,5 @@ from tests.differential.json_transport import refused
         {"error": {"code": 3, "message": "no"}},
     ],
 )
-def test_error_formats_of_all_releases_parse_alike(answer: dict[str, Any]) -> None:
-    assert refused(answer) == Outcome(code=3, text="no")
+def test_error_formats_of_all_releases_parse_alike(error_body: dict[str, Any]) -> None:
+    assert parse_error(error_body) == Outcome(code=3, text="no")

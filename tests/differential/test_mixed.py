@@ -18,7 +18,7 @@ from dualmode.api import etcdserverpb as pb
 from tests.differential.member_state import buckets, key_state, metadata_of
 from tests.differential.mixed import FLAGS, members_of
 from tests.differential.mixed_run import MixedRun
-from tests.differential.reset import ask
+from tests.differential.reset import call_method
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.failure_logs import pytest_runtest_makereport  # noqa: F401
 from tests.interop.grpc_client import Client, path_of
@@ -31,9 +31,9 @@ OPERATIONS = 300
 @pytest.mark.parametrize("seed", [1, 2])
 def test_random_requests_leave_all_members_in_the_same_state(tmp_path: Path, seed: int) -> None:
     with Cluster(tmp_path) as cluster:
-        cluster.start_new(members_of("etcd", etcds=1, ours=2), FLAGS)
-        report = MixedRun(cluster, seed).draw(lambda report: len(report.history) >= OPERATIONS)
-    assert not report.fault, f"{report.fault}\nto see it again: python -m tests.differential.mixed --seed {seed}"
+        cluster.start_new(members_of("etcd", etcds=1, dualmodes=2), FLAGS)
+        report = MixedRun(cluster, seed).run_random(lambda report: len(report.history) >= OPERATIONS)
+    assert not report.difference, f"{report.difference}\nto reproduce: python -m tests.differential.mixed --seed {seed}"
 
 
 def in_txn(*operations: Any) -> Any:
@@ -48,12 +48,12 @@ def nested_put(key: bytes) -> Any:
     return in_txn(pb.RequestOp(request_txn=in_txn(put(key))))
 
 
-class Mixed:
+class MixedCluster:
     """A cluster of two etcd members, e1 and e2, and one dualmode member, d1."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.clients = {name: Client(member.target) for name, member in cluster.members.items()}
-        self.root = ""
+        self.root_token = ""
 
     def txn(self, member: str, request: Any, token: str = "") -> str:
         """Run a transaction and return its error message, or an empty string on success."""
@@ -66,9 +66,11 @@ class Mixed:
             return str(error.details())
         return ""
 
-    def holders(self, key: bytes) -> set[str]:
+    def members_with_key(self, key: bytes) -> set[str]:
         """Return the members that have a key, once all have converged on the same revision and state."""
-        eventually(lambda: len({key_state(one, self.root) for one in self.clients.values()}) == 1, "equal members")
+        eventually(
+            lambda: len({key_state(one, self.root_token) for one in self.clients.values()}) == 1, "equal members"
+        )
         read = pb.RangeRequest(key=key, serializable=True)
         found = set()
         for name, client in self.clients.items():
@@ -77,7 +79,7 @@ class Mixed:
                 request_serializer=pb.RangeRequest.SerializeToString,
                 response_deserializer=pb.RangeResponse.FromString,
             )
-            if call(read, timeout=20, metadata=metadata_of(self.root)).kvs:
+            if call(read, timeout=20, metadata=metadata_of(self.root_token)).kvs:
                 found.add(name)
         return found
 
@@ -87,89 +89,93 @@ class Mixed:
 
 
 @pytest.fixture(scope="module")
-def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mixed]:
+def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
     with Cluster(tmp_path_factory.mktemp("mixed")) as cluster:
-        cluster.start_new(members_of("etcd", etcds=2, ours=1), FLAGS)
-        mixed = Mixed(cluster)
+        cluster.start_new(members_of("etcd", etcds=2, dualmodes=1), FLAGS)
+        mixed = MixedCluster(cluster)
         yield mixed
         mixed.close()
 
 
-NOBODY: set[str] = set()
-EVERYBODY = {"e1", "e2", "d1"}
+NO_MEMBERS: set[str] = set()
+ALL_MEMBERS = {"e1", "e2", "d1"}
 
 
-@pytest.mark.parametrize(("revision", "why"), [(10_000, "future revision"), (-5, "compacted")])
-def test_a_transaction_that_reads_an_unavailable_revision_writes_nothing(mixed: Mixed, revision: int, why: str) -> None:
+@pytest.mark.parametrize(("revision", "message"), [(10_000, "future revision"), (-5, "compacted")])
+def test_a_transaction_that_reads_an_unavailable_revision_writes_nothing(
+    mixed: MixedCluster, revision: int, message: str
+) -> None:
     read = pb.RequestOp(request_range=pb.RangeRequest(key=b"odd", revision=revision))
-    assert why in mixed.txn("d1", in_txn(put(b"odd"), read))
-    assert mixed.holders(b"odd") == NOBODY
+    assert message in mixed.txn("d1", in_txn(put(b"odd"), read))
+    assert mixed.members_with_key(b"odd") == NO_MEMBERS
 
 
-def test_members_agree_on_a_nested_put_during_a_nospace_alarm(mixed: Mixed) -> None:
+def test_members_agree_on_a_nested_put_during_a_nospace_alarm(mixed: MixedCluster) -> None:
     client = mixed.clients["d1"]
-    ask(client, "Alarm", action=1, memberID=7, alarm=1)
+    call_method(client, "Alarm", action=1, memberID=7, alarm=1)
     try:
         assert "space" in mixed.txn("d1", nested_put(b"full"))
-        assert mixed.holders(b"full") == NOBODY
+        assert mixed.members_with_key(b"full") == NO_MEMBERS
         assert not mixed.txn("e1", nested_put(b"full"))  # this etcd release applies it
-        assert mixed.holders(b"full") == EVERYBODY
+        assert mixed.members_with_key(b"full") == ALL_MEMBERS
     finally:
-        ask(client, "Alarm", action=2, memberID=7, alarm=1)
+        call_method(client, "Alarm", action=2, memberID=7, alarm=1)
 
 
 @pytest.mark.parametrize("kinds", [(1, 2), (2, 1)])
-def test_members_agree_after_one_of_two_alarm_types_is_disarmed(mixed: Mixed, kinds: tuple[int, int]) -> None:
+def test_members_agree_after_one_of_two_alarm_types_is_disarmed(mixed: MixedCluster, kinds: tuple[int, int]) -> None:
     """This etcd release then accepts all writes again, although the other alarm is still raised."""
     client = mixed.clients["d1"]
     for kind in kinds:
-        ask(client, "Alarm", action=1, memberID=7, alarm=kind)
+        call_method(client, "Alarm", action=1, memberID=7, alarm=kind)
     key = b"alarmed%d" % kinds[0]
     assert mixed.txn("e1", in_txn(put(key)))
-    ask(client, "Alarm", action=2, memberID=7, alarm=kinds[0])
+    call_method(client, "Alarm", action=2, memberID=7, alarm=kinds[0])
     try:
         assert not mixed.txn("e1", in_txn(put(key)))
-        assert mixed.holders(key) == EVERYBODY
+        assert mixed.members_with_key(key) == ALL_MEMBERS
     finally:
-        ask(client, "Alarm", action=2, memberID=7, alarm=kinds[1])
+        call_method(client, "Alarm", action=2, memberID=7, alarm=kinds[1])
 
 
-def test_members_agree_on_a_permission_with_an_empty_range(mixed: Mixed) -> None:
+def test_members_agree_on_a_permission_with_an_empty_range(mixed: MixedCluster) -> None:
     """This etcd release accepts what later ones refuse, and the auth revision must match on all members."""
-    ask(mixed.clients["d1"], "RoleAdd", name="r")
-    upside_down = authpb.Permission(key=b"b", range_end=b"a")
+    call_method(mixed.clients["d1"], "RoleAdd", name="r")
+    reversed_range = authpb.Permission(key=b"b", range_end=b"a")
     with pytest.raises(grpc.RpcError, match="invalid auth management"):
-        ask(mixed.clients["d1"], "RoleGrantPermission", name="r", perm=upside_down)
-    ask(mixed.clients["e1"], "RoleGrantPermission", name="r", perm=upside_down)
-    eventually(lambda: len({str(buckets(one, "")) for one in mixed.clients.values()}) == 1, "equal roles")
+        call_method(mixed.clients["d1"], "RoleGrantPermission", name="r", perm=reversed_range)
+    call_method(mixed.clients["e1"], "RoleGrantPermission", name="r", perm=reversed_range)
+    eventually(lambda: len({str(buckets(client, "")) for client in mixed.clients.values()}) == 1, "equal roles")
 
 
-def test_members_agree_on_a_nested_put_without_permission(mixed: Mixed) -> None:
+def test_members_agree_on_a_nested_put_without_permission(mixed: MixedCluster) -> None:
     client = mixed.clients["d1"]
     for name in ("root", "guest"):
-        ask(client, "UserAdd", name=name, password="pw")
-    ask(client, "UserGrantRole", user="root", role="root")
-    ask(client, "AuthEnable")
-    mixed.root, guest = [ask(client, "Authenticate", name=name, password="pw").token for name in ("root", "guest")]
+        call_method(client, "UserAdd", name=name, password="pw")
+    call_method(client, "UserGrantRole", user="root", role="root")
+    call_method(client, "AuthEnable")
+    mixed.root_token, guest = [
+        call_method(client, "Authenticate", name=name, password="pw").token for name in ("root", "guest")
+    ]
     try:
         assert "permission denied" in mixed.txn("d1", nested_put(b"denied"), guest)
-        assert mixed.holders(b"denied") == NOBODY
+        assert mixed.members_with_key(b"denied") == NO_MEMBERS
         assert not mixed.txn("e1", nested_put(b"denied"), guest)  # this etcd release applies it
-        assert mixed.holders(b"denied") == EVERYBODY
+        assert mixed.members_with_key(b"denied") == ALL_MEMBERS
         read = pb.RequestOp(request_range=pb.RangeRequest(key=b"x"))
         assert "permission denied" in mixed.txn("d1", in_txn(read, pb.RequestOp(request_txn=in_txn())), guest)
-        upside_down = pb.Compare(key=b"n", range_end=b"a", version=0)
-        ask(client, "RoleAdd", mixed.root, name="c-and-m")
+        reversed_range = pb.Compare(key=b"n", range_end=b"a", version=0)
+        call_method(client, "RoleAdd", mixed.root_token, name="c-and-m")
         for key, end in ((b"c", b""), (b"m", b"zz")):
             perm = authpb.Permission(permType=authpb.Permission.READWRITE, key=key, range_end=end)
-            ask(client, "RoleGrantPermission", mixed.root, name="c-and-m", perm=perm)
-        ask(client, "UserGrantRole", mixed.root, user="guest", role="c-and-m")
+            call_method(client, "RoleGrantPermission", mixed.root_token, name="c-and-m", perm=perm)
+        call_method(client, "UserGrantRole", mixed.root_token, user="guest", role="c-and-m")
         for member in ("d1", "e1"):
-            guest = ask(mixed.clients[member], "Authenticate", name="guest", password="pw").token
+            guest = call_method(mixed.clients[member], "Authenticate", name="guest", password="pw").token
             assert "permission denied" in mixed.txn(
-                member, pb.TxnRequest(compare=[upside_down], success=[put(b"c")]), guest
+                member, pb.TxnRequest(compare=[reversed_range], success=[put(b"c")]), guest
             )
-        assert mixed.holders(b"c") == NOBODY
+        assert mixed.members_with_key(b"c") == NO_MEMBERS
     finally:
-        ask(client, "AuthDisable", mixed.root)
-        mixed.root = ""
+        call_method(client, "AuthDisable", mixed.root_token)
+        mixed.root_token = ""

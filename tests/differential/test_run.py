@@ -16,18 +16,18 @@ pytestmark = pytest.mark.interop
 OPERATIONS = 1500
 
 
-Way = type[GrpcTransport] | type[JsonTransport]
+TransportClass = type[GrpcTransport] | type[JsonTransport]
 
 
 def assert_no_difference(
-    a: Server, b: Server, seed: int, way: Way = GrpcTransport, operations: int = OPERATIONS
+    a: Server, b: Server, seed: int, transport: TransportClass = GrpcTransport, operations: int = OPERATIONS
 ) -> None:
-    with contextlib.closing(way(a.target)) as left, contextlib.closing(way(b.target)) as right:
+    with contextlib.closing(transport(a.target)) as left, contextlib.closing(transport(b.target)) as right:
         report = compare_servers(left, right, seed, operations)
     if report.difference is not None:
         tail = "\n".join(line[:300] for line in list(report.history_lines())[-10:])
         command = f"python -m tests.differential --seed {seed} --operations {operations} A_URL B_URL"
-        pytest.fail(f"{report.difference}\n\nthe last operations:\n{tail}\n\nto see it again: {command}", pytrace=False)
+        pytest.fail(f"{report.difference}\n\nthe last operations:\n{tail}\n\nto reproduce: {command}", pytrace=False)
     assert len(report.history) >= operations
 
 
@@ -39,7 +39,7 @@ def test_etcd_3_4_matches_3_5(etcd: Server, debian_etcd: Server) -> None:
     assert_no_difference(debian_etcd, etcd, seed=2)
 
 
-# Odd seeds compare hashes of the whole store, even ones attach leases whose ids the servers chose.
+# Odd seeds compare hashes of the whole store. Even seeds attach leases whose IDs the servers chose.
 @pytest.mark.parametrize("seed", [11, 12, 13, 14])
 def test_dualmode_matches_etcd(etcd: Server, dualmode: Server, seed: int) -> None:
     assert_no_difference(etcd, dualmode, seed)

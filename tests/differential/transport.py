@@ -28,9 +28,9 @@ class WatchHistory:
     def __init__(self) -> None:
         self.events: list[Any] = []
         self.closing: Any = None
-        self.faults: list[str] = []
+        self.mismatches: list[str] = []
 
-    def take(self, response: Any) -> None:
+    def record(self, response: Any) -> None:
         if response.canceled:
             self.closing = response
         if not response.events:
@@ -39,9 +39,9 @@ class WatchHistory:
         if self.events and not response.fragment:
             last = self.events[-1].kv.mod_revision
             if first < last or (first == last and not self._was_fragment):
-                self.faults.append(f"revision {first} follows {last} in another response")
+                self.mismatches.append(f"revision {first} follows {last} in another response")
         if response.header.revision < response.events[-1].kv.mod_revision:
-            self.faults.append(f"header revision {response.header.revision} is below the newest event's")
+            self.mismatches.append(f"header revision {response.header.revision} is below the newest event's")
         self._was_fragment = response.fragment
         self.events.extend(response.events)
 
@@ -67,7 +67,7 @@ class Tokens:
 
 
 class HistoryKeeper:
-    """The responses of a group of watches, by watch ID. Reader threads call `take`."""
+    """The responses of a group of watches, by watch ID. Reader threads call `record`."""
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
@@ -76,21 +76,21 @@ class HistoryKeeper:
         self.histories: dict[int, WatchHistory] = {}
         self.end: str | None = None
 
-    def take(self, response: Any) -> None:
+    def record(self, response: Any) -> None:
         with self._changed:
             if response.created:
                 self.created.append(response)
                 if not response.canceled:
                     self.histories[response.watch_id] = WatchHistory()
             elif response.watch_id in self.histories:
-                self.histories[response.watch_id].take(response)
+                self.histories[response.watch_id].record(response)
             elif response.watch_id == -1 and not response.canceled:
                 self.progressed.append(response)
             self._changed.notify_all()
 
-    def ended(self, why: str) -> None:
+    def record_end(self, reason: str) -> None:
         with self._changed:
-            self.end = why
+            self.end = reason
             self._changed.notify_all()
 
     def wait(self, condition: Callable[[], bool], timeout_seconds: float = WATCH_TIMEOUT_SECONDS) -> bool:
@@ -110,24 +110,24 @@ class WatchStream(HistoryKeeper):
     def _collect(self) -> None:
         try:
             for response in self._responses:
-                self.take(response)
-            self.ended("the server ended the stream")
+                self.record(response)
+            self.record_end("the server ended the stream")
         except grpc.RpcError as error:
-            self.ended(f"{error.code()}: {error.details()}")
+            self.record_end(f"{error.code()}: {error.details()}")
 
-    def _answered(self, answers: list[Any], request: Any, what: str) -> Outcome:
-        seen = len(answers)
+    def _request(self, responses: list[Any], request: Any, kind: str) -> Outcome:
+        seen = len(responses)
         self._feed.send(request)
-        if self.wait(lambda: len(answers) > seen):
-            return Outcome(answers[seen])
-        return Outcome(code=-1, text=f"no {what} response: {self.end or 'timed out'}")
+        if self.wait(lambda: len(responses) > seen):
+            return Outcome(responses[seen])
+        return Outcome(code=-1, text=f"no {kind} response: {self.end or 'timed out'}")
 
     def create(self, request: Any) -> Outcome:
-        return self._answered(self.created, etcdserverpb.WatchRequest(create_request=request), "created")
+        return self._request(self.created, etcdserverpb.WatchRequest(create_request=request), "created")
 
     def progress(self) -> Outcome:
         request = etcdserverpb.WatchRequest(progress_request=etcdserverpb.WatchProgressRequest())
-        return self._answered(self.progressed, request, "progress")
+        return self._request(self.progressed, request, "progress")
 
     def cancel(self, watch_id: int) -> Outcome:
         history = self.histories[watch_id]
@@ -161,11 +161,11 @@ class Watches(Protocol):
 class Transport(Protocol):
     """A run's access to one server.
 
-    `with_hash_kv` is true if it supports HashKV, and `are_watches_apart` if each watch has its own stream.
+    `with_hash_kv` is true if it supports HashKV, and `has_stream_per_watch` if each watch has its own stream.
     """
 
     with_hash_kv: bool
-    are_watches_apart: bool
+    has_stream_per_watch: bool
     client: Client
 
     def begin(self, operation: Operation) -> Callable[[], Outcome]:
@@ -178,14 +178,14 @@ class Transport(Protocol):
 
 class GrpcTransport:
     with_hash_kv = True
-    are_watches_apart = False
+    has_stream_per_watch = False
 
     def __init__(
-        self, target: str, tls: Certificates | None = None, serialised: Callable[[Any], bytes] | None = None
+        self, target: str, tls: Certificates | None = None, encode: Callable[[Any], bytes] | None = None
     ) -> None:
-        """`serialised` replaces protobuf's encoder for requests."""
+        """`encode` replaces protobuf's encoder for requests."""
         self.client = Client(target, tls)
-        self._serialised = serialised
+        self._encode = encode
         self.tokens = Tokens()
         self._calls = {name: self._call_of(name, method) for name, method in METHODS.items()}
 
@@ -198,7 +198,7 @@ class GrpcTransport:
             make = channel.stream_stream
         return make(
             method.grpc_path,
-            request_serializer=self._serialised or method.request.SerializeToString,
+            request_serializer=self._encode or method.request.SerializeToString,
             response_deserializer=method.response.FromString,
         )
 
@@ -224,15 +224,15 @@ class GrpcTransport:
     def _first(call: Any, operation: Operation, metadata: Metadata) -> Outcome:
         """Return the first response of a stream."""
         request = once(operation.request) if operation.method == "LeaseKeepAlive" else operation.request
-        answers = call(request, timeout=CALL_TIMEOUT_SECONDS, metadata=metadata)
+        responses = call(request, timeout=CALL_TIMEOUT_SECONDS, metadata=metadata)
         try:
-            return Outcome(next(answers))
+            return Outcome(next(responses))
         except StopIteration:
             return Outcome(code=-1, text="the stream ended without a response")
         except grpc.RpcError as error:
             return failed(error)
         finally:
-            answers.cancel()
+            responses.cancel()
 
     def open_watch(self, user: str) -> WatchStream:
         return WatchStream(self.client.watch, self._metadata(user))

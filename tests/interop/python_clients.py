@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.api import authpb
-from tests.differential.reset import ask
+from tests.differential.reset import call_method
 from tests.interop.grpc_client import connect
 from tests.interop.servers import Server, make_certificates
 from tests.interop.tested import start_tested
@@ -83,12 +83,12 @@ def add_user(server: Server) -> tuple[str, str]:
     with connect(server) as client:
         own = authpb.Permission(permType=authpb.Permission.READWRITE, key=b"own/", range_end=b"own0")
         for name in ("root", "alice"):
-            ask(client, "UserAdd", name=name, password="secret")
-        ask(client, "UserGrantRole", user="root", role="root")
-        ask(client, "RoleAdd", name="owner")
-        ask(client, "RoleGrantPermission", name="owner", perm=own)
-        ask(client, "UserGrantRole", user="alice", role="owner")
-        ask(client, "AuthEnable")
+            call_method(client, "UserAdd", name=name, password="secret")
+        call_method(client, "UserGrantRole", user="root", role="root")
+        call_method(client, "RoleAdd", name="owner")
+        call_method(client, "RoleGrantPermission", name="owner", perm=own)
+        call_method(client, "UserGrantRole", user="alice", role="owner")
+        call_method(client, "AuthEnable")
     return "alice", "secret"
 
 

@@ -11,7 +11,7 @@ import pytest
 from wsproto.events import CloseConnection, Pong
 
 from dualmode.api import authpb
-from tests.differential.reset import ask
+from tests.differential.reset import call_method
 from tests.interop.conftest import ServerPool
 from tests.interop.grpc_client import Client, connect, reset_servers
 from tests.interop.servers import Server
@@ -106,20 +106,20 @@ def test_other_endpoints_are_not_upgraded(servers: tuple[Server, Server]) -> Non
 def test_a_user_authenticates_with_a_subprotocol(tmp_path: Path) -> None:
     with start_tested(tmp_path, flags=("--bcrypt-cost=4",)) as server, Client(server.target) as client:
         for name, role in (("root", "root"), ("reader", "r")):
-            ask(client, "UserAdd", name=name, password="p")
+            call_method(client, "UserAdd", name=name, password="p")
             if role != "root":
-                ask(client, "RoleAdd", name=role)
-                ask(client, "RoleGrantPermission", name=role, perm=authpb.Permission(key=b"a"))
-            ask(client, "UserGrantRole", user=name, role=role)
-        ask(client, "AuthEnable")
-        token = ask(client, "Authenticate", name="reader", password="p").token
-        root = ask(client, "Authenticate", name="root", password="p").token
+                call_method(client, "RoleAdd", name=role)
+                call_method(client, "RoleGrantPermission", name=role, perm=authpb.Permission(key=b"a"))
+            call_method(client, "UserGrantRole", user=name, role=role)
+        call_method(client, "AuthEnable")
+        token = call_method(client, "Authenticate", name="reader", password="p").token
+        root = call_method(client, "Authenticate", name="root", password="p").token
         with WebSocketClient(server.target, "/v3/watch", subprotocols=("Bearer", token)) as socket:
             socket.ask({"create_request": {"key": encoded(b"a")}})
             assert socket.next_json()["result"]["created"] is True
             socket.ask({"create_request": {"key": encoded(b"b")}})
             assert "permission denied" in socket.next_json()["result"]["cancel_reason"]
-            ask(client, "Put", root, key=b"a", value=b"1")
+            call_method(client, "Put", root, key=b"a", value=b"1")
             assert socket.next_json()["result"]["events"][0]["kv"]["value"] == encoded(b"1")
         with WebSocketClient(server.target, "/v3/watch") as socket:
             socket.ask({"create_request": {"key": encoded(b"a")}})
