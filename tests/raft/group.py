@@ -119,11 +119,11 @@ class Member:
             message = self.append_work.popleft()
             hard_state = HardState(message.term, message.vote, message.commit)
             self._persist(hard_state if any(hard_state) else None, message.snapshot, message.entries)
-            self._answer(message.responses)
+            self._send_responses(message.responses)
         if self.apply_work and self.group.random.random() < 0.5:
             message = self.apply_work.popleft()
             self._apply(message.entries)
-            self._answer(message.responses)
+            self._send_responses(message.responses)
 
     def _route(self, message: Message) -> None:
         if message.to == APPEND_THREAD:
@@ -133,7 +133,7 @@ class Member:
         else:
             self.group.send(message)
 
-    def _answer(self, responses: Sequence[Message]) -> None:
+    def _send_responses(self, responses: Sequence[Message]) -> None:
         for response in responses:
             if response.to != self.number:
                 self.group.send(response)
@@ -150,9 +150,9 @@ class Member:
             self.applied, self.conf_state = self.stored
         self.storage.append(entries)
         if hard_state is not None:
-            self._remember(hard_state)
+            self._store_hard_state(hard_state)
 
-    def _remember(self, hard_state: HardState) -> None:
+    def _store_hard_state(self, hard_state: HardState) -> None:
         """Store a hard state without lowering the commit index, since a write may complete after a later snapshot."""
         known = self.storage.hard_state.commit
         self.storage.set_hard_state(hard_state._replace(commit=max(known, hard_state.commit)))
@@ -173,7 +173,7 @@ class Member:
         if self.applied > self.stored[0]:
             self.stored = (self.applied, self.conf_state)
             self.storage.create_snapshot(self.applied, self.conf_state, b"")
-            self._remember(self.storage.hard_state._replace(commit=self.applied))
+            self._store_hard_state(self.storage.hard_state._replace(commit=self.applied))
             keep = self.group.random.randrange(4)
             if self.applied - keep >= self.storage.first_index():
                 self.storage.compact(self.applied - keep)
@@ -192,12 +192,12 @@ class Group:
         initial = Snapshot(b"", SnapshotMetadata(conf_state, index=5, term=1))
         self.members = {number: Member(self, number, initial) for number in conf_state.voters}
         self.network: list[Message] = []
-        self.cut_off: set[int] = set()
+        self.partitioned: set[int] = set()
         self.lossy = True
         self.leaders: dict[int, int] = {}
         self.history: dict[int, tuple[int, bytes]] = {}
         self.reads: dict[bytes, int] = {}
-        self.reads_answered = 0
+        self.completed_reads = 0
         self.proposals = 0
 
     # --- the network ------------------------------------------------------------------------------------------
@@ -218,7 +218,7 @@ class Group:
         reach = len(self.network) if self.lossy and self.random.random() < 0.2 else 1
         message = self.network.pop(self.random.randrange(reach))
         member = self.members.get(message.to)
-        if member is None or self.cut_off & {message.to, message.sender}:
+        if member is None or self.partitioned & {message.to, message.sender}:
             if message.type == MessageType.SNAPSHOT:
                 self._report_snapshot(message, ok=False)
             return
@@ -240,35 +240,35 @@ class Group:
     def step(self) -> None:
         """Perform one random action and check the invariants."""
         member = self.random.choice(list(self.members.values()))
-        what = self.random.random()
-        if what < 0.45:
+        roll = self.random.random()
+        if roll < 0.45:
             self.deliver()
-        elif what < 0.75:
+        elif roll < 0.75:
             member.work()
-        elif what < 0.90:
+        elif roll < 0.90:
             member.node.tick()
-        elif what < 0.96:
+        elif roll < 0.96:
             self.propose(member)
         else:
-            self._disturb(member)
+            self._inject_fault(member)
         for each in self.members.values():
             self.check_leader(each)
 
-    def _disturb(self, member: Member) -> None:
-        what = self.random.randrange(8)
-        if what == 0:
+    def _inject_fault(self, member: Member) -> None:
+        roll = self.random.randrange(8)
+        if roll == 0:
             member.start()
-        elif what == 1:
-            self.cut_off = set(self.random.sample(sorted(self.members), self.random.randrange(len(self.members))))
-        elif what == 2:
-            self.cut_off = set()
-        elif what == 3:
+        elif roll == 1:
+            self.partitioned = set(self.random.sample(sorted(self.members), self.random.randrange(len(self.members))))
+        elif roll == 2:
+            self.partitioned = set()
+        elif roll == 3:
             member.compact()
-        elif what == 4:
+        elif roll == 4:
             member.node.transfer_leader(self.random.choice(sorted(self.members)))
-        elif what == 5:
+        elif roll == 5:
             self.read(member)
-        elif what == 6:
+        elif roll == 6:
             self.change(member)
         else:
             peer = self.random.choice(sorted(self.members))
@@ -312,9 +312,9 @@ class Group:
         self.reads[context] = max(self.history, default=0)
         member.node.read_index(context)
 
-    def calm(self) -> None:
+    def heal_and_settle(self) -> None:
         """Heal the network, and check that a leader is elected and all members catch up."""
-        self.cut_off = set()
+        self.partitioned = set()
         self.lossy = False
         for _ in range(400):
             for member in self.members.values():
@@ -345,9 +345,9 @@ class Group:
         self.propose(leader)
         if leader.node.core.tracker.configuration.joint:
             return False
-        belonging = [self.members[number] for number in leader.node.core.tracker.ids]
+        members = [self.members[number] for number in leader.node.core.tracker.ids]
         top = max(self.history)
-        return all(member.applied >= top - 2 and member.node.leader == leader.number for member in belonging)
+        return all(member.applied >= top - 2 and member.node.leader == leader.number for member in members)
 
     # --- invariants ---------------------------------------------------------------------------------------------
 
@@ -363,12 +363,12 @@ class Group:
 
     def check_applied(self, number: int, entry: Entry) -> None:
         known = self.history.setdefault(entry.index, (entry.term, entry.data))
-        assert known == (entry.term, entry.data), f"node {number} applies something else at {entry.index}"
+        assert known == (entry.term, entry.data), f"node {number} applies a different entry at {entry.index}"
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
         metadata = snapshot.metadata
-        assert self.history[metadata.index][0] == metadata.term, "a snapshot of what was never applied"
+        assert self.history[metadata.index][0] == metadata.term, "the snapshot covers an entry that was never applied"
 
     def check_read(self, context: bytes, index: int) -> None:
-        assert index >= self.reads[context], f"{context!r} was answered with {index}"
-        self.reads_answered += 1
+        assert index >= self.reads[context], f"{context!r} returned the stale index {index}"
+        self.completed_reads += 1

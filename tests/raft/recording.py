@@ -73,7 +73,7 @@ class Harness:
             self.storage.apply_snapshot(ready.snapshot)
         self.storage.append(ready.entries)
 
-    def turn(self) -> Ready:
+    def handle_ready(self) -> Ready:
         """Persist, apply and advance one Ready."""
         ready = self.node.ready()
         self.persist(ready)
@@ -84,7 +84,7 @@ class Harness:
         """Handle Readys until there is none, and return them."""
         readys = []
         while self.node.has_ready():
-            readys.append(self.turn())
+            readys.append(self.handle_ready())
         return readys
 
     def messages(self) -> list[Message]:

@@ -86,7 +86,7 @@ def test_unknown_fields_are_skipped() -> None:
 
 
 @given(st.binary(max_size=40), st.sampled_from([EntryType.CONF_CHANGE, EntryType.CONF_CHANGE_V2]))
-def test_garbage_is_a_change_or_an_error(data: bytes, kind: EntryType) -> None:
+def test_arbitrary_bytes_decode_to_a_change_or_raise_a_decode_error(data: bytes, kind: EntryType) -> None:
     try:
         change = decode_change(Entry(kind, data=data))
     except ChangeDecodeError:

@@ -15,7 +15,7 @@ _CHANGES = st.lists(st.builds(ConfChangeSingle, st.sampled_from(ConfChangeType),
 _STEPS = st.lists(st.tuples(st.sampled_from(["simple", "enter", "leave"]), _CHANGES, st.booleans()), max_size=12)
 
 
-def _walk(steps: list[tuple[str, list[ConfChangeSingle], bool]]) -> Tracker:
+def _apply_steps(steps: list[tuple[str, list[ConfChangeSingle], bool]]) -> Tracker:
     tracker = Tracker(10)
     tracker.install(*Changer(tracker, 0).simple([ConfChangeSingle(ConfChangeType.ADD_NODE, 1)]))
     for last, (kind, changes, auto_leave) in enumerate(steps):
@@ -49,8 +49,10 @@ def _check_step(kind: str, before: Configuration, after: Configuration) -> None:
 
 
 @given(_STEPS)
-def test_every_reachable_configuration_is_sound(steps: list[tuple[str, list[ConfChangeSingle], bool]]) -> None:
-    tracker = _walk(steps)
+def test_every_reachable_configuration_satisfies_the_invariants(
+    steps: list[tuple[str, list[ConfChangeSingle], bool]],
+) -> None:
+    tracker = _apply_steps(steps)
     configuration = tracker.configuration
     check_invariants(configuration, tracker.progress)
     assert configuration.incoming
@@ -60,12 +62,12 @@ def test_every_reachable_configuration_is_sound(steps: list[tuple[str, list[Conf
 
 @given(_STEPS)
 def test_a_snapshot_restores_the_configuration(steps: list[tuple[str, list[ConfChangeSingle], bool]]) -> None:
-    walked = _walk(steps)
+    original = _apply_steps(steps)
     restored = Tracker(10)
-    restore(restored, 7, walked.configuration.conf_state())
-    assert restored.configuration == walked.configuration
+    restore(restored, 7, original.configuration.conf_state())
+    assert restored.configuration == original.configuration
     assert {peer: record.is_learner for peer, record in restored.progress.items()} == {
-        peer: record.is_learner for peer, record in walked.progress.items()
+        peer: record.is_learner for peer, record in original.progress.items()
     }
     assert all(record.next == 7 for record in restored.progress.values())
 
@@ -82,7 +84,7 @@ def _progress(*learners: int, known: tuple[int, ...] = (1, 2, 3)) -> dict[int, P
 
 
 @pytest.mark.parametrize(
-    ("configuration", "progress", "complaint"),
+    ("configuration", "progress", "message"),
     [
         (Configuration({1}), {}, "no progress for 1"),
         (Configuration({1}, {2}, learners_next={3}), _progress(), "3 is in LearnersNext, but not Voters[1]"),
@@ -98,11 +100,11 @@ def _progress(*learners: int, known: tuple[int, ...] = (1, 2, 3)) -> dict[int, P
     ],
 )
 def test_invariant_violations_are_rejected(
-    configuration: Configuration, progress: dict[int, Progress], complaint: str
+    configuration: Configuration, progress: dict[int, Progress], message: str
 ) -> None:
     with pytest.raises(ConfChangeRefused) as refused:
         check_invariants(configuration, progress)
-    assert str(refused.value) == complaint
+    assert str(refused.value) == message
 
 
 def test_an_empty_configuration_cannot_become_joint() -> None:

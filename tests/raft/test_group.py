@@ -31,17 +31,17 @@ def test_committed_entries_are_never_lost(kind: str, seed: int) -> None:
     group = Group(seed, size=3 + 2 * (seed % 2), **_KINDS[kind])
     for _ in range(6000):
         group.step()
-    group.calm()
+    group.heal_and_settle()
     assert len(group.history) >= 5
     assert group.leaders
 
 
-def test_reads_are_answered() -> None:
+def test_reads_complete_despite_faults() -> None:
     groups = [Group(seed, size=3) for seed in range(3)]
     for group in groups:
         for _ in range(6000):
             group.step()
-    assert sum(group.reads_answered for group in groups) > 5
+    assert sum(group.completed_reads for group in groups) > 5
 
 
 def test_a_seed_determines_the_run() -> None:

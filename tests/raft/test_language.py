@@ -23,7 +23,7 @@ from tests.raft.language.output import Output
         ("command k=(a)l", [("k", ("a",)), ("l", ())]),
     ],
 )
-def test_arguments(directive: str, arguments: list[tuple[str, tuple[str, ...]]]) -> None:
+def test_directive_arguments_are_parsed(directive: str, arguments: list[tuple[str, tuple[str, ...]]]) -> None:
     command, parsed = parse_directive(directive)
     assert command == "command"
     assert [(argument.key, argument.values) for argument in parsed] == arguments
@@ -56,7 +56,7 @@ def _outputs(text: str) -> list[tuple[str, str, str]]:
         ("#c \\\na b\\\n  c\\\n", [("a", "", "")]),
     ],
 )
-def test_cases(text: str, cases: list[tuple[str, str, str]]) -> None:
+def test_transcript_text_is_split_into_cases(text: str, cases: list[tuple[str, str, str]]) -> None:
     assert _outputs(text) == cases
 
 
@@ -72,7 +72,7 @@ def test_an_invalid_transcript_is_rejected(text: str) -> None:
         read_cases(text)
 
 
-def test_lookup_takes_the_first_and_needs_one_value() -> None:
+def test_lookup_returns_the_first_argument_and_requires_exactly_one_value() -> None:
     (case,) = read_cases("a k=1 k=2 l=(1,2) m\n----\n")
     assert case.lookup("k") == "1"
     for key in ("l", "m", "n"):

@@ -86,7 +86,7 @@ class LogMachine(RuleBasedStateMachine):
         self.first = self.log.applied + 1
 
     @invariant()
-    def same(self) -> None:
+    def matches_model(self) -> None:
         if not hasattr(self, "log"):
             return
         assert self.log.last_index() == self.last()
@@ -132,7 +132,7 @@ TestLog.settings = settings(max_examples=60, stateful_step_count=30, deadline=No
 
 
 @given(st.lists(st.tuples(st.integers(0, 2**64 - 1), st.integers(0, 2**64 - 1), st.binary(max_size=300))))
-def test_limiting_counts_encoded_bytes(parts: list[tuple[int, int, bytes]]) -> None:
+def test_limit_size_counts_encoded_bytes_and_keeps_one_entry(parts: list[tuple[int, int, bytes]]) -> None:
     entries = [Entry(index=index, term=term, data=data) for index, term, data in parts]
     assert limit_size(entries, NO_LIMIT) == entries
     limited = limit_size(entries, 200)

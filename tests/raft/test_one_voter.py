@@ -53,15 +53,15 @@ def test_a_batch_is_one_write_and_then_one_apply() -> None:
     harness = _leader()
     assert harness.node.propose_many([b"a", b"b", b"c"]) == 12
     assert harness.node.propose_many([b"d"]) == 15
-    written = harness.turn()
+    written = harness.handle_ready()
     assert [item.data for item in written.entries] == [b"a", b"b", b"c", b"d"]
     assert {item.term for item in written.entries} == {1}
     assert (written.must_sync, written.committed_entries) == (True, [])
-    applied = harness.turn()
+    applied = harness.handle_ready()
     assert (applied.must_sync, applied.committed_entries) == (False, written.entries)
     assert applied.hard_state == HardState(1, 1, 15)
     assert not harness.node.has_ready()
-    assert harness.logger.lines == [], "the hot path writes no log line"
+    assert harness.logger.lines == [], "a proposal must not log"
 
 
 def test_proposals_between_ready_and_advance_wait_for_the_next_ready() -> None:
@@ -71,10 +71,10 @@ def test_proposals_between_ready_and_advance_wait_for_the_next_ready() -> None:
     harness.persist(ready)
     harness.node.propose_many([b"second"])
     harness.node.advance(ready)
-    both = harness.turn()
+    both = harness.handle_ready()
     assert [item.data for item in both.committed_entries] == [b"first"]
     assert [item.data for item in both.entries] == [b"second"]
-    assert [item.data for item in harness.turn().committed_entries] == [b"second"]
+    assert [item.data for item in harness.handle_ready().committed_entries] == [b"second"]
 
 
 def test_nothing_is_committed_before_it_is_written() -> None:
@@ -98,7 +98,7 @@ def test_only_a_leader_accepts_a_batch() -> None:
 
 def test_uncommitted_payload_is_limited() -> None:
     harness = _leader(max_uncommitted_bytes=10)
-    assert harness.node.propose_many([b"x" * 50]) == 12, "the first is always taken"
+    assert harness.node.propose_many([b"x" * 50]) == 12, "the first batch is accepted whatever its size"
     with pytest.raises(ProposalDropped):
         harness.node.propose(b"y")
     assert harness.logger.take() == [
@@ -118,7 +118,7 @@ def test_reads_are_served_immediately_after_the_first_commit() -> None:
     harness.node.read_index(b"too early")
     assert "INFO 1 no leader at term 1; dropping index reading msg" in harness.logger.take()
     harness.node.campaign()
-    harness.turn()
+    harness.handle_ready()
     assert harness.node.state == StateType.LEADER
     harness.node.read_index(b"early")
     assert harness.node.core.read_states == []
@@ -126,7 +126,7 @@ def test_reads_are_served_immediately_after_the_first_commit() -> None:
     assert [state for ready in readys for state in ready.read_states] == [ReadState(11, b"early")]
     harness.node.read_index(b"now")
     assert harness.node.has_ready()
-    assert harness.turn().read_states == [ReadState(11, b"now")]
+    assert harness.handle_ready().read_states == [ReadState(11, b"now")]
     assert not harness.node.has_ready()
 
 
@@ -136,9 +136,9 @@ def test_a_restarted_node_resumes_from_its_storage() -> None:
     harness.settle()
     harness.node.propose(b"written, not committed")
     harness.persist(harness.node.ready())
-    again = RawNode(Config(id=1, applied=12), harness.storage, harness.logger, lambda ticks: 0)
-    assert (again.term, again.vote, again.committed, again.applied) == (1, 1, 13, 12)
-    assert [item.index for item in again.ready().committed_entries] == [13]
+    restarted = RawNode(Config(id=1, applied=12), harness.storage, harness.logger, lambda ticks: 0)
+    assert (restarted.term, restarted.vote, restarted.committed, restarted.applied) == (1, 1, 13, 12)
+    assert [item.index for item in restarted.ready().committed_entries] == [13]
     assert harness.logger.lines[-1] == (
         "INFO newRaft 1 [peers: [1], term: 1, commit: 13, applied: 12, lastindex: 14, lastterm: 1]"
     )
@@ -171,7 +171,7 @@ def test_an_invalid_configuration_is_fatal() -> None:
 def test_a_second_voter_is_added_and_removed() -> None:
     harness = _leader()
     harness.node.propose_conf_change(ConfChange(ConfChangeType.ADD_NODE, 2, b"context", id=7))
-    harness.turn()
+    harness.handle_ready()
     ready = harness.node.ready()
     harness.persist(ready)
     (change_entry,) = ready.committed_entries

@@ -27,7 +27,7 @@ from dualmode.raft import (
     StateType,
 )
 from dualmode.raft.progress import ProgressState
-from tests.raft.leading import acknowledge, heartbeat_response, leader
+from tests.raft.leader_setup import acknowledge, heartbeat_response, leader
 from tests.raft.recording import Harness, entry, snapshot_of
 
 M = MessageType
@@ -40,7 +40,7 @@ def _sizes(messages: list[Message], to: int) -> list[int]:
 # --- limits -------------------------------------------------------------------------------------------------------
 
 
-def test_a_message_holds_what_fits_and_at_least_one_entry() -> None:
+def test_a_message_holds_the_entries_that_fit_and_at_least_one() -> None:
     harness = leader(max_message_bytes=40)
     harness.node.report_unreachable(2)
     harness.node.propose_many([b"x" * 10] * 4 + [b"y" * 500] + [b"z"])
@@ -49,7 +49,7 @@ def test_a_message_holds_what_fits_and_at_least_one_entry() -> None:
     assert _sizes(harness.messages(), to=3) == [2, 1, 1]
 
 
-def test_one_entry_at_a_time() -> None:
+def test_a_message_size_limit_of_zero_sends_one_entry_per_message() -> None:
     harness = leader(max_message_bytes=0)
     harness.node.propose_many([b"a", b"b", b"c"])
     assert _sizes(harness.messages(), to=2) == [1]
@@ -96,7 +96,7 @@ def _reject(harness: Harness, peer: int) -> None:
 def test_snapshot_status_reports_update_progress(ok: bool) -> None:
     harness = _needs_snapshot()
     harness.node.report_snapshot(3, ok)
-    assert harness.logger.take() == [], "nobody waits for a snapshot"
+    assert harness.logger.take() == [], "a report is ignored while no snapshot is pending"
     heartbeat_response(harness, 3)
     (message,) = harness.messages()
     assert message.type == M.SNAPSHOT
@@ -118,7 +118,7 @@ def test_snapshot_status_reports_update_progress(ok: bool) -> None:
 @pytest.mark.plain  # It replaces a method of a compiled class.
 def test_a_temporarily_unavailable_snapshot_is_retried() -> None:
     harness = _needs_snapshot()
-    made = harness.storage.snapshot
+    original = harness.storage.snapshot
 
     def unavailable() -> Snapshot:
         raise SnapshotTemporarilyUnavailable
@@ -127,7 +127,7 @@ def test_a_temporarily_unavailable_snapshot_is_retried() -> None:
     heartbeat_response(harness, 3)
     assert harness.messages() == []
     assert harness.logger.take() == ["DEBUG 1 failed to send snapshot to 3 because snapshot is temporarily unavailable"]
-    harness.storage.snapshot = made  # type: ignore[method-assign]
+    harness.storage.snapshot = original  # type: ignore[method-assign]
     heartbeat_response(harness, 3)
     assert [message.type for message in harness.messages()] == [M.SNAPSHOT]
 
@@ -144,8 +144,8 @@ def test_a_snapshot_that_excludes_this_node_is_not_restored() -> None:
     harness = Harness((1, 2))
     harness.node.step(Message(M.SNAPSHOT, to=1, sender=2, term=1, snapshot=snapshot_of((2, 3), index=20)))
     assert any("attempted to restore snapshot but it is not in the ConfState" in line for line in harness.logger.lines)
-    (answer,) = harness.messages()
-    assert (answer.type, answer.index) == (M.APPEND_RESPONSE, 10)
+    (response,) = harness.messages()
+    assert (response.type, response.index) == (M.APPEND_RESPONSE, 10)
 
 
 def test_a_message_without_its_snapshot_is_ignored() -> None:
@@ -166,8 +166,8 @@ def test_a_pre_vote_of_a_lower_term_is_refused() -> None:
     assert harness.logger.take() == [
         "INFO 1 [logterm: 1, index: 10, vote: 0] rejected MsgPreVote from 3 [logterm: 4, index: 20] at term 5"
     ]
-    (answer,) = harness.messages()
-    assert (answer.type, answer.term, answer.reject) == (M.PRE_VOTE_RESPONSE, 5, True)
+    (response,) = harness.messages()
+    assert (response.type, response.term, response.reject) == (M.PRE_VOTE_RESPONSE, 5, True)
 
 
 @pytest.mark.parametrize("settings", [{}, {"pre_vote": True}, {"check_quorum": True}])
@@ -176,8 +176,8 @@ def test_a_stale_leader_gets_a_response_only_with_pre_vote_or_check_quorum(setti
     harness.node.step(Message(M.HEARTBEAT, to=1, sender=2, term=5))
     harness.settle()
     harness.node.step(Message(M.APPEND, to=1, sender=3, term=4, index=10, log_term=1))
-    answers = harness.messages()
-    assert [(answer.type, answer.to, answer.term, answer.index) for answer in answers] == (
+    responses = harness.messages()
+    assert [(response.type, response.to, response.term, response.index) for response in responses] == (
         [(M.APPEND_RESPONSE, 3, 5, 0)] if settings else []
     )
 
@@ -244,7 +244,7 @@ def test_a_leader_without_an_active_quorum_steps_down() -> None:
     assert "WARN 1 stepped down to follower since quorum is not active" in harness.logger.lines
 
 
-def test_a_snapshot_written_in_an_older_term_still_counts() -> None:
+def test_a_snapshot_written_in_an_older_term_is_still_applied() -> None:
     harness = Harness((1, 2), async_storage_writes=True)
     harness.node.step(Message(M.SNAPSHOT, to=1, sender=2, term=1, snapshot=snapshot_of((1, 2), index=20)))
     (work,) = harness.node.ready().messages
@@ -306,7 +306,7 @@ def test_a_follower_commits_only_what_the_leader_has_confirmed() -> None:
     assert harness.node.committed == 11
 
 
-def test_a_snapshot_that_leaves_a_gap_does_not_end_the_wait() -> None:
+def test_a_snapshot_stays_pending_until_the_peer_reaches_the_compacted_index() -> None:
     harness = _needs_snapshot()
     heartbeat_response(harness, 3)
     harness.settle()
@@ -376,11 +376,11 @@ def test_non_contiguous_entries_are_rejected(indexes: list[int]) -> None:
     assert harness.node.core.log.last_index() == 10
 
 
-def test_an_append_below_the_commit_index_is_answered_with_it() -> None:
+def test_an_append_below_the_commit_index_is_acknowledged_with_the_commit_index() -> None:
     harness = Harness((1, 2))
     harness.node.step(Message(M.APPEND, to=1, sender=2, term=1, index=4, log_term=1, entries=[entry(5)]))
-    (answer,) = harness.messages()
-    assert (answer.type, answer.index, answer.reject) == (M.APPEND_RESPONSE, 10, False)
+    (response,) = harness.messages()
+    assert (response.type, response.index, response.reject) == (M.APPEND_RESPONSE, 10, False)
 
 
 def test_a_proposal_delivered_twice_makes_two_entries() -> None:

@@ -38,7 +38,7 @@ from tests.raft.recording import entry, snapshot_of
         ("\ufffd".encode(), '"\ufffd"'),
     ],
 )
-def test_quoting(data: bytes, text: str) -> None:
+def test_data_is_quoted_as_in_go(data: bytes, text: str) -> None:
     assert printing.quoted(data) == text
 
 
@@ -74,7 +74,7 @@ def test_nested_responses_are_indented() -> None:
     assert "Snapshot" not in printing.message(Message(MessageType.SNAPSHOT, snapshot=Snapshot()))
 
 
-def test_a_change_with_context() -> None:
+def test_a_configuration_change_is_printed_with_its_context() -> None:
     change = ConfChangeV2(
         (ConfChangeSingle(ConfChangeType.ADD_LEARNER_NODE, 17), ConfChangeSingle(ConfChangeType.UPDATE_NODE, 2)),
         ConfChangeTransition.JOINT_IMPLICIT,
@@ -96,7 +96,7 @@ def test_all_progress_fields_are_printed() -> None:
     assert printing.progress(progress) == "StateSnapshot match=5 next=10 learner paused pendingSnap=9 inactive"
 
 
-def test_read_states_in_a_ready() -> None:
+def test_a_ready_prints_its_read_states() -> None:
     ready = Ready(read_states=[ReadState(11, b"foo"), ReadState(12, b"")])
     assert ready.describe() == "Ready MustSync=false:\nReadStates [{11 [102 111 111]} {12 []}]\n"
     assert Ready(must_sync=True).describe() == "<empty Ready>"

@@ -36,7 +36,7 @@ class WindowMachine(RuleBasedStateMachine):
         self.model = []
 
     @invariant()
-    def same(self) -> None:
+    def matches_model(self) -> None:
         assert len(self.window) == len(self.model)
         assert self.window.bytes == sum(size for _, size in self.model)
         assert self.window.full == (len(self.model) >= 4 or self.window.bytes >= 100)
@@ -91,7 +91,7 @@ class ProgressMachine(RuleBasedStateMachine):
         assert self.progress.paused
 
     @invariant()
-    def possible(self) -> None:
+    def is_consistent(self) -> None:
         progress = self.progress
         assert progress.match == self.matched
         assert progress.next > progress.match
@@ -116,7 +116,9 @@ def test_one_message_may_exceed_the_in_flight_byte_limit() -> None:
 
 
 @given(st.integers(0, 9), st.integers(0, 9), st.integers(0, 20))
-def test_a_commit_index_helps_only_if_the_peer_could_use_it(match: int, ahead: int, commit: int) -> None:
+def test_commit_may_help_only_if_the_peer_has_unacknowledged_entries_and_an_older_commit_index(
+    match: int, ahead: int, commit: int
+) -> None:
     progress = Progress(match + 1 + ahead, Inflights(9), match=match)
     progress.sent_commit = match
     assert progress.commit_may_help(commit) == (commit > match and ahead > 0)

@@ -35,13 +35,15 @@ def _naive_vote(voters: set[int], votes: dict[int, bool]) -> VoteResult:
 
 
 @given(_VOTERS, _INDEXES)
-def test_majority_committed(voters: set[int], acknowledged: dict[int, int]) -> None:
+def test_majority_committed_matches_the_naive_implementation(voters: set[int], acknowledged: dict[int, int]) -> None:
     assert majority_committed(voters, acknowledged) == _naive_committed(voters, acknowledged)
 
 
 @pytest.mark.slow
 @given(_VOTERS, _VOTERS, _INDEXES)
-def test_joint_committed(incoming: set[int], outgoing: set[int], acknowledged: dict[int, int]) -> None:
+def test_joint_committed_is_the_minimum_of_both_majorities(
+    incoming: set[int], outgoing: set[int], acknowledged: dict[int, int]
+) -> None:
     result = joint_committed(incoming, outgoing, acknowledged)
     assert result == min(_naive_committed(incoming, acknowledged), _naive_committed(outgoing, acknowledged))
     assert result == joint_committed(outgoing, incoming, acknowledged)
@@ -61,12 +63,12 @@ def test_lowering_indexes_below_the_commit_index_does_not_change_it(
 
 
 @given(_VOTERS, _VOTES)
-def test_majority_vote(voters: set[int], votes: dict[int, bool]) -> None:
+def test_majority_vote_matches_the_naive_implementation(voters: set[int], votes: dict[int, bool]) -> None:
     assert majority_vote(voters, votes) == _naive_vote(voters, votes)
 
 
 @given(_VOTERS, _VOTERS, _VOTES)
-def test_joint_vote(incoming: set[int], outgoing: set[int], votes: dict[int, bool]) -> None:
+def test_a_joint_vote_needs_both_majorities(incoming: set[int], outgoing: set[int], votes: dict[int, bool]) -> None:
     halves = [_naive_vote(incoming, votes), _naive_vote(outgoing, votes)]
     if VoteResult.LOST in halves:
         expected = VoteResult.LOST

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dualmode.raft import Entry, HardState, Message, MessageType, ReadOnlyOption, ReadState
-from tests.raft.leading import acknowledge, heartbeat_response, leader
+from tests.raft.leader_setup import acknowledge, heartbeat_response, leader
 from tests.raft.recording import Harness
 
 M = MessageType
@@ -18,22 +18,22 @@ def _contexts(messages: list[Message]) -> list[bytes]:
 def test_a_quorum_confirms_reads_in_order() -> None:
     harness = leader((1, 2, 3, 4, 5))
     harness.node.read_index(b"first")
-    (one,) = _contexts(harness.messages())
+    (first,) = _contexts(harness.messages())
     harness.node.step(Message(M.READ_INDEX, to=1, sender=3, entries=[Entry(data=b"second")]))
-    (two,) = _contexts(harness.messages())
-    assert (one, two) == ((1).to_bytes(8, "little"), (2).to_bytes(8, "little"))
-    heartbeat_response(harness, 2, two)
-    heartbeat_response(harness, 2, one)
-    assert harness.settle() == [], "node 2 and the leader are no quorum of five"
-    heartbeat_response(harness, 4, one)
+    (second,) = _contexts(harness.messages())
+    assert (first, second) == ((1).to_bytes(8, "little"), (2).to_bytes(8, "little"))
+    heartbeat_response(harness, 2, second)
+    heartbeat_response(harness, 2, first)
+    assert harness.settle() == [], "node 2 and the leader are not a quorum of five"
+    heartbeat_response(harness, 4, first)
     (ready,) = harness.settle()
     assert (ready.read_states, ready.messages) == ([ReadState(11, b"first")], [])
-    heartbeat_response(harness, 4, two)
-    (answer,) = harness.messages()
-    assert (answer.type, answer.to, answer.index) == (M.READ_INDEX_RESPONSE, 3, 11)
-    assert [item.data for item in answer.entries] == [b"second"]
+    heartbeat_response(harness, 4, second)
+    (response,) = harness.messages()
+    assert (response.type, response.to, response.index) == (M.READ_INDEX_RESPONSE, 3, 11)
+    assert [item.data for item in response.entries] == [b"second"]
     harness.node.tick()
-    assert _contexts(harness.messages()) == [b""], "nobody waits any more"
+    assert _contexts(harness.messages()) == [b""], "no read is pending, so the heartbeat has no context"
 
 
 def test_unknown_contexts_confirm_no_reads() -> None:
@@ -74,12 +74,12 @@ def test_a_response_to_a_follower_becomes_a_read_state() -> None:
     harness = Harness((1, 2))
     harness.node.step(Message(M.HEARTBEAT, to=1, sender=2, term=1))
     harness.settle()
-    answer = Message(M.READ_INDEX_RESPONSE, to=1, sender=2, term=1, index=10, entries=[Entry(data=b"r")])
-    harness.node.step(answer)
+    response = Message(M.READ_INDEX_RESPONSE, to=1, sender=2, term=1, index=10, entries=[Entry(data=b"r")])
+    harness.node.step(response)
     (ready,) = harness.settle()
     assert ready.read_states == [ReadState(10, b"r")]
-    answer.entries = []
-    harness.node.step(answer)
+    response.entries = []
+    harness.node.step(response)
     assert harness.logger.lines[-1] == "ERROR 1 invalid format of MsgReadIndexResp from 2, entries count: 0"
 
 

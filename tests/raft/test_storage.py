@@ -25,7 +25,7 @@ def _filled() -> MemoryStorage:
     return storage
 
 
-def test_an_empty_storage() -> None:
+def test_an_empty_storage_has_no_entries_or_state() -> None:
     storage = MemoryStorage()
     assert (storage.first_index(), storage.last_index(), storage.term(0)) == (1, 0, 0)
     assert storage.initial_state() == (HardState(), ConfState())
@@ -69,7 +69,7 @@ def test_entries_are_limited_by_size_but_at_least_one_is_returned() -> None:
         ([entry(2, 9), entry(3, 9)], [2, 3, 3]),
     ],
 )
-def test_appending_overwrites(appended: list[Entry], terms: list[int]) -> None:
+def test_appending_overwrites_conflicting_entries(appended: list[Entry], terms: list[int]) -> None:
     storage = _filled()
     storage.append(appended)
     assert [item.term for item in storage.entries(4, storage.last_index() + 1)] == terms
@@ -80,7 +80,7 @@ def test_a_gap_in_the_log_fails_an_assertion() -> None:
         _filled().append([entry(8)])
 
 
-def test_compacting_keeps_the_term() -> None:
+def test_compaction_keeps_the_term_of_the_last_removed_entry() -> None:
     storage = _filled()
     storage.compact(5)
     assert (storage.first_index(), storage.last_index(), storage.term(5)) == (6, 6, 3)
@@ -102,9 +102,9 @@ def test_an_older_snapshot_is_refused() -> None:
 
 def test_creating_a_snapshot_does_not_touch_the_log() -> None:
     storage = _filled()
-    made = storage.create_snapshot(5, ConfState(voters=(1,)), b"data")
-    assert (made.metadata.index, made.metadata.term, made.data) == (5, 3, b"data")
-    assert storage.snapshot() is made
+    created = storage.create_snapshot(5, ConfState(voters=(1,)), b"data")
+    assert (created.metadata.index, created.metadata.term, created.data) == (5, 3, b"data")
+    assert storage.snapshot() is created
     assert storage.first_index() == 4
     with pytest.raises(SnapshotOutOfDate):
         storage.create_snapshot(5, ConfState(), b"")

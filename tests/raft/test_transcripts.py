@@ -48,13 +48,13 @@ SHARED_CASES = {
 
 
 def _files() -> Iterator[Path]:
-    for folder in (OWN, SHARED):
-        if folder.exists():
-            yield from transcripts.transcript_files(folder)
+    for directory in (OWN, SHARED):
+        if directory.exists():
+            yield from transcripts.transcript_files(directory)
 
 
 @pytest.mark.parametrize("path", list(_files()), ids=lambda path: f"{path.parts[-3]}/{path.parent.name}/{path.stem}")
-def test_replay(path: Path) -> None:
+def test_a_transcript_replays_without_a_difference(path: Path) -> None:
     assert transcripts.first_difference(path) is None
 
 
@@ -67,19 +67,19 @@ def test_every_case_of_the_shared_transcripts_is_read() -> None:
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     (tmp_path / "README.md").write_text("not a transcript")
     (tmp_path / "right.txt").write_text("vote cfg=(1) votes=(y)\n----\nVoteWon\n")
     return tmp_path
 
 
-def test_runner_counts_passing_files(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert transcripts.main([str(folder)]) == 0
+def test_runner_counts_passing_files(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert transcripts.main([str(directory)]) == 0
     assert capsys.readouterr().out == "1 passed, 0 failed\n"
 
 
 @pytest.mark.parametrize(
-    ("text", "complaint"),
+    ("text", "message"),
     [
         (
             "vote cfg=(1) votes=(y)\n----\nVoteLost\n",
@@ -92,19 +92,19 @@ def test_runner_counts_passing_files(folder: Path, capsys: pytest.CaptureFixture
     ],
 )
 def test_runner_reports_the_first_difference(
-    folder: Path, capsys: pytest.CaptureFixture[str], text: str, complaint: str
+    directory: Path, capsys: pytest.CaptureFixture[str], text: str, message: str
 ) -> None:
-    (folder / "wrong.txt").write_text(text)
-    assert transcripts.main([str(folder)]) == 1
+    (directory / "wrong.txt").write_text(text)
+    assert transcripts.main([str(directory)]) == 1
     output = capsys.readouterr().out
-    assert complaint in output
+    assert message in output
     assert output.endswith("1 passed, 1 failed\n")
 
 
-def test_rewriting_fills_in_outputs_and_nothing_else(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    path = folder / "new.txt"
+def test_rewriting_fills_in_outputs_and_nothing_else(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    path = directory / "new.txt"
     path.write_text("# why\n\nvote cfg=(1) votes=(n)\n----\n\n# and\nvote\n----\nwrong\n")
-    assert transcripts.main(["--rewrite", str(folder)]) == 0
+    assert transcripts.main(["--rewrite", str(directory)]) == 0
     assert path.read_text() == "# why\n\nvote cfg=(1) votes=(n)\n----\nVoteLost\n\n# and\nvote\n----\nVoteWon\n"
 
 

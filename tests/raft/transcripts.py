@@ -1,10 +1,10 @@
 """Replay transcript files and report the first difference in each.
 
-    python -m tests.raft.transcripts FOLDER
+    python -m tests.raft.transcripts DIRECTORY
 
 prints a line for each failing file and then `N passed, N failed`. The exit status is 1 if any failed.
 
-    python -m tests.raft.transcripts --rewrite FOLDER
+    python -m tests.raft.transcripts --rewrite DIRECTORY
 
 replaces the expected output with the actual output. Review the diff afterwards.
 """
@@ -40,11 +40,13 @@ _COMMANDS_OF_KIND = {
 _NOT_TRANSCRIPTS = ("README", "NOTICE", "LICENSE", "LICENCE", ".")
 
 
-def transcript_files(folder: Path) -> list[Path]:
+def transcript_files(directory: Path) -> list[Path]:
     """Return the transcripts in a directory tree in order, or the path itself if it is a file."""
-    if folder.is_file():
-        return [folder]
-    return [path for path in sorted(folder.rglob("*")) if path.is_file() and not path.name.startswith(_NOT_TRANSCRIPTS)]
+    if directory.is_file():
+        return [directory]
+    return [
+        path for path in sorted(directory.rglob("*")) if path.is_file() and not path.name.startswith(_NOT_TRANSCRIPTS)
+    ]
 
 
 def kind_of(path: Path, cases: Sequence[Case]) -> str:
@@ -103,7 +105,7 @@ def rewrite_file(path: Path) -> None:
 
 def main(arguments: Sequence[str]) -> int:
     if not arguments or arguments[:-1] not in ([], ["--rewrite"]):
-        print("usage: python -m tests.raft.transcripts [--rewrite] FOLDER", file=sys.stderr)
+        print("usage: python -m tests.raft.transcripts [--rewrite] DIRECTORY", file=sys.stderr)
         return 2
     files = transcript_files(Path(arguments[-1]))
     if arguments[0] == "--rewrite":

@@ -16,20 +16,20 @@ class Session:
     def run(self, case: Case) -> str:
         incoming: list[int] = []
         outgoing: list[int] | None = None
-        known: list[str] = []
+        given: list[str] = []
         for argument in case.arguments:
             if argument.key == "cfg":
                 incoming = [integer(value) for value in argument.values]
             elif argument.key == "cfgj":
                 outgoing = [] if argument.values == ("zero",) else [integer(value) for value in argument.values]
             elif argument.key in ("idx", "votes"):
-                known = list(argument.values)
+                given = list(argument.values)
             else:
                 raise TranscriptError(f"unknown argument {argument.key}")
         voters = list(dict.fromkeys(incoming + (outgoing or [])))
-        if len(known) != len(voters):
-            return f"error: mismatched input for voters {voters}: {known}"
-        values = {voter: value for voter, value in zip(voters, known, strict=True) if value != "_"}
+        if len(given) != len(voters):
+            return f"error: mismatched input for voters {voters}: {given}"
+        values = {voter: value for voter, value in zip(voters, given, strict=True) if value != "_"}
         if case.command == "vote":
             return _vote(incoming, outgoing, {voter: _VOTES[value] for voter, value in values.items()})
         if case.command == "committed":
@@ -66,9 +66,9 @@ def _committed(incoming: list[int], outgoing: list[int] | None, indexes: Mapping
     return text
 
 
-def _unequal(what: str, other: int, result: int) -> str:
+def _unequal(description: str, other: int, result: int) -> str:
     """Return a line that fails the transcript if two computations of a result differ."""
-    return "" if other == result else f"{other} {what}, not {result}\n"
+    return "" if other == result else f"{other} {description}, not {result}\n"
 
 
 def _index(index: int) -> str:
@@ -90,8 +90,8 @@ def commit_table(voters: Sequence[int], indexes: Mapping[int, int]) -> str:
             lengths[voter] = position
     lines = [" " * count + "    idx"]
     for voter in ids:
-        known = voter in indexes
+        given = voter in indexes
         length = lengths[voter]
-        bar = "x" * length + ">" + " " * (count - length) if known else "?" + " " * count
+        bar = "x" * length + ">" + " " * (count - length) if given else "?" + " " * count
         lines.append(f"{bar} {indexes.get(voter, 0):>5}    (id={voter:x})")
     return "".join(f"{line}\n" for line in lines)
