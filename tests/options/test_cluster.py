@@ -33,8 +33,7 @@ from tests.options.servers import (
 )
 from tests.options.test_member import enable_authentication
 from tests.options.test_tls import mutual_tls
-from tests.peer.fakes import speaking
-from tests.peer.test_transport import A, B, Database, snapshot
+from tests.peer.fakes import A, B, FakeSnapshotSource, running_peer, snapshot_message
 
 
 @asynccontextmanager
@@ -84,11 +83,11 @@ async def test_raft_read_timeout(autojump_clock: MockClock, tmp_path: Path) -> N
 async def test_raft_write_timeout(autojump_clock: MockClock, tmp_path: Path) -> None:
     timeout_seconds = member_settings(tmp_path, free_url(), "--raft-write-timeout=13s").core.peer_write_seconds
     with socket.create_server(("127.0.0.1", 0)) as never_reads:
-        async with speaking(A, tmp_path, write_seconds=timeout_seconds) as member:
+        async with running_peer(A, tmp_path, write_seconds=timeout_seconds) as member:
             member.transport.add_peer(B, (f"http://127.0.0.1:{never_reads.getsockname()[1]}",))
-            member.transport.send_snapshot(snapshot(A, B), Database(*[bytes(1 << 20)] * 100))
-            assert await seconds_until(lambda: member.heard.snapshots) == pytest.approx(13, abs=1)
-            assert member.heard.snapshots == [(B, False)]
+            member.transport.send_snapshot(snapshot_message(A, B), FakeSnapshotSource(*[bytes(1 << 20)] * 100))
+            assert await seconds_until(lambda: member.receiver.snapshots) == pytest.approx(13, abs=1)
+            assert member.receiver.snapshots == [(B, False)]
 
 
 @pytest.mark.slow

@@ -10,12 +10,12 @@ class Decoder(Protocol):
     def feed(self, data: bytes) -> list[Message]: ...
 
 
-def fed(decoder: Decoder, data: bytes, sizes: Sequence[int]) -> list[Message]:
+def feed_in_chunks(decoder: Decoder, data: bytes, sizes: Sequence[int]) -> list[Message]:
     """Feed the data to a decoder in chunks that cycle through these sizes, and return the messages."""
-    found: list[Message] = []
-    at = turn = 0
-    while at < len(data):
-        size = sizes[turn % len(sizes)]
-        found += decoder.feed(data[at : at + size])
-        at, turn = at + size, turn + 1
-    return found
+    messages: list[Message] = []
+    offset = step = 0
+    while offset < len(data):
+        size = sizes[step % len(sizes)]
+        messages += decoder.feed(data[offset : offset + size])
+        offset, step = offset + size, step + 1
+    return messages

@@ -1,4 +1,4 @@
-"""One end of the peer protocol on its own loopback port: a transport, its routes and a recording receiver."""
+"""A peer on its own loopback port: a transport, its routes and a recording receiver."""
 
 from __future__ import annotations
 
@@ -23,16 +23,19 @@ from dualmode.errors import DualmodeError
 from dualmode.peer.interface import KvHash, PeerIdentity
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
+from dualmode.peer.outbound_stream import APPEND, MESSAGE
 from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
 from dualmode.peer.routes import peer_mux
 from dualmode.peer.transport import PeerTransport
-from dualmode.raft import Message
+from dualmode.raft import ConfState, Message, MessageType, Snapshot, SnapshotMetadata
 
 CLUSTER = 0xC1
+#: The IDs of two members.
+A, B = 0xA, 0xB
 
 
 @dataclass
-class Heard:
+class RecordingReceiver:
     """A RaftReceiver that records all calls."""
 
     messages: list[Message] = field(default_factory=list)
@@ -42,10 +45,10 @@ class Heard:
     snapshots: list[tuple[int, bool]] = field(default_factory=list)
     received: list[tuple[Message, bytes]] = field(default_factory=list)
     removed: set[int] = field(default_factory=set)
-    is_out: bool = False
+    is_self_removed: bool = False
     other_data_dirs: int = 0
     #: What `receive_snapshot` raises.
-    fault: DualmodeError | None = None
+    error: DualmodeError | None = None
 
     def receive(self, message: Message) -> None:
         self.messages.append(message)
@@ -66,7 +69,7 @@ class Heard:
         return member_id in self.removed
 
     def on_removed(self) -> None:
-        self.is_out = True
+        self.is_self_removed = True
 
     def on_other_data_dir(self) -> None:
         self.other_data_dirs += 1
@@ -74,12 +77,12 @@ class Heard:
     async def receive_snapshot(self, message: Message, file: Path) -> None:
         content = file.read_bytes()  # noqa: ASYNC240 - small
         file.unlink()  # noqa: ASYNC240
-        if self.fault is not None:
-            raise self.fault
+        if self.error is not None:
+            raise self.error
         self.received.append((message, content))
 
 
-class Service:
+class FakePeerService:
     """A PeerService with one lease (ID 5) and one hash. If `refusal` is set, it is raised instead."""
 
     refusal: errors.RpcError | None = None
@@ -122,19 +125,19 @@ class Service:
 
 
 @dataclass
-class End:
-    """One member's end of the protocol."""
+class PeerNode:
+    """One member's transport and listener, with their fakes."""
 
     url: str
-    heard: Heard
+    receiver: RecordingReceiver
     transport: PeerTransport
-    service: Service
+    service: FakePeerService
     server: Server
     snapshot_dir: Path
 
 
 @asynccontextmanager
-async def speaking(
+async def running_peer(
     member_id: int,
     directory: Path,
     *,
@@ -143,13 +146,13 @@ async def speaking(
     version: str = "3.6.0",
     server_tls: ServerTls | None = None,
     client_tls: Callable[[], ClientTls] | None = None,
-    **bounds: Any,
-) -> AsyncIterator[End]:
+    **limits: Any,
+) -> AsyncIterator[PeerNode]:
     """Run a transport and its listener for the duration of the block."""
     scheme = "https" if server_tls else "http"
     [listener] = bind_all(listen_sockets([f"{scheme}://{address}"]))
     url = f"{scheme}://{listener.address}"
-    heard, service = Heard(), Service()
+    receiver, service = RecordingReceiver(), FakePeerService()
     snapshot_dir = directory / f"{member_id:x}"
     snapshot_dir.mkdir(exist_ok=True)
     transport = PeerTransport(
@@ -158,20 +161,63 @@ async def speaking(
         snapshot_dir=snapshot_dir,
         stream_tls=client_tls() if client_tls else None,
         call_tls=client_tls() if client_tls else None,
-        **bounds,
+        **limits,
     )
     server = Server([listener], peer_mux(transport, service), ServerOptions(tls=server_tls))
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run)
-        await nursery.start(transport.run, heard)
+        await nursery.start(transport.run, receiver)
         try:
-            yield End(url, heard, transport, service, server, snapshot_dir)
+            yield PeerNode(url, receiver, transport, service, server, snapshot_dir)
         finally:
             nursery.cancel_scope.cancel()
 
 
-def introduce(*ends: End) -> None:
-    """Make each end a peer of all the others."""
-    for end in ends:
-        for other in ends:
-            end.transport.add_peer(other.transport.identity.member_id, (other.url,))
+def add_as_peers(*nodes: PeerNode) -> None:
+    """Add each member as a peer of all the others."""
+    for node in nodes:
+        for other in nodes:
+            node.transport.add_peer(other.transport.identity.member_id, (other.url,))
+
+
+async def until(condition: Callable[[], object]) -> None:
+    """Wait until `condition` holds."""
+    with trio.fail_after(15):
+        while not condition():  # noqa: ASYNC110  # the code under test sets no event
+            await trio.sleep(0.005)
+
+
+def open_streams(node: PeerNode, other: int) -> set[str]:
+    """Return the kinds of streams that `other` reads from `node`."""
+    peer = node.transport.peers.get(other)
+    return set() if peer is None else set(peer._attached)
+
+
+async def wait_until_connected(a: PeerNode, b: PeerNode) -> None:
+    """Wait until both kinds of streams are open in both directions."""
+    both = {MESSAGE, APPEND}
+    ids = [node.transport.identity.member_id for node in (a, b)]
+    await until(lambda: open_streams(a, ids[1]) == open_streams(b, ids[0]) == both)
+
+
+def snapshot_message(sender: int, to: int, index: int = 9) -> Message:
+    state = Snapshot(b"{}", SnapshotMetadata(ConfState((A, B)), index, 2))
+    return Message(MessageType.SNAPSHOT, to=to, sender=sender, term=2, snapshot=state)
+
+
+class FakeSnapshotSource:
+    """A SnapshotSource that yields the given chunks, and raises any exception among them."""
+
+    def __init__(self, *chunks: bytes | Exception) -> None:
+        self._chunks = chunks
+        self.is_closed = False
+
+    async def chunks(self) -> AsyncIterator[bytes]:
+        for chunk in self._chunks:
+            await trio.lowlevel.checkpoint()
+            if isinstance(chunk, Exception):
+                raise chunk
+            yield chunk
+
+    def close(self) -> None:
+        self.is_closed = True

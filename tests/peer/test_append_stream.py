@@ -14,17 +14,17 @@ from dualmode.raft import Entry, EntryType, Message, MessageType
 from dualmode.runtime.varints import varint
 from dualmode.storage.raft_entries import encode_entries, encode_entry
 from tests.peer import captures
-from tests.peer.cuts import fed
+from tests.peer.chunking import feed_in_chunks
 
-ME, PEER = 7, 8
+RECEIVER, SENDER = 7, 8
 
 
 def append(term: int, log_term: int, index: int, sizes: list[int], commit: int) -> Message:
     entries = [Entry(EntryType.NORMAL, term, number, bytes(size)) for number, size in enumerate(sizes, index + 1)]
     return Message(
         MessageType.APPEND,
-        to=ME,
-        sender=PEER,
+        to=RECEIVER,
+        sender=SENDER,
         term=term,
         log_term=log_term,
         index=index,
@@ -34,7 +34,7 @@ def append(term: int, log_term: int, index: int, sizes: list[int], commit: int) 
 
 
 @st.composite
-def a_leaders_appends(draw: st.DrawFn) -> list[Message]:
+def leader_appends(draw: st.DrawFn) -> list[Message]:
     """Generate appends that are mostly consecutive, with an occasional rewind or new term."""
     found, term, index, log_term = [], 1, 0, 0
     for _ in range(draw(st.integers(1, 8))):
@@ -51,30 +51,30 @@ def a_leaders_appends(draw: st.DrawFn) -> list[Message]:
 
 
 @pytest.mark.slow
-@given(a_leaders_appends(), st.lists(st.integers(1, 40), min_size=1, max_size=20))
-def test_messages_round_trip_however_the_stream_is_split(messages: list[Message], cuts: list[int]) -> None:
-    encoder, decoder = AppendEncoder(), AppendDecoder(ME, PEER)
+@given(leader_appends(), st.lists(st.integers(1, 40), min_size=1, max_size=20))
+def test_messages_round_trip_however_the_stream_is_split(messages: list[Message], sizes: list[int]) -> None:
+    encoder, decoder = AppendEncoder(), AppendDecoder(RECEIVER, SENDER)
     data = b"".join(encoder.encode(message) + encoder.heartbeat for message in messages)
-    assert fed(decoder, data, cuts) == messages
+    assert feed_in_chunks(decoder, data, sizes) == messages
 
 
 def test_a_consecutive_append_uses_the_short_form() -> None:
     encoder = AppendEncoder()
-    whole = append(2, 1, 4, [3], 4)
-    assert encoder.encode(whole) == b"\x02" + len(encode_message(whole)).to_bytes(8, "big") + encode_message(whole)
+    first = append(2, 1, 4, [3], 4)
+    assert encoder.encode(first) == b"\x02" + len(encode_message(first)).to_bytes(8, "big") + encode_message(first)
     assert encoder.encode(append(2, 2, 5, [], 5)) == b"\x01" + bytes(8) + (5).to_bytes(8, "big")
     entries = [Entry(EntryType.NORMAL, 2, 6, captures.PUT), Entry(EntryType.NORMAL, 2, 7, captures.PUT)]
-    one = append(2, 2, 5, [], 6)
-    one.entries = entries[:1]
-    encoder.encode(one)
-    two = append(2, 2, 6, [], 7)
-    two.entries = entries[1:]
-    assert encoder.encode(two) == captures.APPENDED
+    second = append(2, 2, 5, [], 6)
+    second.entries = entries[:1]
+    encoder.encode(second)
+    third = append(2, 2, 6, [], 7)
+    third.entries = entries[1:]
+    assert encoder.encode(third) == captures.APPENDED
     assert encoder.encode(append(2, 2, 6, [], 7))[0] == 2  # the leader rewinds
     assert encoder.encode(append(3, 2, 6, [], 7))[0] == 2  # another leader's term
 
 
-def a_leaders_turns() -> list[Message]:
+def mixed_appends() -> list[Message]:
     """Return a mix of consecutive and non-consecutive appends."""
     return [
         append(3, 3, 10, [1], 0),
@@ -100,16 +100,16 @@ def test_catch_up_entries_do_not_retain_their_encoded_bytes() -> None:
 
 def test_the_short_form_is_used_whenever_possible() -> None:
     encoder = AppendEncoder()
-    assert [encoder.encode(message)[0] for message in a_leaders_turns()] == [2, 1, 1, 1, 2, 1, 2, 1]
+    assert [encoder.encode(message)[0] for message in mixed_appends()] == [2, 1, 1, 1, 2, 1, 2, 1]
 
 
 def test_leader_appends_decode_at_every_split_point() -> None:
     encoder = AppendEncoder()
-    data = encoder.heartbeat.join([b"", *(encoder.encode(message) for message in a_leaders_turns()), b""])
-    for cut in range(len(data) + 1):
-        decoder = AppendDecoder(ME, PEER)
-        assert decoder.feed(data[:cut]) + decoder.feed(data[cut:]) == a_leaders_turns()
-    assert fed(AppendDecoder(ME, PEER), data, [1]) == a_leaders_turns()
+    data = encoder.heartbeat.join([b"", *(encoder.encode(message) for message in mixed_appends()), b""])
+    for split in range(len(data) + 1):
+        decoder = AppendDecoder(RECEIVER, SENDER)
+        assert decoder.feed(data[:split]) + decoder.feed(data[split:]) == mixed_appends()
+    assert feed_in_chunks(AppendDecoder(RECEIVER, SENDER), data, [1]) == mixed_appends()
 
 
 def test_the_long_form_is_used_if_term_and_log_term_differ() -> None:
@@ -120,7 +120,7 @@ def test_the_long_form_is_used_if_term_and_log_term_differ() -> None:
 
 
 def test_an_empty_append_carries_the_commit_index() -> None:
-    encoder, decoder = AppendEncoder(), AppendDecoder(ME, PEER)
+    encoder, decoder = AppendEncoder(), AppendDecoder(RECEIVER, SENDER)
     [first] = decoder.feed(encoder.encode(append(3, 3, 5, [6], 0)))
     [second] = decoder.feed(encoder.encode(append(3, 3, 6, [], 6)))
     assert (second.index, second.commit, list(second.entries)) == (6, 6, [])
@@ -131,12 +131,12 @@ def test_an_etcd_capture_decodes_at_every_split_point() -> None:
     begin = encode_message(append(2, 2, 5, [1], 6))
     data = b"\x00\x02" + len(begin).to_bytes(8, "big") + begin + b"\x00" + captures.APPENDED
     for first in range(len(data) + 1):
-        decoder = AppendDecoder(ME, PEER)
+        decoder = AppendDecoder(RECEIVER, SENDER)
         _, found = decoder.feed(data[:first]) + decoder.feed(data[first:])
         assert found == Message(
             MessageType.APPEND,
-            to=ME,
-            sender=PEER,
+            to=RECEIVER,
+            sender=SENDER,
             term=2,
             log_term=2,
             index=6,
@@ -158,13 +158,13 @@ def test_the_fast_path_decodes_entries_as_protobuf_does(
     """An entry that retains its bytes must also retain exactly what the encoder would write."""
     entries = [Entry(kind, term, number, b"d" * size) for number, size in enumerate(sizes, index + 1)]
     decoder = decoder_at(term, index)
-    [message] = decoder.feed(unit(encode_entries(entries)))
+    [message] = decoder.feed(stream_unit(encode_entries(entries)))
     assert list(message.entries) == entries
     for entry in message.entries:
         assert type(entry.data) is bytes
         assert entry.encoded in (b"", encode_entry(entry))
-    keeps = [entry.encoded != b"" for entry in message.entries]
-    assert keeps == [kind is EntryType.NORMAL and 0 < len(entry.data) < 0x4000 for entry in entries]
+    retains_bytes = [entry.encoded != b"" for entry in message.entries]
+    assert retains_bytes == [kind is EntryType.NORMAL and 0 < len(entry.data) < 0x4000 for entry in entries]
 
 
 def test_entries_of_the_newest_etcd_take_the_fast_path() -> None:
@@ -172,7 +172,7 @@ def test_entries_of_the_newest_etcd_take_the_fast_path() -> None:
     entries = [Entry(EntryType.NORMAL, 3, index, b"d" * index) for index in (7, 8, 9)]
     conf_change = Entry(EntryType.CONF_CHANGE, 3, 10, b"c")
     encoded = [*(encode_entry(one).removeprefix(b"\x08\x00") for one in entries), encode_entry(conf_change)]
-    [message] = decoder_at(3, 6).feed(unit(encoded))
+    [message] = decoder_at(3, 6).feed(stream_unit(encoded))
     assert list(message.entries) == [*entries, conf_change]
     assert [one.encoded for one in message.entries] == [*map(encode_entry, entries), b""]
 
@@ -189,7 +189,7 @@ def test_a_corrupted_entry_is_decoded_as_by_protobuf(position: int, byte: int, m
     except PeerError:
         expected = None
     try:
-        [message] = decoder_at(3, 0x4320).feed(unit([data]))
+        [message] = decoder_at(3, 0x4320).feed(stream_unit([data]))
     except PeerError:
         assert expected is None
     else:
@@ -217,28 +217,28 @@ def test_unusual_data_lengths_are_handled_as_by_protobuf(rest: bytes) -> None:
         expected = None
     if expected is None:
         with pytest.raises(PeerError):
-            decoder_at(3, 0x4320).feed(unit([data]))
+            decoder_at(3, 0x4320).feed(stream_unit([data]))
     else:
-        [message] = decoder_at(3, 0x4320).feed(unit([data]))
+        [message] = decoder_at(3, 0x4320).feed(stream_unit([data]))
         assert list(message.entries) == [expected]
         assert message.entries[0].encoded == b""
 
 
 def decoder_at(term: int, index: int) -> AppendDecoder:
     """Return a decoder that has read up to this term and index."""
-    decoder = AppendDecoder(ME, PEER)
+    decoder = AppendDecoder(RECEIVER, SENDER)
     decoder.feed(AppendEncoder().encode(append(term, term, index, [], 0)))
     return decoder
 
 
-def unit(entries: list[bytes]) -> bytes:
+def stream_unit(entries: list[bytes]) -> bytes:
     """Return the stream unit that contains these entries."""
     parts = [b"".join((len(entry).to_bytes(8, "big"), entry)) for entry in entries]
     return b"".join((b"\x01", len(entries).to_bytes(8, "big"), *parts, bytes(8)))
 
 
 @pytest.mark.parametrize(
-    ("data", "fault"),
+    ("data", "error"),
     [
         (b"\x03", "unknown unit type 3"),
         (b"\x07", "unknown unit type 7"),
@@ -256,21 +256,21 @@ def unit(entries: list[bytes]) -> bytes:
         ),
     ],
 )
-def test_invalid_input_is_rejected(data: bytes, fault: str) -> None:
-    with pytest.raises(PeerError, match=fault):
-        AppendDecoder(ME, PEER).feed(data)
+def test_invalid_input_is_rejected(data: bytes, error: str) -> None:
+    with pytest.raises(PeerError, match=error):
+        AppendDecoder(RECEIVER, SENDER).feed(data)
 
 
 def test_an_excessive_entry_count_is_rejected_before_the_entries_arrive() -> None:
     with pytest.raises(PeerError, match="entries"):
-        AppendDecoder(ME, PEER).feed(b"\x01" + (PEER_MESSAGE_BYTES // 8 + 1).to_bytes(8, "big"))
+        AppendDecoder(RECEIVER, SENDER).feed(b"\x01" + (PEER_MESSAGE_BYTES // 8 + 1).to_bytes(8, "big"))
     with pytest.raises(PeerError, match="entries"):
-        AppendDecoder(ME, PEER).feed(b"\x01" + b"\xff" * 8)
+        AppendDecoder(RECEIVER, SENDER).feed(b"\x01" + b"\xff" * 8)
     # With the maximum count, the decoder waits for the entries without allocating memory for them.
-    assert AppendDecoder(ME, PEER).feed(b"\x01" + PEER_APPEND_ENTRIES.to_bytes(8, "big")) == []
+    assert AppendDecoder(RECEIVER, SENDER).feed(b"\x01" + PEER_APPEND_ENTRIES.to_bytes(8, "big")) == []
 
 
 @given(st.binary(max_size=100))
 def test_arbitrary_bytes_raise_only_peer_errors(data: bytes) -> None:
     with contextlib.suppress(PeerError):
-        AppendDecoder(ME, PEER).feed(data)
+        AppendDecoder(RECEIVER, SENDER).feed(data)

@@ -29,8 +29,8 @@ def read_by_h11(data: bytes) -> bytes | None:
         return None
 
 
-def chunked(pieces: list[bytes]) -> bytes:
-    return b"".join(b"%x\r\n%b\r\n" % (len(piece), piece) for piece in pieces)
+def chunked(chunks: list[bytes]) -> bytes:
+    return b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in chunks)
 
 
 @given(
@@ -38,15 +38,15 @@ def chunked(pieces: list[bytes]) -> bytes:
     st.lists(st.integers(1, 30), min_size=1, max_size=20),
     st.booleans(),
 )
-def test_a_body_round_trips_however_it_is_split(pieces: list[bytes], cuts: list[int], ends: bool) -> None:
-    data = chunked(pieces) + b"0\r\n\r\n" * ends
+def test_a_body_round_trips_however_it_is_split(chunks: list[bytes], sizes: list[int], ends: bool) -> None:
+    data = chunked(chunks) + b"0\r\n\r\n" * ends
     body, found = ChunkedBody(), b""
     while data:
-        size = cuts[0]
-        cuts = [*cuts[1:], size]
+        size = sizes[0]
+        sizes = [*sizes[1:], size]
         found += body.feed(data[:size])
         data = data[size:]
-    assert found == b"".join(pieces)
+    assert found == b"".join(chunks)
     assert body.is_over == ends
 
 
@@ -96,8 +96,8 @@ def test_a_malformed_chunk_is_rejected(data: bytes) -> None:
 
 
 @given(st.lists(st.sampled_from([b"0", b"5", b"a", b"\r\n", b"\r", b"\n", b";", b"hello", b" ", b"g"]), max_size=12))
-def test_input_that_h11_rejects_is_not_accepted(pieces: list[bytes]) -> None:
-    data = b"".join(pieces)
+def test_input_that_h11_rejects_is_not_accepted(chunks: list[bytes]) -> None:
+    data = b"".join(chunks)
     assume(b" ;" not in data)  # RFC 9112 allows whitespace before an extension, but h11 rejects it
     body = ChunkedBody()
     try:

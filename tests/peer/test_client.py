@@ -18,56 +18,56 @@ from dualmode.errors import PeerError, RpcError
 from dualmode.peer.client import PeerClient
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
-from tests.peer.fakes import CLUSTER, End, speaking
+from tests.peer.fakes import CLUSTER, PeerNode, running_peer
 
 
 @pytest.fixture
-async def end(tmp_path: Path) -> AsyncIterator[End]:
-    async with speaking(0xA, tmp_path) as end:
-        yield end
+async def node(tmp_path: Path) -> AsyncIterator[PeerNode]:
+    async with running_peer(0xA, tmp_path) as node:
+        yield node
 
 
-async def test_successful_responses_are_decoded(end: End) -> None:
-    client, url = PeerClient(None), end.url
-    assert await client.members(url) == (CLUSTER, end.service.members())
+async def test_successful_responses_are_decoded(node: PeerNode) -> None:
+    client, url = PeerClient(None), node.url
+    assert await client.members(url) == (CLUSTER, node.service.members())
     assert (await client.version(url))["etcdcluster"] == "3.6.0"
     assert await client.is_downgrade_enabled(url)
     assert await client.keep_alive(url, [5]) == [60]
-    answer = await client.time_to_live(url, 5, True)
-    assert (answer.ID, answer.TTL, answer.grantedTTL, list(answer.keys)) == (5, 9, 60, [b"k"])
+    response = await client.time_to_live(url, 5, True)
+    assert (response.ID, response.TTL, response.grantedTTL, list(response.keys)) == (5, 9, 60, [b"k"])
     assert await client.hash_kv(url, 3, CLUSTER) == KvHash(9, 0xFFFFFFFF, -1, 3)
-    assert await client.state(url) == end.service.state()
-    assert await client.watches(url) == end.service.watches()
+    assert await client.state(url) == node.service.state()
+    assert await client.watches(url) == node.service.watches()
     assert await client.promote(url, 7) == [Member(7, ("http://b:1",))]
     assert await client.promote(url, 2**64 - 1) == [Member(2**64 - 1, ("http://b:1",))]
 
 
 @pytest.mark.parametrize("refusal", [errors.MEMBER_NOT_FOUND, errors.MEMBER_NOT_LEARNER, errors.LEARNER_NOT_READY])
-async def test_promotion_errors_are_preserved(end: End, refusal: RpcError) -> None:
-    end.service.refusal = refusal
+async def test_promotion_errors_are_preserved(node: PeerNode, refusal: RpcError) -> None:
+    node.service.refusal = refusal
     with pytest.raises(RpcError) as caught:
-        await PeerClient(None).promote(end.url, 7)
+        await PeerClient(None).promote(node.url, 7)
     assert caught.value == refusal
-    end.service.refusal = errors.NOT_ENOUGH_STARTED
+    node.service.refusal = errors.NOT_ENOUGH_STARTED
     with pytest.raises(PeerError, match="500"):
-        await PeerClient(None).promote(end.url, 7)
+        await PeerClient(None).promote(node.url, 7)
 
 
 @pytest.mark.parametrize("refusal", [errors.COMPACTED, errors.FUTURE_REVISION])
-async def test_hash_errors_are_preserved(end: End, refusal: RpcError) -> None:
-    end.service.refusal = refusal
+async def test_hash_errors_are_preserved(node: PeerNode, refusal: RpcError) -> None:
+    node.service.refusal = refusal
     with pytest.raises(RpcError) as caught:
-        await PeerClient(None).hash_kv(end.url, 7, CLUSTER)
+        await PeerClient(None).hash_kv(node.url, 7, CLUSTER)
     assert caught.value == refusal
 
 
-async def test_a_hash_request_to_another_cluster_is_rejected(end: End) -> None:
+async def test_a_hash_request_to_another_cluster_is_rejected(node: PeerNode) -> None:
     with pytest.raises(RpcError) as caught:
-        await PeerClient(None).hash_kv(end.url, 7, CLUSTER + 1)
+        await PeerClient(None).hash_kv(node.url, 7, CLUSTER + 1)
     assert caught.value == errors.CLUSTER_ID_MISMATCH
 
 
-async def every_call(url: str) -> list[str]:
+async def errors_of_every_call(url: str) -> list[str]:
     """Make every kind of call, and return the error messages of those that fail."""
     client = PeerClient(None, timeout_seconds=1.0)
     calls: list[Callable[[], Awaitable[object]]] = [
@@ -81,86 +81,87 @@ async def every_call(url: str) -> list[str]:
         lambda: client.state(url),
         lambda: client.watches(url),
     ]
-    faults = []
+    messages = []
     for call in calls:
         try:
             await call()
-        except PeerError as fault:
-            faults.append(str(fault))
-    return faults
+        except PeerError as error:
+            messages.append(str(error))
+    return messages
 
 
 async def test_connection_errors_name_the_peer_address() -> None:
-    faults = await every_call("http://127.0.0.1:1")
-    assert len(faults) == 9
-    assert all("127.0.0.1:1" in fault for fault in faults)
-    assert all("attempts to connect" in fault or "refused" in fault for fault in faults)
+    messages = await errors_of_every_call("http://127.0.0.1:1")
+    assert len(messages) == 9
+    assert all("127.0.0.1:1" in error for error in messages)
+    assert all("attempts to connect" in error or "refused" in error for error in messages)
 
 
-async def test_an_unknown_path_raises_a_peer_error(end: End) -> None:
+async def test_an_unknown_path_raises_a_peer_error(node: PeerNode) -> None:
     with pytest.raises(PeerError, match="404"):
-        await PeerClient(None).members(f"{end.url}/elsewhere")
+        await PeerClient(None).members(f"{node.url}/elsewhere")
 
 
 @asynccontextmanager
-async def saying(answer: bytes) -> AsyncIterator[str]:
-    """Run a server that responds to every request with `answer`, and yield its URL."""
+async def fixed_response_server(response: bytes) -> AsyncIterator[str]:
+    """Run a server that responds to every request with `response`, and yield its URL."""
 
-    async def say(stream: trio.SocketStream) -> None:
+    async def respond(stream: trio.SocketStream) -> None:
         try:
             while await stream.receive_some(65536):
-                await stream.send_all(answer)
+                await stream.send_all(response)
         except trio.BrokenResourceError:
             pass
 
     async with trio.open_nursery() as nursery:
         [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        nursery.start_soon(trio.serve_listeners, say, [listener])
+        nursery.start_soon(trio.serve_listeners, respond, [listener])
         yield f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
         nursery.cancel_scope.cancel()
 
 
-def answered(body: bytes, status: int = 200) -> bytes:
+def http_response(body: bytes, status: int = 200) -> bytes:
+    """Return an HTTP response with this body and the cluster ID."""
     return b"HTTP/1.1 %d OK\r\nx-etcd-cluster-id: c1\r\ncontent-length: %d\r\n\r\n%b" % (status, len(body), body)
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         b"rubbish\r\n\r\n",
-        answered(b"\xff\xff"),
-        answered(b"3"),
-        answered(b'["a"]'),
-        answered(b'[{"id":"x"}]'),
-        answered(b"[" * 50_000),
-        answered(b'{"header":3}'),
-        answered(b"no", 500),
-        answered(b"no", 301),
+        http_response(b"\xff\xff"),
+        http_response(b"3"),
+        http_response(b'["a"]'),
+        http_response(b'[{"id":"x"}]'),
+        http_response(b"[" * 50_000),
+        http_response(b'{"header":3}'),
+        http_response(b"no", 500),
+        http_response(b"no", 301),
     ],
 )
-async def test_malformed_responses_raise_errors_that_name_the_peer(answer: bytes) -> None:
-    async with saying(answer) as url:
-        faults = await every_call(url)
-        assert len(faults) >= 5, "some rubbish is a good answer to somebody, and an empty message is one in protobuf"
-        assert all(url in fault for fault in faults)
+async def test_malformed_responses_raise_errors_that_name_the_peer(response: bytes) -> None:
+    async with fixed_response_server(response) as url:
+        messages = await errors_of_every_call(url)
+        assert len(messages) >= 5, "a few calls may accept the body, for example as an empty protobuf message"
+        assert all(url in error for error in messages)
 
 
 async def test_a_learner_is_promoted_through_a_client_url() -> None:
     """The server responds as etcd's JSON gateway does."""
-    said = b'{"header":{},"members":[{"ID":"7","name":"l","peerURLs":["http://l"]},{"ID":"8","isLearner":true}]}'
-    async with saying(answered(said)) as url:
+    body = b'{"header":{},"members":[{"ID":"7","name":"l","peerURLs":["http://l"]},{"ID":"8","isLearner":true}]}'
+    async with fixed_response_server(http_response(body)) as url:
         promoted, learner = await PeerClient(None).promote_as_client(url, 7, "token")
         assert (promoted.id, promoted.peer_urls, promoted.is_learner) == (7, ("http://l",), False)
         assert learner.is_learner
-    said = b'{"error":"etcdserver: permission denied","message":"etcdserver: permission denied","code":7}'
-    async with saying(answered(said, 403)) as url:
+    body = b'{"error":"etcdserver: permission denied","message":"etcdserver: permission denied","code":7}'
+    async with fixed_response_server(http_response(body, 403)) as url:
         with pytest.raises(RpcError) as caught:
             await PeerClient(None).promote_as_client(url, 7, "token")
         assert caught.value == errors.PERMISSION_DENIED
 
 
 async def test_an_unresponsive_peer_times_out() -> None:
-    async with saying(b"HTTP/1.1 200 OK\r\n") as url:
+    async with fixed_response_server(b"HTTP/1.1 200 OK\r\n") as url:
         with pytest.raises(PeerError, match=r"no response within 0\.05 s"):
             await PeerClient(None, timeout_seconds=0.05).members(url)
 
@@ -170,14 +171,14 @@ async def test_peers_are_verified_against_system_cas_by_default() -> None:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     trustme.CA().issue_cert("127.0.0.1").configure_cert(context)
 
-    async def answer(stream: trio.SSLStream[trio.SocketStream]) -> None:
+    async def respond(stream: trio.SSLStream[trio.SocketStream]) -> None:
         with contextlib.suppress(trio.BrokenResourceError):
             await stream.receive_some(65536)
-            await stream.send_all(answered(b"[]"))
+            await stream.send_all(http_response(b"[]"))
 
     async with trio.open_nursery() as nursery:
         listeners = await nursery.start(
-            functools.partial(trio.serve_ssl_over_tcp, answer, 0, context, host="127.0.0.1")
+            functools.partial(trio.serve_ssl_over_tcp, respond, 0, context, host="127.0.0.1")
         )
         port = listeners[0].transport_listener.socket.getsockname()[1]
         with pytest.raises(PeerError, match="certificate verify failed"):
@@ -186,12 +187,12 @@ async def test_peers_are_verified_against_system_cas_by_default() -> None:
 
 
 async def test_an_endless_response_is_aborted_at_the_size_limit() -> None:
-    async with saying(b"HTTP/1.1 200 OK\r\n\r\n" + b"x" * 5000) as url:
+    async with fixed_response_server(b"HTTP/1.1 200 OK\r\n\r\n" + b"x" * 5000) as url:
         with pytest.raises(PeerError, match="exceeds 1000 bytes"):
             await PeerClient(None, max_response_bytes=1000).members(url)
 
 
-class Certificates:
+class ReloadableCredentials:
     """A client's TLS credentials. Replacing `context` simulates a change of the files."""
 
     def __init__(self, authority: trustme.CA) -> None:
@@ -207,11 +208,11 @@ class Certificates:
 
 
 class Peer:
-    """A keep-alive server that delays `/version` until `may_answer` is set, and records closed connections."""
+    """A keep-alive server that delays `/version` until `may_respond` is set, and records closed connections."""
 
     def __init__(self) -> None:
-        self.may_answer = trio.Event()
-        self.is_asked = trio.Event()
+        self.may_respond = trio.Event()
+        self.version_requested = trio.Event()
         self.accepted = 0
         self.closed = trio.Event()
 
@@ -220,14 +221,14 @@ class Peer:
         with contextlib.suppress(trio.BrokenResourceError):
             while request := await stream.receive_some(65536):
                 if b"/version" in request:
-                    self.is_asked.set()
-                    await self.may_answer.wait()
-                await stream.send_all(answered(b"{}" if b"/version" in request else b"[]"))
+                    self.version_requested.set()
+                    await self.may_respond.wait()
+                await stream.send_all(http_response(b"{}" if b"/version" in request else b"[]"))
         self.closed.set()
 
 
 @asynccontextmanager
-async def secure_and_plain(peer: Peer, authority: trustme.CA) -> AsyncIterator[tuple[str, str]]:
+async def tls_and_plaintext_server(peer: Peer, authority: trustme.CA) -> AsyncIterator[tuple[str, str]]:
     """Serve the peer, and yield its TLS and plaintext URLs."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     authority.issue_cert("127.0.0.1").configure_cert(context)
@@ -241,8 +242,8 @@ async def secure_and_plain(peer: Peer, authority: trustme.CA) -> AsyncIterator[t
 
 
 async def test_connections_made_with_old_certificates_are_closed() -> None:
-    peer, certificates = Peer(), Certificates(trustme.CA())
-    async with secure_and_plain(peer, certificates.authority) as (url, _):
+    peer, certificates = Peer(), ReloadableCredentials(trustme.CA())
+    async with tls_and_plaintext_server(peer, certificates.authority) as (url, _):
         client = PeerClient(certificates)
         await client.members(url)
         await client.members(url)
@@ -256,20 +257,20 @@ async def test_connections_made_with_old_certificates_are_closed() -> None:
 
 
 async def test_an_in_flight_call_survives_a_certificate_reload() -> None:
-    peer, certificates = Peer(), Certificates(trustme.CA())
-    async with secure_and_plain(peer, certificates.authority) as (url, _), trio.open_nursery() as nursery:
+    peer, certificates = Peer(), ReloadableCredentials(trustme.CA())
+    async with tls_and_plaintext_server(peer, certificates.authority) as (url, _), trio.open_nursery() as nursery:
         client = PeerClient(certificates)
         versions: list[dict[str, str]] = []
 
-        async def ask() -> None:
+        async def request_version() -> None:
             versions.append(await client.version(url))
 
-        nursery.start_soon(ask)
-        await peer.is_asked.wait()
+        nursery.start_soon(request_version)
+        await peer.version_requested.wait()
         certificates.renew()
         await client.members(url)
         assert not peer.closed.is_set()
-        peer.may_answer.set()
+        peer.may_respond.set()
         with trio.fail_after(5):
             await peer.closed.wait()
         assert versions == [{}]
@@ -277,8 +278,8 @@ async def test_an_in_flight_call_survives_a_certificate_reload() -> None:
 
 
 async def test_alternating_tls_and_plaintext_calls_reuse_connections() -> None:
-    peer, certificates = Peer(), Certificates(trustme.CA())
-    async with secure_and_plain(peer, certificates.authority) as urls:
+    peer, certificates = Peer(), ReloadableCredentials(trustme.CA())
+    async with tls_and_plaintext_server(peer, certificates.authority) as urls:
         client = PeerClient(certificates)
         for url in urls * 3:
             await client.members(url)

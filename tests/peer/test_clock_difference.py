@@ -8,7 +8,7 @@ from dualmode.peer.transport import clock_difference
 
 
 @pytest.mark.parametrize(
-    ("answer", "took_seconds", "difference"),
+    ("body", "round_trip_seconds", "difference"),
     [
         (b'{"OK":true,"Now":"1970-01-01T01:00:00Z"}', 0.0, 3600.0),
         (b'{"OK":true,"Now":"1970-01-01T02:00:00.123456789+01:00"}', 0.0, 3600.123456),  # as Go writes it
@@ -20,6 +20,6 @@ from dualmode.peer.transport import clock_difference
     ],
 )
 def test_the_clock_difference_accounts_for_the_round_trip_time(
-    answer: bytes, took_seconds: float, difference: float
+    body: bytes, round_trip_seconds: float, difference: float
 ) -> None:
-    assert clock_difference(answer, 0.0, took_seconds) == pytest.approx(difference)
+    assert clock_difference(body, 0.0, round_trip_seconds) == pytest.approx(difference)

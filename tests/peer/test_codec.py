@@ -37,16 +37,20 @@ def test_messages_round_trip(message: Message) -> None:
 
 @given(strategies.messages())
 def test_protobuf_decodes_the_same_fields(message: Message) -> None:
-    read = raftpb.Message.FromString(encode_message(message))
-    assert (read.type, read.to, getattr(read, "from"), read.term) == (
+    decoded = raftpb.Message.FromString(encode_message(message))
+    assert (decoded.type, decoded.to, getattr(decoded, "from"), decoded.term) == (
         message.type,
         message.to,
         message.sender,
         message.term,
     )
-    assert (read.logTerm, read.index, read.commit) == (message.log_term, message.index, message.commit)
-    assert (read.reject, read.rejectHint, read.context) == (message.reject, message.reject_hint, message.context)
-    assert [(one.Type, one.Term, one.Index, one.Data) for one in read.entries] == [
+    assert (decoded.logTerm, decoded.index, decoded.commit) == (message.log_term, message.index, message.commit)
+    assert (decoded.reject, decoded.rejectHint, decoded.context) == (
+        message.reject,
+        message.reject_hint,
+        message.context,
+    )
+    assert [(one.Type, one.Term, one.Index, one.Data) for one in decoded.entries] == [
         (one.type, one.term, one.index, one.data) for one in message.entries
     ]
 
@@ -55,8 +59,8 @@ def test_protobuf_decodes_the_same_fields(message: Message) -> None:
 @given(strategies.messages())
 def test_messages_encoded_by_protobuf_are_decoded(message: Message) -> None:
     """Later etcd releases omit zero fields."""
-    again = raftpb.Message.FromString(encode_message(message)).SerializeToString()
-    assert decode_message(again) == message
+    reencoded = raftpb.Message.FromString(encode_message(message)).SerializeToString()
+    assert decode_message(reencoded) == message
 
 
 @pytest.mark.slow
@@ -74,8 +78,8 @@ def test_conf_states_round_trip(state: ConfState) -> None:
 @pytest.mark.slow
 @given(strategies.snapshots)
 def test_protobuf_decodes_encoded_snapshots(snapshot: Snapshot) -> None:
-    read = raftpb.Snapshot.FromString(encode_snapshot(snapshot))
-    assert (read.data, read.metadata.index, read.metadata.term) == (
+    decoded = raftpb.Snapshot.FromString(encode_snapshot(snapshot))
+    assert (decoded.data, decoded.metadata.index, decoded.metadata.term) == (
         snapshot.data,
         snapshot.metadata.index,
         snapshot.metadata.term,

@@ -14,18 +14,19 @@ class Member:
         self.number = number
         self.data_dirs = KnownDataDirs(data_dir, run)
 
-    def says_to(self, other: Member) -> bytes | None:
+    def header_for(self, other: Member) -> bytes | None:
+        """Return the data directory header that this member sends to `other`."""
         return next((value for _, value in self.data_dirs.response_fields(other.number)), None)
 
 
-def meet(one: Member, other: Member) -> tuple[Conflict | None, Conflict | None]:
-    """Return the conflict that each member detects. Without one, they learn each other's IDs."""
-    said = one.says_to(other), other.says_to(one)
-    found = one.data_dirs.conflict(other.number, said[1]), other.data_dirs.conflict(one.number, said[0])
-    if found == (None, None):
-        one.data_dirs.learn(other.number, said[1])
-        other.data_dirs.learn(one.number, said[0])
-    return found
+def exchange_headers(one: Member, other: Member) -> tuple[Conflict | None, Conflict | None]:
+    """Exchange headers and return the conflict that each member detects. Without one, they learn each other's IDs."""
+    headers = one.header_for(other), other.header_for(one)
+    conflicts = one.data_dirs.conflict(other.number, headers[1]), other.data_dirs.conflict(one.number, headers[0])
+    if conflicts == (None, None):
+        one.data_dirs.learn(other.number, headers[1])
+        other.data_dirs.learn(one.number, headers[0])
+    return conflicts
 
 
 ETCD = DataDir("")
@@ -33,22 +34,22 @@ ETCD = DataDir("")
 
 def test_a_member_of_the_old_cluster_conflicts_with_the_restored_cluster() -> None:
     first, second = Member(1, DataDir("a", 0)), Member(2, DataDir("b", 0))
-    assert meet(first, second) == (None, None)
-    assert meet(second, first) == (None, None)
+    assert exchange_headers(first, second) == (None, None)
+    assert exchange_headers(second, first) == (None, None)
     restored, other = Member(1, DataDir("c", 41)), Member(3, DataDir("d", 41))
-    assert meet(restored, second) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
-    assert meet(restored, other) == (None, None)
-    assert meet(restored, second) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
+    assert exchange_headers(restored, second) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
+    assert exchange_headers(restored, other) == (None, None)
+    assert exchange_headers(restored, second) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
     restored_again = Member(1, DataDir("e", 41))
-    assert meet(restored_again, other) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
+    assert exchange_headers(restored_again, other) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
 
 
 def test_members_restored_from_different_backups_conflict() -> None:
     one = Member(1, DataDir("a", 41))
-    assert meet(one, Member(2, DataDir("b", 44))) == (Conflict.BACKUP, Conflict.BACKUP)
-    assert meet(one, Member(2, DataDir("c", 0))) == (Conflict.BACKUP, Conflict.BACKUP)
-    assert meet(one, Member(2, DataDir("d", 41))) == (None, None)
-    assert meet(one, Member(4, DataDir("e", None))) == (None, None)  # it has joined
+    assert exchange_headers(one, Member(2, DataDir("b", 44))) == (Conflict.BACKUP, Conflict.BACKUP)
+    assert exchange_headers(one, Member(2, DataDir("c", 0))) == (Conflict.BACKUP, Conflict.BACKUP)
+    assert exchange_headers(one, Member(2, DataDir("d", 41))) == (None, None)
+    assert exchange_headers(one, Member(4, DataDir("e", None))) == (None, None)  # it has joined
 
 
 def test_swapped_data_dirs_are_not_mistaken_for_restored_ones() -> None:
@@ -59,41 +60,41 @@ def test_swapped_data_dirs_are_not_mistaken_for_restored_ones() -> None:
     for one in members:
         for other in members:
             if one is not other:
-                assert meet(one, other) == (None, None)
+                assert exchange_headers(one, other) == (None, None)
     # The second member runs at the first one's address, where both the third member and it expect the first.
-    assert third.data_dirs.conflict(1, second.says_to(third)) is Conflict.MIXED_UP
-    assert second.data_dirs.conflict(3, third.says_to(first)) is Conflict.MIXED_UP
-    assert second.data_dirs.conflict(1, second.says_to(first)) is Conflict.MIXED_UP
-    assert meet(second, third) == (None, None)
+    assert third.data_dirs.conflict(1, second.header_for(third)) is Conflict.MIXED_UP
+    assert second.data_dirs.conflict(3, third.header_for(first)) is Conflict.MIXED_UP
+    assert second.data_dirs.conflict(1, second.header_for(first)) is Conflict.MIXED_UP
+    assert exchange_headers(second, third) == (None, None)
     # A member that was really restored is still detected.
-    assert meet(Member(1, DataDir("d", 7)), third) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
+    assert exchange_headers(Member(1, DataDir("d", 7)), third) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
 
 
 def test_etcd_members_send_no_header_and_cause_no_conflict() -> None:
-    ours, theirs = Member(1, DataDir("a", 0)), Member(2, ETCD)
-    assert theirs.says_to(ours) is None
-    assert meet(ours, theirs) == (None, None)
-    assert meet(ours, theirs) == (None, None)
-    assert meet(ours, Member(3, DataDir("b", 0))) == (None, None)
-    assert ours.data_dirs.conflict(3, None) is Conflict.PEER_REPLACED  # restored by etcdutl, and run by etcd
+    dualmode_member, etcd_member = Member(1, DataDir("a", 0)), Member(2, ETCD)
+    assert etcd_member.header_for(dualmode_member) is None
+    assert exchange_headers(dualmode_member, etcd_member) == (None, None)
+    assert exchange_headers(dualmode_member, etcd_member) == (None, None)
+    assert exchange_headers(dualmode_member, Member(3, DataDir("b", 0))) == (None, None)
+    assert dualmode_member.data_dirs.conflict(3, None) is Conflict.PEER_REPLACED  # restored by etcdutl, and run by etcd
 
 
 def test_two_processes_with_copies_of_one_data_dir_are_detected() -> None:
     one, other = Member(1, DataDir("a", 0)), Member(2, DataDir("b", 0), "first")
-    meet(one, other)
+    exchange_headers(one, other)
     copy = Member(2, DataDir("b", 0), "second")
-    assert one.data_dirs.conflict(2, copy.says_to(one), reading_run="first") is Conflict.COPY
-    assert one.data_dirs.conflict(2, copy.says_to(one)) is None, "it has been started again"
+    assert one.data_dirs.conflict(2, copy.header_for(one), reading_run="first") is Conflict.COPY
+    assert one.data_dirs.conflict(2, copy.header_for(one)) is None, "a restarted process is not a copy"
 
 
 def test_a_learned_id_is_reported_once_and_removed_with_its_member() -> None:
-    told: list[dict[int, str]] = []
-    known = KnownDataDirs(DataDir("a"), "r", {7: "z"}, lambda: told.append(dict(known.known)))
+    saved: list[dict[int, str]] = []
+    known = KnownDataDirs(DataDir("a"), "r", {7: "z"}, lambda: saved.append(dict(known.known)))
     assert known.learn(2, b"b run - -") == "run"
     assert known.learn(2, b"b again - -") == "again"
     known.forget(7)
     known.forget(7)
-    assert told == [{7: "z", 2: "b"}, {2: "b"}]
+    assert saved == [{7: "z", 2: "b"}, {2: "b"}]
 
 
 @pytest.mark.parametrize("header", [b"", b"a b", b"\xff"])

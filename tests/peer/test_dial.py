@@ -13,7 +13,7 @@ from dualmode.peer.dial import Dialer
 from dualmode.peer.member_state import STATE_PATH
 from dualmode.raft import Message, MessageType
 from dualmode.urls import parse_url
-from tests.peer.fakes import speaking
+from tests.peer.fakes import running_peer
 
 
 @pytest.mark.parametrize("address", ["localhost:1", "sockets/Peer.sock"])
@@ -34,7 +34,7 @@ async def test_streams_posts_and_calls_reach_a_unix_socket(address, tmp_path, mo
     with trio.socket.socket(socket.AF_UNIX) as listener, trio.fail_after(30):
         await listener.bind(address)
         listener.listen()
-        async with trio.open_nursery() as nursery, speaking(0xA, tmp_path) as member:
+        async with trio.open_nursery() as nursery, running_peer(0xA, tmp_path) as member:
             await nursery.start(trio.serve_listeners, respond, [trio.SocketListener(listener)])
             member.transport.add_peer(0xB, (url,))
             member.transport.send([Message(MessageType.HEARTBEAT, to=0xB, sender=0xA, term=1)])

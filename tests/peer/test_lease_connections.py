@@ -18,7 +18,7 @@ from dualmode.peer.client import CONCURRENT_RENEWALS, PeerClient
 from dualmode.peer.renewal_batches import MAX_LEASES, NOT_FOUND, RETRY
 from tests.interop.grpc_client import connect
 from tests.interop.servers import start_etcd
-from tests.peer.fakes import speaking
+from tests.peer.fakes import running_peer
 
 
 class EtcdLeader:
@@ -81,16 +81,16 @@ async def etcd_leader(requests_per_connection: int = 10_000) -> AsyncIterator[tu
 
 
 async def test_a_dualmode_leader_renews_a_whole_batch(tmp_path: Path) -> None:
-    async with speaking(0xA, tmp_path) as end:
+    async with running_peer(0xA, tmp_path) as node:
         client = PeerClient(None)
-        assert await client.keep_alive(end.url, [5, 6, -1, 2**63 - 1]) == [60, RETRY, NOT_FOUND, NOT_FOUND]
-        assert await client.keep_alive(end.url, [5] * MAX_LEASES) == [60] * MAX_LEASES
-        end.service.refusal = errors.NOT_LEADER
+        assert await client.keep_alive(node.url, [5, 6, -1, 2**63 - 1]) == [60, RETRY, NOT_FOUND, NOT_FOUND]
+        assert await client.keep_alive(node.url, [5] * MAX_LEASES) == [60] * MAX_LEASES
+        node.service.refusal = errors.NOT_LEADER
         with pytest.raises(PeerError, match="not a primary lessor"):
-            await client.keep_alive(end.url, [5])
-        end.service.refusal = errors.LEASE_NOT_FOUND
+            await client.keep_alive(node.url, [5])
+        node.service.refusal = errors.LEASE_NOT_FOUND
         with pytest.raises(RpcError) as caught:
-            await client.time_to_live(end.url, 7, False)
+            await client.time_to_live(node.url, 7, False)
         assert caught.value == errors.LEASE_NOT_FOUND
         await client.close()
 

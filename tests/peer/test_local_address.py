@@ -14,7 +14,7 @@ from dualmode.peer.dial import Dialer
 from dualmode.peer.local_address import local_address
 from dualmode.raft import Message, MessageType
 from dualmode.urls import parse_url
-from tests.peer.fakes import speaking
+from tests.peer.fakes import running_peer
 
 
 @pytest.mark.parametrize(
@@ -33,21 +33,24 @@ async def test_streams_posts_and_calls_use_the_local_address(tmp_path: Path) -> 
     """127.0.0.2 is also a loopback address."""
     callers: dict[bytes, str] = {}
 
-    async def answer(stream: trio.SocketStream) -> None:
+    async def respond(stream: trio.SocketStream) -> None:
         head = await stream.receive_some()
         callers[head.split(b" ")[1]] = stream.socket.getpeername()[0]
         await stream.send_all(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
 
-    async with trio.open_nursery() as nursery, speaking(0xA, tmp_path, dialer=Dialer(local_address="127.0.0.2")) as end:
-        [listener] = await nursery.start(partial(trio.serve_tcp, answer, 0, host="127.0.0.1"))
+    async with (
+        trio.open_nursery() as nursery,
+        running_peer(0xA, tmp_path, dialer=Dialer(local_address="127.0.0.2")) as node,
+    ):
+        [listener] = await nursery.start(partial(trio.serve_tcp, respond, 0, host="127.0.0.1"))
         url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
-        end.transport.add_peer(0xB, (url,))
-        end.transport.send([Message(MessageType.HEARTBEAT, to=0xB, sender=0xA, term=1)])
+        node.transport.add_peer(0xB, (url,))
+        node.transport.send([Message(MessageType.HEARTBEAT, to=0xB, sender=0xA, term=1)])
         with pytest.raises(PeerError):
             await PeerClient(None, dialer=Dialer(local_address="127.0.0.2")).version(url)
-        wanted = {b"/raft/stream/message/a", b"/raft/stream/msgapp/a", b"/raft", b"/version"}
+        expected = {b"/raft/stream/message/a", b"/raft/stream/msgapp/a", b"/raft", b"/version"}
         with trio.fail_after(15):
-            while not wanted <= set(callers):  # noqa: ASYNC110  # the code under test sets no event
+            while not expected <= set(callers):  # noqa: ASYNC110  # the code under test sets no event
                 await trio.sleep(0.005)
         assert set(callers.values()) == {"127.0.0.2"}
         nursery.cancel_scope.cancel()

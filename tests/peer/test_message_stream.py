@@ -9,7 +9,7 @@ from dualmode.peer.codec import PEER_MESSAGE_BYTES
 from dualmode.peer.message_stream import HEARTBEAT, MessageDecoder, MessageEncoder
 from dualmode.raft import Message, MessageType, Snapshot
 from tests.peer import captures, strategies
-from tests.peer.cuts import fed
+from tests.peer.chunking import feed_in_chunks
 
 
 def test_the_link_heartbeat_matches_etcd() -> None:
@@ -27,16 +27,16 @@ def test_an_etcd_capture_decodes_at_every_split_point() -> None:
         ] * 2
 
 
-spoken = strategies.messages().filter(lambda message: message.type is not MessageType.SNAPSHOT)
+stream_messages = strategies.messages().filter(lambda message: message.type is not MessageType.SNAPSHOT)
 
 
 @pytest.mark.slow
-@given(st.lists(spoken, max_size=5), st.lists(st.integers(1, 30), min_size=1, max_size=20))
-def test_messages_round_trip_however_the_stream_is_split(messages: list[Message], cuts: list[int]) -> None:
+@given(st.lists(stream_messages, max_size=5), st.lists(st.integers(1, 30), min_size=1, max_size=20))
+def test_messages_round_trip_however_the_stream_is_split(messages: list[Message], sizes: list[int]) -> None:
     encoder, decoder = MessageEncoder(), MessageDecoder()
     data = b"".join(encoder.encode(message) + encoder.heartbeat for message in messages)
-    said = [one for one in messages if one.type is not MessageType.HEARTBEAT or one.to or one.sender]
-    assert fed(decoder, data, cuts) == said
+    expected = [one for one in messages if one.type is not MessageType.HEARTBEAT or one.to or one.sender]
+    assert feed_in_chunks(decoder, data, sizes) == expected
 
 
 def test_an_oversized_message_is_rejected_before_its_body_arrives() -> None:
@@ -52,11 +52,14 @@ def test_a_snapshot_without_its_database_is_refused() -> None:
 
 
 def test_unknown_message_types_are_skipped() -> None:
-    beat = Message(MessageType.HEARTBEAT, to=1, sender=2, term=3, entries=[])
+    heartbeat = Message(MessageType.HEARTBEAT, to=1, sender=2, term=3, entries=[])
     encode = MessageEncoder().encode
-    later = encode(beat).replace(b"\x08\x08", b"\x08\x18", 1)  # type 24
+    unknown_type = encode(heartbeat).replace(b"\x08\x08", b"\x08\x18", 1)  # type 24
     local = encode(Message(MessageType.HUP, to=1, sender=2, term=3))
-    assert MessageDecoder().feed(encode(beat) + later + encode(beat) + local + encode(beat)) == [beat] * 3
+    assert (
+        MessageDecoder().feed(encode(heartbeat) + unknown_type + encode(heartbeat) + local + encode(heartbeat))
+        == [heartbeat] * 3
+    )
 
 
 def test_invalid_input_is_rejected() -> None:
@@ -65,5 +68,5 @@ def test_invalid_input_is_rejected() -> None:
 
 
 def test_a_raft_heartbeat_is_not_mistaken_for_a_link_heartbeat() -> None:
-    beat = Message(MessageType.HEARTBEAT, to=1, sender=2, term=3, entries=[])
-    assert MessageDecoder().feed(HEARTBEAT + MessageEncoder().encode(beat)) == [beat]
+    heartbeat = Message(MessageType.HEARTBEAT, to=1, sender=2, term=3, entries=[])
+    assert MessageDecoder().feed(HEARTBEAT + MessageEncoder().encode(heartbeat)) == [heartbeat]

@@ -19,49 +19,48 @@ from dualmode.peer.identity_headers import request_fields
 from dualmode.peer.interface import PEER_BODY_BYTES, PeerIdentity
 from dualmode.peer.snapshot_route import PEER_SNAPSHOT_MESSAGE_BYTES
 from dualmode.raft import Message, MessageType, Snapshot, SnapshotMetadata
-from tests.peer.fakes import CLUSTER, End, speaking
+from tests.peer.fakes import CLUSTER, A, B, PeerNode, running_peer
 
-A, B = 0xA, 0xB
 PEER = PeerIdentity(B, CLUSTER, ("http://127.0.0.1:1",), "3.6.0")
 FIELDS = dict(request_fields(PEER))
 HEARTBEAT = encode_message(Message(MessageType.HEARTBEAT, to=A, sender=B, term=3))
 
 
 @pytest.fixture
-async def end(tmp_path: Path) -> AsyncIterator[End]:
-    async with speaking(A, tmp_path) as end:
-        yield end
+async def node(tmp_path: Path) -> AsyncIterator[PeerNode]:
+    async with running_peer(A, tmp_path) as node:
+        yield node
 
 
-async def call(end: End, method: str, path: str, content: Any = b"", **fields: str) -> httpx.Response:
+async def http_request(node: PeerNode, method: str, path: str, content: Any = b"", **fields: str) -> httpx.Response:
     headers = {name.replace("_", "-"): value for name, value in fields.items() if value}
     with trio.fail_after(15):
         async with httpx.AsyncClient(trust_env=False) as client:
-            return await client.request(method, end.url + path, content=content, headers=headers)
+            return await client.request(method, node.url + path, content=content, headers=headers)
 
 
-def as_peer(**fields: str) -> dict[str, str]:
+def peer_headers(**fields: str) -> dict[str, str]:
     return {name.lower().replace("-", "_"): value for name, value in FIELDS.items()} | fields
 
 
 # --- Posts and streams ------------------------------------------------------------------------------------------
 
 
-async def test_a_posted_message_is_delivered(end: End) -> None:
-    answer = await call(end, "POST", "/raft", HEARTBEAT, **as_peer())
-    assert (answer.status_code, answer.content) == (204, b"")
-    assert answer.headers["x-etcd-cluster-id"] == "c1"
-    assert [one.term for one in end.heard.messages] == [3]
-    assert end.transport.peers[B].peer_urls == ("http://127.0.0.1:1",)
+async def test_a_posted_message_is_delivered(node: PeerNode) -> None:
+    response = await http_request(node, "POST", "/raft", HEARTBEAT, **peer_headers())
+    assert (response.status_code, response.content) == (204, b"")
+    assert response.headers["x-etcd-cluster-id"] == "c1"
+    assert [one.term for one in node.receiver.messages] == [3]
+    assert node.transport.peers[B].peer_urls == ("http://127.0.0.1:1",)
 
 
-async def test_a_message_for_another_member_is_dropped(end: End) -> None:
+async def test_a_message_for_another_member_is_dropped(node: PeerNode) -> None:
     other = encode_message(Message(MessageType.HEARTBEAT, to=0xC, sender=B))
-    assert (await call(end, "POST", "/raft", other, **as_peer())).status_code == 204
-    assert not end.heard.messages
+    assert (await http_request(node, "POST", "/raft", other, **peer_headers())).status_code == 204
+    assert not node.receiver.messages
 
 
-LONE_SNAPSHOT = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, term=3, snapshot=Snapshot()))
+SNAPSHOT_WITHOUT_DATABASE = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, term=3, snapshot=Snapshot()))
 
 
 @pytest.mark.slow
@@ -70,7 +69,7 @@ LONE_SNAPSHOT = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, ter
     [
         ("GET", "/raft", b"", {}, 405, "Method Not Allowed\n"),
         ("POST", "/raft", b"\xff", {}, 400, "error unmarshalling raft message\n"),
-        ("POST", "/raft", LONE_SNAPSHOT, {}, 400, "error unmarshalling raft message\n"),
+        ("POST", "/raft", SNAPSHOT_WITHOUT_DATABASE, {}, 400, "error unmarshalling raft message\n"),
         ("POST", "/raft", HEARTBEAT, {"x_etcd_cluster_id": "c2"}, 412, "cluster ID mismatch\n"),
         ("POST", "/raft", HEARTBEAT, {"x_server_version": "2.3.0"}, 412, "incompatible version\n"),
         ("POST", "/raft", HEARTBEAT, {"x_server_version": ""}, 412, "incompatible version\n"),
@@ -93,60 +92,64 @@ LONE_SNAPSHOT = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, ter
     ],
 )
 async def test_invalid_requests_get_the_same_errors_as_from_etcd(
-    end: End, method: str, path: str, content: bytes, fields: dict[str, str], status: int, text: str
+    node: PeerNode, method: str, path: str, content: bytes, fields: dict[str, str], status: int, text: str
 ) -> None:
     for _ in range(2):  # the first request does not affect the second
-        answer = await call(end, method, path, content, **as_peer(**fields))
-        assert (answer.status_code, answer.text) == (status, text)
+        response = await http_request(node, method, path, content, **peer_headers(**fields))
+        assert (response.status_code, response.text) == (status, text)
     if status == 405:
-        assert answer.headers["allow"] == ("POST" if method == "GET" else "GET")
+        assert response.headers["allow"] == ("POST" if method == "GET" else "GET")
     if "page" not in text:
-        assert answer.headers["x-etcd-cluster-id"] == "c1"
+        assert response.headers["x-etcd-cluster-id"] == "c1"
     if "/stream/" in path and method == "GET" and "page" not in text:
-        assert answer.headers["x-server-version"] == "3.6.0"
-    assert not end.heard.messages
+        assert response.headers["x-server-version"] == "3.6.0"
+    assert not node.receiver.messages
 
 
-async def test_a_removed_member_is_notified_of_its_removal(end: End) -> None:
-    end.heard.removed.add(B)
-    answer = await call(end, "POST", "/raft", HEARTBEAT, **as_peer())
-    assert (answer.status_code, answer.json()) == (403, {"message": "cannot process message from removed member"})
-    answer = await call(end, "GET", "/raft/stream/msgapp/b", **as_peer(x_raft_to="a"))
-    assert (answer.status_code, answer.text) == (410, "removed member\n")
-    assert not end.heard.messages
-    assert not end.transport.peers
+async def test_a_removed_member_is_notified_of_its_removal(node: PeerNode) -> None:
+    node.receiver.removed.add(B)
+    response = await http_request(node, "POST", "/raft", HEARTBEAT, **peer_headers())
+    assert (response.status_code, response.json()) == (403, {"message": "cannot process message from removed member"})
+    response = await http_request(node, "GET", "/raft/stream/msgapp/b", **peer_headers(x_raft_to="a"))
+    assert (response.status_code, response.text) == (410, "removed member\n")
+    assert not node.receiver.messages
+    assert not node.transport.peers
 
 
-async def test_a_request_for_another_member_gets_no_removal_notice(end: End) -> None:
+async def test_a_request_for_another_member_gets_no_removal_notice(node: PeerNode) -> None:
     """The sender may belong to a restored cluster that reuses old IDs, from before this member was added."""
-    end.heard.removed.add(B)
+    node.receiver.removed.add(B)
     other = encode_message(Message(MessageType.HEARTBEAT, to=0xC, sender=B, term=3))
-    assert (await call(end, "POST", "/raft", other, **as_peer())).status_code == 204
+    assert (await http_request(node, "POST", "/raft", other, **peer_headers())).status_code == 204
     for method, path, content in (
         ("GET", "/raft/stream/msgapp/b", b""),
-        ("POST", "/raft/snapshot", len(other).to_bytes(8, "big") + LONE_SNAPSHOT.replace(b"\x10\x0a", b"\x10\x0c", 1)),
+        (
+            "POST",
+            "/raft/snapshot",
+            len(other).to_bytes(8, "big") + SNAPSHOT_WITHOUT_DATABASE.replace(b"\x10\x0a", b"\x10\x0c", 1),
+        ),
     ):
-        answer = await call(end, method, path, content, **as_peer(x_raft_to="c"))
-        assert (answer.status_code, answer.text) == (412, "to field mismatch\n")
+        response = await http_request(node, method, path, content, **peer_headers(x_raft_to="c"))
+        assert (response.status_code, response.text) == (412, "to field mismatch\n")
 
 
-async def test_a_stream_for_another_member_is_rejected(end: End) -> None:
-    end.transport.add_peer(B, ("http://127.0.0.1:1",))
-    answer = await call(end, "GET", "/raft/stream/message/b", **as_peer(x_raft_to="c"))
-    assert (answer.status_code, answer.text) == (412, "to field mismatch\n")
-    assert answer.headers["x-server-version"] == "3.6.0"
+async def test_a_stream_for_another_member_is_rejected(node: PeerNode) -> None:
+    node.transport.add_peer(B, ("http://127.0.0.1:1",))
+    response = await http_request(node, "GET", "/raft/stream/message/b", **peer_headers(x_raft_to="c"))
+    assert (response.status_code, response.text) == (412, "to field mismatch\n")
+    assert response.headers["x-server-version"] == "3.6.0"
 
 
-async def test_a_newer_stream_replaces_an_older_one(end: End) -> None:
-    end.transport.add_peer(B, ("http://127.0.0.1:1",))
+async def test_a_newer_stream_replaces_an_older_one(node: PeerNode) -> None:
+    node.transport.add_peer(B, ("http://127.0.0.1:1",))
     headers = FIELDS | {"X-Raft-To": "a"}
-    url = f"{end.url}/raft/stream/message/b"
+    url = f"{node.url}/raft/stream/message/b"
     with trio.fail_after(15):
         async with httpx.AsyncClient(trust_env=False) as client, client.stream("GET", url, headers=headers) as older:
             assert older.status_code == 200
             async with client.stream("GET", url, headers=headers) as newer:
                 assert await older.aread() == b""  # the older stream is closed
-                end.transport.send([Message(MessageType.HEARTBEAT, to=B, sender=A)])
+                node.transport.send([Message(MessageType.HEARTBEAT, to=B, sender=A)])
                 async for data in newer.aiter_bytes():
                     assert len(data) > 8
                     break
@@ -166,80 +169,82 @@ async def test_a_newer_stream_replaces_an_older_one(end: End) -> None:
         (len(HEARTBEAT).to_bytes(8, "big") + HEARTBEAT + b"db", 400, "wrong raft message type"),
     ],
 )
-async def test_an_invalid_snapshot_leaves_no_files(end: End, content: bytes, status: int, text: str) -> None:
-    answer = await call(end, "POST", "/raft/snapshot", content, **as_peer())
-    assert answer.status_code == status
-    assert answer.text.startswith("failed to decode raft message (")
-    assert text in answer.text
-    assert list(end.snapshot_dir.iterdir()) == []
-    assert not end.heard.received
+async def test_an_invalid_snapshot_leaves_no_files(node: PeerNode, content: bytes, status: int, text: str) -> None:
+    response = await http_request(node, "POST", "/raft/snapshot", content, **peer_headers())
+    assert response.status_code == status
+    assert response.text.startswith("failed to decode raft message (")
+    assert text in response.text
+    assert list(node.snapshot_dir.iterdir()) == []
+    assert not node.receiver.received
 
 
-async def test_a_snapshot_is_received_in_small_chunks(end: End) -> None:
+async def test_a_snapshot_is_received_in_small_chunks(node: PeerNode) -> None:
     state = Snapshot(b"{}", SnapshotMetadata(index=4, term=2))
     message = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, term=3, snapshot=state))
     body = len(message).to_bytes(8, "big") + message + b"database"
 
-    async def pieces() -> AsyncIterator[bytes]:
+    async def chunks() -> AsyncIterator[bytes]:
         for at in range(len(body)):
             yield body[at : at + 1]
 
-    answer = await call(end, "POST", "/raft/snapshot", pieces(), **as_peer())
-    assert answer.status_code == 204
-    [(taken, content)] = end.heard.received
-    assert taken.snapshot == state
+    response = await http_request(node, "POST", "/raft/snapshot", chunks(), **peer_headers())
+    assert response.status_code == 204
+    [(received, content)] = node.receiver.received
+    assert received.snapshot == state
     assert content == b"database"
-    assert (end.transport.snapshot_save_seconds.count, end.transport.snapshot_sync_seconds.count) == (1, 1)
+    assert (node.transport.snapshot_save_seconds.count, node.transport.snapshot_sync_seconds.count) == (1, 1)
 
 
-async def test_a_snapshot_fails_if_its_directory_is_missing(end: End) -> None:
+async def test_a_snapshot_fails_if_its_directory_is_missing(node: PeerNode) -> None:
     message = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, snapshot=Snapshot()))
-    end.snapshot_dir.rmdir()
-    answer = await call(end, "POST", "/raft/snapshot", len(message).to_bytes(8, "big") + message + b"x", **as_peer())
-    assert answer.status_code == 500
-    assert answer.text.startswith("failed to save KV snapshot (")
+    node.snapshot_dir.rmdir()
+    response = await http_request(
+        node, "POST", "/raft/snapshot", len(message).to_bytes(8, "big") + message + b"x", **peer_headers()
+    )
+    assert response.status_code == 500
+    assert response.text.startswith("failed to save KV snapshot (")
 
 
 @pytest.mark.parametrize(("method", "path"), [("POST", "/members"), ("GET", "/leases"), ("GET", "/raft")])
-async def test_unsupported_methods_return_405(end: End, method: str, path: str) -> None:
-    answer = await call(end, method, path)  # the method is checked before the sender
-    assert (answer.status_code, answer.text) == (405, "Method Not Allowed\n")
+async def test_unsupported_methods_return_405(node: PeerNode, method: str, path: str) -> None:
+    response = await http_request(node, method, path)  # the method is checked before the sender
+    assert (response.status_code, response.text) == (405, "Method Not Allowed\n")
 
 
 @pytest.mark.parametrize(("method", "path"), [("POST", "/raft"), ("GET", "/raft/stream/message/2")])
-async def test_a_request_without_a_version_is_rejected(end: End, method: str, path: str) -> None:
-    answer = await call(end, method, path)
-    assert (answer.status_code, answer.text) == (412, "incompatible version\n")
+async def test_a_request_without_a_version_is_rejected(node: PeerNode, method: str, path: str) -> None:
+    response = await http_request(node, method, path)
+    assert (response.status_code, response.text) == (412, "incompatible version\n")
 
 
-async def test_an_unknown_stream_type_returns_404(end: End) -> None:
-    answer = await call(end, "GET", "/raft/stream/other/2")
-    assert (answer.status_code, answer.text) == (404, "404 page not found\n")
+async def test_an_unknown_stream_type_returns_404(node: PeerNode) -> None:
+    response = await http_request(node, "GET", "/raft/stream/other/2")
+    assert (response.status_code, response.text) == (404, "404 page not found\n")
 
 
 # --- Plain HTTP endpoints ---------------------------------------------------------------------------------------
 
 
-async def test_public_endpoints(end: End) -> None:
-    probing = await call(end, "GET", "/raft/probing")
+async def test_the_probing_members_version_and_downgrade_endpoints_respond_like_etcd(node: PeerNode) -> None:
+    probing = await http_request(node, "GET", "/raft/probing")
     assert probing.json()["OK"] is True
     assert probing.text.endswith("\n")
     assert probing.headers["content-type"].startswith("text/plain")
-    members = await call(end, "GET", "/members")
+    members = await http_request(node, "GET", "/members")
     assert members.headers["x-etcd-cluster-id"] == "c1"
     assert members.headers["content-type"] == "application/json"
     assert members.content == (
         b'[{"id":18446744073709551615,"peerURLs":["http://a:1"],"name":"a","clientURLs":["http://a:2"]},'
         b'{"id":7,"peerURLs":["http://b:1"],"isLearner":true}]\n'
     )
-    assert (await call(end, "GET", "/version")).json()["etcdserver"] == "3.6.0"
-    assert (await call(end, "GET", "/downgrade/enabled")).text == "true"
+    assert (await http_request(node, "GET", "/version")).json()["etcdserver"] == "3.6.0"
+    assert (await http_request(node, "GET", "/downgrade/enabled")).text == "true"
 
 
 @pytest.mark.slow
-async def test_the_promote_endpoint(end: End) -> None:
-    answer = await call(end, "POST", "/members/promote/7")
-    assert answer.json() == [{"id": 7, "peerURLs": ["http://b:1"]}]
+async def test_the_promote_endpoint_maps_errors_to_the_same_statuses_as_etcd(node: PeerNode) -> None:
+    response = await http_request(node, "POST", "/members/promote/7")
+    assert response.json() == [{"id": 7, "peerURLs": ["http://b:1"]}]
     for refusal, status, text in (
         (errors.MEMBER_NOT_FOUND, 404, "membership: ID not found"),
         (errors.MEMBER_NOT_LEARNER, 412, "membership: can only promote a learner member"),
@@ -247,35 +252,35 @@ async def test_the_promote_endpoint(end: End) -> None:
         (errors.NOT_LEADER, 500, '{"message":"Internal Server Error"}'),
         (errors.NOT_ENOUGH_STARTED, 500, '{"message":"Internal Server Error"}'),
     ):
-        end.service.refusal = refusal
-        answer = await call(end, "POST", "/members/promote/7")
-        assert (answer.status_code, answer.text.strip()) == (status, text)
-    for odd in ("x", "", "-1", "1" * 30, "%C2%B2"):
-        answer = await call(end, "POST", f"/members/promote/{odd}")
-        assert answer.status_code == 404
-        if odd == "x":
-            assert answer.text == "member x not found in cluster\n"
-    assert (await call(end, "GET", "/members/promote/7")).status_code == 405
+        node.service.refusal = refusal
+        response = await http_request(node, "POST", "/members/promote/7")
+        assert (response.status_code, response.text.strip()) == (status, text)
+    for invalid in ("x", "", "-1", "1" * 30, "%C2%B2"):
+        response = await http_request(node, "POST", f"/members/promote/{invalid}")
+        assert response.status_code == 404
+        if invalid == "x":
+            assert response.text == "member x not found in cluster\n"
+    assert (await http_request(node, "GET", "/members/promote/7")).status_code == 405
 
 
-async def test_the_lease_endpoints(end: End) -> None:
+async def test_the_lease_endpoints_renew_and_describe_a_lease(node: PeerNode) -> None:
     body = pb.LeaseKeepAliveRequest(ID=5).SerializeToString()
-    answer = await call(end, "POST", "/leases", body)
-    assert answer.headers["content-type"] == "application/protobuf"
-    assert pb.LeaseKeepAliveResponse.FromString(answer.content) == pb.LeaseKeepAliveResponse(ID=5, TTL=60)
-    asked = leasepb.LeaseInternalRequest(LeaseTimeToLiveRequest=pb.LeaseTimeToLiveRequest(ID=5, keys=True))
-    answer = await call(end, "POST", "/leases/internal", asked.SerializeToString())
-    found = leasepb.LeaseInternalResponse.FromString(answer.content).LeaseTimeToLiveResponse
+    response = await http_request(node, "POST", "/leases", body)
+    assert response.headers["content-type"] == "application/protobuf"
+    assert pb.LeaseKeepAliveResponse.FromString(response.content) == pb.LeaseKeepAliveResponse(ID=5, TTL=60)
+    request = leasepb.LeaseInternalRequest(LeaseTimeToLiveRequest=pb.LeaseTimeToLiveRequest(ID=5, keys=True))
+    response = await http_request(node, "POST", "/leases/internal", request.SerializeToString())
+    found = leasepb.LeaseInternalResponse.FromString(response.content).LeaseTimeToLiveResponse
     assert (found.TTL, found.grantedTTL, list(found.keys)) == (9, 60, [b"k"])
     assert found.HasField("header")
 
 
 @pytest.mark.parametrize("path", ["/leases", "/leases/internal"])
-async def test_invalid_lease_requests_are_rejected(end: End, path: str) -> None:
-    assert (await call(end, "GET", path)).status_code == 405
-    answer = await call(end, "POST", path, b"\xff")
-    assert (answer.status_code, answer.text) == (400, "error unmarshalling request\n")
-    assert (await call(end, "POST", path, bytes(PEER_BODY_BYTES + 1))).status_code == 400
+async def test_invalid_lease_requests_are_rejected(node: PeerNode, path: str) -> None:
+    assert (await http_request(node, "GET", path)).status_code == 405
+    response = await http_request(node, "POST", path, b"\xff")
+    assert (response.status_code, response.text) == (400, "error unmarshalling request\n")
+    assert (await http_request(node, "POST", path, bytes(PEER_BODY_BYTES + 1))).status_code == 400
     for refusal, status, text in (
         (errors.LEASE_NOT_FOUND, 404, "lease not found\n"),
         (errors.NOT_LEADER, 400, "not a primary lessor\n"),
@@ -285,29 +290,37 @@ async def test_invalid_lease_requests_are_rejected(end: End, path: str) -> None:
             "waiting for node to catch up its applied index has timed out\n",
         ),
     ):
-        end.service.refusal = refusal
-        answer = await call(end, "POST", path, b"")
-        assert (answer.status_code, answer.text) == (status, text)
+        node.service.refusal = refusal
+        response = await http_request(node, "POST", path, b"")
+        assert (response.status_code, response.text) == (status, text)
 
 
 @pytest.mark.slow
-async def test_the_hash_endpoint(end: End) -> None:
-    answer = await call(end, "GET", "/members/hashkv", json.dumps({"revision": 4}))
-    assert answer.json() == {
+async def test_the_hash_endpoint_returns_the_hash_or_the_same_errors_as_etcd(node: PeerNode) -> None:
+    response = await http_request(node, "GET", "/members/hashkv", json.dumps({"revision": 4}))
+    assert response.json() == {
         "header": {"revision": 9},
         "hash": 0xFFFFFFFF,
         "compact_revision": -1,
         "hash_revision": 4,
     }
-    assert (await call(end, "GET", "/members/hashkv", b"{}", x_etcd_cluster_id="c1")).status_code == 200
-    answer = await call(end, "GET", "/members/hashkv", b"{}", x_etcd_cluster_id="c2")
-    assert (answer.status_code, answer.text) == (412, "cluster ID mismatch\n")
-    for odd in (b"x", b"[]", b"\xff", b'{"revision":"1"}', b'{"revision":true}', b"[" * 100_000, b'{"revision":1e99}'):
-        answer = await call(end, "GET", "/members/hashkv", odd)
-        assert (answer.status_code, answer.text) == (400, "error unmarshalling request\n")
-    end.service.refusal = errors.COMPACTED
-    answer = await call(end, "GET", "/members/hashkv", b"{}")
-    assert (answer.status_code, answer.text) == (400, "mvcc: required revision has been compacted\n")
-    end.service.refusal = errors.FUTURE_REVISION
-    answer = await call(end, "GET", "/members/hashkv", b'{"revision":101}')
-    assert (answer.status_code, answer.text) == (400, "mvcc: required revision is a future revision\n")
+    assert (await http_request(node, "GET", "/members/hashkv", b"{}", x_etcd_cluster_id="c1")).status_code == 200
+    response = await http_request(node, "GET", "/members/hashkv", b"{}", x_etcd_cluster_id="c2")
+    assert (response.status_code, response.text) == (412, "cluster ID mismatch\n")
+    for invalid in (
+        b"x",
+        b"[]",
+        b"\xff",
+        b'{"revision":"1"}',
+        b'{"revision":true}',
+        b"[" * 100_000,
+        b'{"revision":1e99}',
+    ):
+        response = await http_request(node, "GET", "/members/hashkv", invalid)
+        assert (response.status_code, response.text) == (400, "error unmarshalling request\n")
+    node.service.refusal = errors.COMPACTED
+    response = await http_request(node, "GET", "/members/hashkv", b"{}")
+    assert (response.status_code, response.text) == (400, "mvcc: required revision has been compacted\n")
+    node.service.refusal = errors.FUTURE_REVISION
+    response = await http_request(node, "GET", "/members/hashkv", b'{"revision":101}')
+    assert (response.status_code, response.text) == (400, "mvcc: required revision is a future revision\n")

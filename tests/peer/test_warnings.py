@@ -11,11 +11,10 @@ import pytest
 from structlog.testing import capture_logs
 
 from dualmode.peer.routes import PeerEndpoints
-from tests.peer.fakes import End, introduce, speaking
-from tests.peer.test_transport import A, B, connected, until
+from tests.peer.fakes import A, B, PeerNode, add_as_peers, running_peer, until, wait_until_connected
 
 
-async def first_trouble(end: End, lines: list[Any]) -> str:
+async def first_warning(node: PeerNode, lines: list[Any]) -> str:
     """Wait for the first warning about a peer, and return its error text."""
     await until(lambda: any(line["event"] == "problem with a peer" for line in lines))
     return str(next(line["error"] for line in lines if line["event"] == "problem with a peer"))
@@ -24,21 +23,21 @@ async def first_trouble(end: End, lines: list[Any]) -> str:
 async def test_a_peer_that_accepts_connections_but_does_not_respond_is_logged(tmp_path: Path) -> None:
     """The peer may be frozen, or another program may be using its port."""
     with socket.create_server(("127.0.0.1", 0)) as silent, capture_logs() as lines:
-        async with speaking(A, tmp_path, read_seconds=0.1) as a:
+        async with running_peer(A, tmp_path, read_seconds=0.1) as a:
             a.transport.add_peer(B, (f"http://127.0.0.1:{silent.getsockname()[1]}",))
-            told = await first_trouble(a, lines)
-    assert "accepted the connection but did not respond within 0.1 s" in told
+            warning = await first_warning(a, lines)
+    assert "accepted the connection but did not respond within 0.1 s" in warning
 
 
 async def test_a_refused_connection_is_logged(tmp_path: Path) -> None:
     with socket.socket() as bound, capture_logs() as lines:
         bound.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{bound.getsockname()[1]}"
-        async with speaking(A, tmp_path) as a:
+        async with running_peer(A, tmp_path) as a:
             a.transport.add_peer(B, (f"http://{address}",))
-            told = await first_trouble(a, lines)
-    assert told.startswith(f"no connection to {address}: ")
-    assert told.endswith("Connection refused")
+            warning = await first_warning(a, lines)
+    assert warning.startswith(f"no connection to {address}: ")
+    assert warning.endswith("Connection refused")
 
 
 async def test_clock_skew_is_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -49,28 +48,28 @@ async def test_clock_skew_is_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(PeerEndpoints, "probing", an_hour_ago)
     monkeypatch.setattr("dualmode.peer.transport.PEER_PROBE_SECONDS", 0.01)
     with capture_logs() as lines:
-        async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
-            introduce(a, b)
-            told = await first_trouble(a, lines)
-    assert told.startswith("its clock is 3")
-    assert "s behind this member's: synchronise both with NTP" in told
+        async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
+            add_as_peers(a, b)
+            warning = await first_warning(a, lines)
+    assert warning.startswith("its clock is 3")
+    assert "s behind this member's: synchronise both with NTP" in warning
 
 
 async def test_a_connected_peer_is_logged_with_the_etcd_message(tmp_path: Path) -> None:
     """Container images start a member that has data and wait for this line."""
     with capture_logs() as lines:
-        async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
-            introduce(a, b)
-            await connected(a, b)
-    words = "established TCP streaming connection with remote peer"
-    assert [line["peer_id"] for line in lines if line["event"] == words].count(f"{B:x}") == 2
+        async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
+            add_as_peers(a, b)
+            await wait_until_connected(a, b)
+    event = "established TCP streaming connection with remote peer"
+    assert [line["peer_id"] for line in lines if line["event"] == event].count(f"{B:x}") == 2
 
 
 async def test_a_cluster_id_mismatch_is_logged_with_the_etcd_message(tmp_path: Path) -> None:
     with capture_logs() as lines:
-        async with speaking(A, tmp_path) as a, speaking(B, tmp_path, cluster_id=0xC2) as b:
+        async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path, cluster_id=0xC2) as b:
             a.transport.add_peer(B, (b.url,))
-            told = await first_trouble(a, lines)
-    assert told.startswith("cluster ID mismatch: the peer belongs to another cluster.")
+            warning = await first_warning(a, lines)
+    assert warning.startswith("cluster ID mismatch: the peer belongs to another cluster.")
     [refused] = [line for line in lines if line["event"] == "request cluster ID mismatch"]
     assert (refused["remote_peer_cluster_id"], refused["remote_peer_id"]) == ("c1", f"{A:x}")

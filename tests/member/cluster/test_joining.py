@@ -12,7 +12,7 @@ from dualmode.member.cluster.joining import check_is_new, check_own_urls, join, 
 from dualmode.member.state import identity
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
-from tests.peer.fakes import CLUSTER, End, Service, speaking
+from tests.peer.fakes import CLUSTER, FakePeerService, PeerNode, running_peer
 
 ONE, TWO = Member(1, ("http://a:1", "http://a:2"), "a"), Member(2, ("http://b:1",))
 NOBODY = "http://127.0.0.1:1"
@@ -81,24 +81,26 @@ async def resolve_nobody(host: str, port: int) -> set[tuple[str, int]]:
 
 
 @pytest.fixture
-async def end(tmp_path: Path) -> AsyncIterator[End]:
-    async with speaking(1, tmp_path) as end:
+async def end(tmp_path: Path) -> AsyncIterator[PeerNode]:
+    async with running_peer(1, tmp_path) as end:
         yield end
 
 
-def answering(end: End, monkeypatch: pytest.MonkeyPatch, members: list[Member], version: str = "3.6.0") -> None:
-    monkeypatch.setattr(Service, "members", lambda self: members)
-    monkeypatch.setattr(Service, "versions", lambda self: {"etcdserver": version, "etcdcluster": version})
+def answering(end: PeerNode, monkeypatch: pytest.MonkeyPatch, members: list[Member], version: str = "3.6.0") -> None:
+    monkeypatch.setattr(FakePeerService, "members", lambda self: members)
+    monkeypatch.setattr(FakePeerService, "versions", lambda self: {"etcdserver": version, "etcdcluster": version})
 
 
-async def test_joining_tries_the_next_peer_if_one_does_not_respond(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_joining_tries_the_next_peer_if_one_does_not_respond(
+    end: PeerNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     old, new = Member(1, (NOBODY, end.url), "old"), Member(2, ("http://new:1",))
     answering(end, monkeypatch, [old, new])
     joined = await join("new", {"old": old.peer_urls, "new": new.peer_urls}, PeerClient(None))
     assert (joined.member_id, joined.cluster_id) == (2, CLUSTER)
 
 
-async def test_a_busy_peer_is_retried(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_busy_peer_is_retried(end: PeerNode, monkeypatch: pytest.MonkeyPatch) -> None:
     old, new = Member(1, (end.url,), "old"), Member(2, ("http://new:1",))
     answering(end, monkeypatch, [old, new])
     client, ask = PeerClient(None), PeerClient.members
@@ -124,7 +126,7 @@ async def test_joining_fails_if_no_peer_responds() -> None:
 
 @pytest.mark.parametrize("version", ["4.0.0", "2.3.0", "not_decided", ""])
 async def test_joining_a_cluster_of_an_incompatible_version_fails(
-    end: End, monkeypatch: pytest.MonkeyPatch, version: str
+    end: PeerNode, monkeypatch: pytest.MonkeyPatch, version: str
 ) -> None:
     old, new = Member(1, (end.url,), "old"), Member(2, ("http://new:1",))
     answering(end, monkeypatch, [old, new], version)
@@ -132,7 +134,7 @@ async def test_joining_a_cluster_of_an_incompatible_version_fails(
         await join("new", {"old": old.peer_urls, "new": new.peer_urls}, PeerClient(None))
 
 
-async def test_joining_resolves_hostnames_to_member_addresses(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_joining_resolves_hostnames_to_member_addresses(end: PeerNode, monkeypatch: pytest.MonkeyPatch) -> None:
     async def resolve(host: str, port: int) -> set[tuple[str, int]]:
         return {({"old": "127.0.0.1", "new": "10.0.0.2"}.get(host, host), port)}
 
@@ -143,14 +145,14 @@ async def test_joining_resolves_hostnames_to_member_addresses(end: End, monkeypa
 
 
 async def test_a_member_can_join_a_cluster_that_is_downgrading_to_its_version(
-    end: End, monkeypatch: pytest.MonkeyPatch
+    end: PeerNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old, new = Member(1, (end.url,), "old"), Member(2, ("http://new:1",))
     initial = {"old": old.peer_urls, "new": new.peer_urls}
     ours, above = (False, "3.7.0", True), (False, "3.8.0", False)
     for enabled, version, joins in (ours, above, (True, "3.8.0", True), (True, "3.9.0", False)):
         answering(end, monkeypatch, [old, new], version)
-        monkeypatch.setattr(Service, "is_downgrade_enabled", lambda self, enabled=enabled: enabled)
+        monkeypatch.setattr(FakePeerService, "is_downgrade_enabled", lambda self, enabled=enabled: enabled)
         if joins:
             assert (await join("new", initial, PeerClient(None))).member_id == 2
         else:
@@ -159,7 +161,7 @@ async def test_a_member_can_join_a_cluster_that_is_downgrading_to_its_version(
 
 
 async def test_a_former_member_without_data_gets_instructions_to_rejoin(
-    end: End, monkeypatch: pytest.MonkeyPatch
+    end: PeerNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old, own = Member(1, (end.url,), "old"), Member(0xBEEF, ("http://new:1",), "new", ("http://new:2",))
     answering(end, monkeypatch, [old, own])
@@ -167,7 +169,9 @@ async def test_a_former_member_without_data_gets_instructions_to_rejoin(
         await join("new", {"old": old.peer_urls, "new": own.peer_urls}, PeerClient(None))
 
 
-async def test_a_member_that_lost_its_data_cannot_bootstrap_again(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_member_that_lost_its_data_cannot_bootstrap_again(
+    end: PeerNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     urls = ("http://new:1",)
     own_id = identity.member_id(urls, "token")
     initial = {"old": (end.url, NOBODY), "new": urls}
