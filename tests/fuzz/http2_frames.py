@@ -44,7 +44,7 @@ def check(data: bytes) -> None:
 
 
 def _check_server(variant: int, reads: list[bytes]) -> None:
-    client = wire.Wire(body_limit=_BODY_LIMITS[variant & 3], options=_OPTIONS, answers=bool(variant & _RESPONDS))
+    client = wire.Wire(body_limit=_BODY_LIMITS[variant & 3], options=_OPTIONS, auto_respond=bool(variant & _RESPONDS))
     client.each(reads)
     client.tick(30.0)
     client.feed(b"")
@@ -64,7 +64,7 @@ def _check_client(variant: int, reads: list[bytes]) -> None:
             if isinstance(event, DataReceived):
                 client.acknowledge(event.stream_id, event.flow_bytes)
     client.tick(30.0)
-    wire.cut(client.take_output())
+    wire.parse_frames(client.take_output())
     client.receive(b"", 30.0)
     assert client.is_finished
     assert not client.can_open_stream()

@@ -21,22 +21,22 @@ PROBE = b"are you?"
 
 @dataclass(frozen=True)
 class ConnectionFails:
-    """The outcome of a GOAWAY with one of the codes, and a closed connection. `native` sends the first code."""
+    """A connection error: a GOAWAY with one of the codes, and a closed connection. `native` sends the first code."""
 
     codes: tuple[ErrorCode, ...]
 
 
 @dataclass(frozen=True)
 class StreamFails:
-    """The outcome of an RST_STREAM with one of the codes, with the connection still open."""
+    """A stream error: an RST_STREAM with one of the codes, with the connection still open."""
 
     stream_id: int
     codes: tuple[ErrorCode, ...]
 
 
 @dataclass(frozen=True)
-class Answered:
-    """The outcome of complete responses on these streams, with the connection still open."""
+class Responded:
+    """Complete responses on these streams, with the connection still open."""
 
     stream_ids: tuple[int, ...]
     body: bytes | None = None
@@ -44,7 +44,7 @@ class Answered:
 
 @dataclass(frozen=True)
 class Alive:
-    """The outcome that a PING is acknowledged and no stream was reset."""
+    """No error: a PING is acknowledged and no stream was reset."""
 
 
 def connection_error(*codes: ErrorCode) -> ConnectionFails:
@@ -55,8 +55,8 @@ def stream_error(stream_id: int, *codes: ErrorCode) -> StreamFails:
     return StreamFails(stream_id, codes)
 
 
-def answered(*stream_ids: int, body: bytes | None = None) -> Answered:
-    return Answered(stream_ids or (1,), body)
+def responded(*stream_ids: int, body: bytes | None = None) -> Responded:
+    return Responded(stream_ids or (1,), body)
 
 
 ALIVE = Alive()
@@ -64,12 +64,14 @@ ALIVE = Alive()
 
 @dataclass(frozen=True)
 class Case:
+    """The frames that a client sends and the expected outcome, for one clause of an RFC."""
+
     clause: str
-    what: str
+    description: str
     frames: tuple[bytes, ...]
     outcome: Any
     options: Http2Options = field(default_factory=Http2Options)
-    answers: bool = True
+    auto_respond: bool = True
     handshake: bool = True
     h2_differs: str = ""
 
@@ -80,24 +82,25 @@ def parameters(cases: list[Case]) -> list[Any]:
     for engine in ("native", "h2"):
         for case in cases:
             marks = [pytest.mark.xfail(reason=case.h2_differs)] if case.h2_differs and engine == "h2" else []
-            found.append(pytest.param(engine, case, id=f"{engine}-{case.clause} {case.what}", marks=marks))
+            found.append(pytest.param(engine, case, id=f"{engine}-{case.clause} {case.description}", marks=marks))
     return found
 
 
 def run(engine: str, case: Case) -> None:
     """Send the frames in one read and then one by one, and check the outcome each time."""
     for one_by_one in (False, True):
-        wire = Wire(engine, options=case.options, answers=case.answers, handshake=case.handshake)
+        wire = Wire(engine, options=case.options, auto_respond=case.auto_respond, handshake=case.handshake)
         if one_by_one:
-            wire.each(case.frames)
+            wire.feed_separately(case.frames)
         else:
             wire.feed(*case.frames)
-        judge(wire, case.outcome, exact=engine == "native")
+        assert_outcome(wire, case.outcome, exact=engine == "native")
 
 
-def judge(wire: Wire, outcome: Any, exact: bool) -> None:
-    goaways = [each.code for each in wire.of_kind(GOAWAY)]
-    resets = [(each.stream_id, each.code) for each in wire.of_kind(RST_STREAM)]
+def assert_outcome(wire: Wire, outcome: Any, exact: bool) -> None:
+    """Assert that the server's output matches `outcome`. Without `exact`, any of the listed codes is accepted."""
+    goaways = [sent.code for sent in wire.of_kind(GOAWAY)]
+    resets = [(sent.stream_id, sent.code) for sent in wire.of_kind(RST_STREAM)]
     if isinstance(outcome, ConnectionFails):
         assert goaways, "no GOAWAY"
         assert goaways[0] in (outcome.codes[:1] if exact else outcome.codes)
@@ -106,17 +109,17 @@ def judge(wire: Wire, outcome: Any, exact: bool) -> None:
         assert wire.server.receive(frame(PING, 0, 0, PROBE), 0.0) == []
         return
     if isinstance(outcome, StreamFails):
-        wanted = [(outcome.stream_id, code) for code in outcome.codes]
+        expected = [(outcome.stream_id, code) for code in outcome.codes]
         if not exact and goaways:
             assert goaways[0] in outcome.codes
             return
-        assert [each for each in resets if each in wanted[: 1 if exact else None]], (resets, goaways)
+        assert [sent for sent in resets if sent in expected[: 1 if exact else None]], (resets, goaways)
         assert_alive(wire)
         return
     assert not goaways
     assert not resets
-    if isinstance(outcome, Answered):
-        ends = {each.stream_id for each in wire.frames if each.kind in (HEADERS, DATA) and each.flags & END_STREAM}
+    if isinstance(outcome, Responded):
+        ends = {sent.stream_id for sent in wire.frames if sent.kind in (HEADERS, DATA) and sent.flags & END_STREAM}
         assert set(outcome.stream_ids) <= ends
         if outcome.body is not None:
             assert [event.body for event in wire.events_of(RequestReceived)] == [outcome.body]
@@ -125,5 +128,5 @@ def judge(wire: Wire, outcome: Any, exact: bool) -> None:
 
 def assert_alive(wire: Wire) -> None:
     wire.feed(frame(PING, 0, 0, PROBE))
-    assert [each.payload for each in wire.of_kind(PING) if each.flags & ACK][-1:] == [PROBE]
+    assert [sent.payload for sent in wire.of_kind(PING) if sent.flags & ACK][-1:] == [PROBE]
     assert wire.ended is None

@@ -52,7 +52,7 @@ CONVERSATION = b"".join(
 )
 
 
-def plain(event: Any) -> Any:
+def comparable(event: Any) -> Any:
     """Convert events to values that can be compared across connections."""
     head = getattr(event, "head", None)
     names = ("stream_id", "body", "data", "trailers", "status", "fields", "error_code", "error")
@@ -60,21 +60,24 @@ def plain(event: Any) -> Any:
     return type(event).__name__, values, head and (head.method, head.path, head.fields)
 
 
-def talk(pieces: list[bytes], body_limit: int) -> tuple[list[Any], bytes]:
+def events_and_output(chunks: list[bytes], body_limit: int) -> tuple[list[Any], bytes]:
     """Feed the chunks and respond only after the last, so that the split cannot change the order of events."""
     server = ServerConnection(lambda head: body_limit)
     server.start(0.0)
-    events = [event for piece in pieces for event in server.receive(piece, 0.0)]
-    return [plain(event) for event in events], server.take_output()
+    events = [event for chunk in chunks for event in server.receive(chunk, 0.0)]
+    return [comparable(event) for event in events], server.take_output()
 
 
 @pytest.mark.parametrize("body_limit", [100, STREAMED])
 def test_every_split_of_the_input_gives_the_same_result(body_limit: int) -> None:
-    whole = talk([CONVERSATION], body_limit)
-    assert whole[0][-1][0] == "ConnectionEnded"
-    for at in range(1, len(CONVERSATION)):
-        assert talk([CONVERSATION[:at], CONVERSATION[at:]], body_limit) == whole, at
-    assert talk([CONVERSATION[at : at + 1] for at in range(len(CONVERSATION))], body_limit) == whole
+    unsplit = events_and_output([CONVERSATION], body_limit)
+    assert unsplit[0][-1][0] == "ConnectionEnded"
+    for offset in range(1, len(CONVERSATION)):
+        assert events_and_output([CONVERSATION[:offset], CONVERSATION[offset:]], body_limit) == unsplit, offset
+    assert (
+        events_and_output([CONVERSATION[offset : offset + 1] for offset in range(len(CONVERSATION))], body_limit)
+        == unsplit
+    )
 
 
 # --- Garbage -------------------------------------------------------------------------------------------------------
@@ -86,7 +89,7 @@ FRAMES = st.builds(
     st.integers(0, 9) | st.integers(0, 2**32 - 1),
     st.binary(max_size=40) | st.just(block(*PSEUDO)),
 )
-MANGLED = st.one_of(
+ARBITRARY_INPUT = st.one_of(
     FRAMES,
     st.binary(max_size=30),
     st.sampled_from([headers(1), headers(3, end=False), data(3, b"abc"), data(3, b"", end=True), reset(1), headers(5)]),
@@ -95,17 +98,19 @@ MANGLED = st.one_of(
 
 @pytest.mark.slow
 @settings(max_examples=400)
-@given(st.lists(MANGLED, max_size=12), st.booleans(), st.sampled_from([2, STREAMED]), st.booleans())
-def test_garbage_at_a_server(pieces: list[bytes], joined: bool, body_limit: int, answers: bool) -> None:
+@given(st.lists(ARBITRARY_INPUT, max_size=12), st.booleans(), st.sampled_from([2, STREAMED]), st.booleans())
+def test_arbitrary_frames_do_not_crash_a_server(
+    chunks: list[bytes], joined: bool, body_limit: int, auto_respond: bool
+) -> None:
     """Invalid client input produces events, never exceptions."""
     server = ServerConnection(lambda head: body_limit)
     server.start(0.0)
     server.receive(PREFACE + settings_frame(), 0.0)
-    for piece in [b"".join(pieces)] if joined else pieces:
-        if not piece:
+    for chunk in [b"".join(chunks)] if joined else chunks:
+        if not chunk:
             continue
-        for event in server.receive(piece, 0.0):
-            if answers and isinstance(event, (RequestReceived, StreamEnded)):
+        for event in server.receive(chunk, 0.0):
+            if auto_respond and isinstance(event, (RequestReceived, StreamEnded)):
                 server.respond(event.stream_id, HEAD, b"hello", TRAILERS)
     server.tick(1000.0)
     server.take_output()
@@ -117,16 +122,16 @@ def test_garbage_at_a_server(pieces: list[bytes], joined: bool, body_limit: int,
 
 @pytest.mark.slow
 @settings(max_examples=300)
-@given(st.lists(MANGLED, max_size=12), st.booleans())
-def test_garbage_at_a_client(pieces: list[bytes], joined: bool) -> None:
+@given(st.lists(ARBITRARY_INPUT, max_size=12), st.booleans())
+def test_arbitrary_frames_do_not_crash_a_client(chunks: list[bytes], joined: bool) -> None:
     client = ClientConnection()
     client.start(0.0)
     client.receive(settings_frame(), 0.0)
     for _ in range(3):
         client.open_stream(Fields(*PSEUDO), b"abc")
-    for piece in [b"".join(pieces)] if joined else pieces:
-        if piece:
-            client.receive(piece, 0.0)
+    for chunk in [b"".join(chunks)] if joined else chunks:
+        if chunk:
+            client.receive(chunk, 0.0)
     client.receive(b"", 0.0)
     assert client.is_finished
     assert not client.can_open_stream()
@@ -134,7 +139,7 @@ def test_garbage_at_a_client(pieces: list[bytes], joined: bool) -> None:
 
 @given(st.binary(max_size=60))
 @pytest.mark.parametrize("engine", list(ENGINES))
-def test_garbage_from_the_first_byte(engine: str, raw: bytes) -> None:
+def test_an_invalid_preface_does_not_crash_a_server(engine: str, raw: bytes) -> None:
     server = ENGINES[engine].server(lambda head: 0, Http2Options())
     server.start(0.0)
     if raw:
@@ -145,14 +150,14 @@ def test_garbage_from_the_first_byte(engine: str, raw: bytes) -> None:
 
 @pytest.mark.slow
 @settings(max_examples=150)
-@given(st.lists(MANGLED, max_size=8))
-def test_garbage_at_the_h2_engine(pieces: list[bytes]) -> None:
+@given(st.lists(ARBITRARY_INPUT, max_size=8))
+def test_arbitrary_frames_do_not_crash_the_h2_engine(chunks: list[bytes]) -> None:
     server = ENGINES["h2"].server(lambda head: 2, Http2Options())
     server.start(0.0)
     server.receive(PREFACE + settings_frame(), 0.0)
-    for piece in pieces:
-        if piece:
-            for event in server.receive(piece, 0.0):
+    for chunk in chunks:
+        if chunk:
+            for event in server.receive(chunk, 0.0):
                 if isinstance(event, RequestReceived):
                     server.respond(event.stream_id, HEAD, b"hello", TRAILERS)
     server.receive(b"", 0.0)

@@ -13,7 +13,7 @@ def acknowledged(wire: Wire) -> list[bytes]:
 
 def test_after_small_responses_the_ping_waits_for_the_next_tick():
     wire = Wire()
-    wire.each([headers(1), BANDWIDTH_PING, headers(3), headers(5)])
+    wire.feed_separately([headers(1), BANDWIDTH_PING, headers(3), headers(5)])
     assert acknowledged(wire) == []
     wire.tick(1)
     assert acknowledged(wire) == [PAYLOAD]
@@ -23,22 +23,22 @@ def test_after_small_responses_the_ping_waits_for_the_next_tick():
 
 def test_after_a_large_response_the_ping_is_acknowledged_immediately():
     wire = Wire()
-    wire.answer_body = bytes(BANDWIDTH_PING_BYTES)
-    wire.each([headers(1), BANDWIDTH_PING])
+    wire.response_body = bytes(BANDWIDTH_PING_BYTES)
+    wire.feed_separately([headers(1), BANDWIDTH_PING])
     assert acknowledged(wire) == [PAYLOAD]
-    wire.answer_body = b"small"
-    wire.each([headers(3), BANDWIDTH_PING])
+    wire.response_body = b"small"
+    wire.feed_separately([headers(3), BANDWIDTH_PING])
     assert acknowledged(wire) == []
 
 
 def test_a_waiting_ping_is_acknowledged_once_the_window_limits_a_response():
     wire = Wire()
-    wire.answer_body = bytes(1 << 20)
-    wire.each([BANDWIDTH_PING, headers(1), window_update(0, 16_384)])
+    wire.response_body = bytes(1 << 20)
+    wire.feed_separately([BANDWIDTH_PING, headers(1), window_update(0, 16_384)])
     assert acknowledged(wire) == [PAYLOAD]
 
 
 def test_every_ping_is_acknowledged_in_order():
     wire = Wire()
-    wire.each([BANDWIDTH_PING, BANDWIDTH_PING, PING_FRAME])
+    wire.feed_separately([BANDWIDTH_PING, BANDWIDTH_PING, PING_FRAME])
     assert acknowledged(wire) == [PAYLOAD, PAYLOAD, bytes(8)]

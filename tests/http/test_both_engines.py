@@ -49,11 +49,11 @@ from tests.http.wire import (
     TRAILERS,
     Wire,
     block,
-    cut,
     data,
     decode_blocks,
     frame,
     headers,
+    parse_frames,
     reset,
     settings,
     trailers,
@@ -69,8 +69,8 @@ def engine(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
-def test_a_call_is_awaited_until_it_is_answered_or_reset(engine: str) -> None:
-    wire = Wire(engine, answers=False)
+def test_a_call_is_awaited_until_its_response_or_a_reset(engine: str) -> None:
+    wire = Wire(engine, auto_respond=False)
     wire.feed(OPEN, data(1, b"", end=True), headers(3), headers(5))
     assert [wire.server.is_awaited(stream_id, 0.0) for stream_id in (1, 3, 5, 7)] == [True, True, True, False]
     wire.server.respond(1, HEAD, b"answer", TRAILERS)
@@ -81,19 +81,19 @@ def test_a_call_is_awaited_until_it_is_answered_or_reset(engine: str) -> None:
 # --- Server --------------------------------------------------------------------------------------------------------
 
 
-def test_a_unary_call(engine: str) -> None:
+def test_a_unary_call_gets_headers_data_and_trailers(engine: str) -> None:
     wire = Wire(engine)
     wire.feed(OPEN, data(1, b"hel"), data(1, b"lo", end=True))
     assert [event.body for event in wire.events_of(RequestReceived)] == [b"hello"]
-    frames = [each for each in wire.collect() if each.stream_id == 1]
-    assert [each.kind for each in frames] == [HEADERS, DATA, HEADERS]
+    frames = [sent for sent in wire.collect() if sent.stream_id == 1]
+    assert [sent.kind for sent in frames] == [HEADERS, DATA, HEADERS]
     assert frames[-1].flags & END_STREAM
     assert decode_blocks(frames) == [list(HEAD.pairs), list(TRAILERS.pairs)]
     assert wire.server.open_streams == 0
 
 
-def test_a_streamed_call(engine: str) -> None:
-    wire = Wire(engine, body_limit=STREAMED, answers=False)
+def test_a_streamed_call_delivers_and_sends_data_incrementally(engine: str) -> None:
+    wire = Wire(engine, body_limit=STREAMED, auto_respond=False)
     wire.feed(OPEN, frame(DATA, PADDED, 1, b"\x02ab\0\0"), data(1), trailers(1, (b"x", b"y")))
     assert [type(event) for event in wire.events] == [RequestStarted, DataReceived, StreamEnded]
     assert wire.events[1:] == [DataReceived(1, b"ab", 5), StreamEnded(1, ((b"x", b"y"),))]
@@ -101,10 +101,10 @@ def test_a_streamed_call(engine: str) -> None:
     wire.server.send_data(1, b"one")
     wire.server.send_data(1, b"two", end=True)
     wire.server.send_data(1, b"ignored")
-    assert [(each.kind, each.payload) for each in wire.collect()[-2:]] == [(DATA, b"one"), (DATA, b"two")]
+    assert [(sent.kind, sent.payload) for sent in wire.collect()[-2:]] == [(DATA, b"one"), (DATA, b"two")]
 
 
-def test_a_body_over_its_limit(engine: str) -> None:
+def test_a_body_over_its_limit_is_reported_once(engine: str) -> None:
     wire = Wire(engine, body_limit=2)
     wire.feed(OPEN, data(1, b"1"), data(1, b"23"))
     assert [event.start for event in wire.events if isinstance(event, BodyTooLarge)] == [b"123"]
@@ -121,7 +121,7 @@ def test_a_response_before_the_end_of_the_body_is_not_followed_by_a_reset(
     engine: str, opening: bytes, body_limit: int
 ) -> None:
     """Some clients discard the response if a reset follows it."""
-    wire = Wire(engine, body_limit=body_limit, answers=False)
+    wire = Wire(engine, body_limit=body_limit, auto_respond=False)
     wire.feed(opening, data(1, b"12"))
     wire.server.respond(1, HEAD, b"enough")
     assert not wire.server.is_awaited(1, 0.0)
@@ -129,30 +129,30 @@ def test_a_response_before_the_end_of_the_body_is_not_followed_by_a_reset(
     wire.server.respond(1, HEAD, b"more")
     wire.feed(data(1, b"34"))
     wire.feed(data(1, b"56", end=True))
-    assert [each.payload for each in wire.frames if each.kind == DATA] == [b"enough"]
+    assert [sent.payload for sent in wire.frames if sent.kind == DATA] == [b"enough"]
     assert not wire.of_kind(RST_STREAM)
     assert (wire.events[seen:], wire.server.open_streams) == ([], 0)
 
 
-def test_an_answered_request_whose_body_never_ends_is_reset(engine: str) -> None:
+def test_a_request_whose_body_never_ends_is_reset_some_time_after_its_response(engine: str) -> None:
     wire = Wire(engine, body_limit=1)
     wire.feed(OPEN, data(1, b"12"))
     wire.tick(HTTP2_UNWANTED_BODY_SECONDS - 1)
     assert not wire.of_kind(RST_STREAM)
     wire.tick(HTTP2_UNWANTED_BODY_SECONDS)
-    assert [each.code for each in wire.of_kind(RST_STREAM)] == [ErrorCode.NO_ERROR]
+    assert [sent.code for sent in wire.of_kind(RST_STREAM)] == [ErrorCode.NO_ERROR]
     assert wire.server.open_streams == 0
 
 
-def test_an_answered_streaming_request_is_reset_immediately(engine: str) -> None:
-    wire = Wire(engine, body_limit=STREAMED, answers=False)
+def test_a_streaming_request_is_reset_as_soon_as_its_response_is_complete(engine: str) -> None:
+    wire = Wire(engine, body_limit=STREAMED, auto_respond=False)
     wire.feed(OPEN, data(1, b"12"))
     wire.server.respond(1, HEAD, b"enough", TRAILERS)
     wire.feed()
-    assert [each.code for each in wire.of_kind(RST_STREAM)] == [ErrorCode.NO_ERROR]
+    assert [sent.code for sent in wire.of_kind(RST_STREAM)] == [ErrorCode.NO_ERROR]
 
 
-def test_the_rest_of_an_answered_body_takes_no_window_from_others(engine: str) -> None:
+def test_the_body_that_follows_a_response_does_not_exhaust_the_windows(engine: str) -> None:
     """The body is larger than the windows of its stream and its connection."""
     options = Http2Options(stream_window_bytes=70_000, connection_window_bytes=70_000)
     wire = Wire(engine, body_limit=1, options=options)
@@ -164,7 +164,7 @@ def test_the_rest_of_an_answered_body_takes_no_window_from_others(engine: str) -
 
 
 def test_the_rest_of_an_oversized_body_is_dropped(engine: str) -> None:
-    wire = Wire(engine, body_limit=2, answers=False)
+    wire = Wire(engine, body_limit=2, auto_respond=False)
     wire.feed(OPEN, data(1, b"123"), data(1, b"4"), data(1, b"5", end=True))
     assert [type(event) for event in wire.events] == [BodyTooLarge]
     wire.server.respond(1, HEAD, b"", TRAILERS)
@@ -172,14 +172,14 @@ def test_the_rest_of_an_oversized_body_is_dropped(engine: str) -> None:
 
 
 def test_a_response_to_head_has_no_body(engine: str) -> None:
-    wire = Wire(engine, answers=False)
+    wire = Wire(engine, auto_respond=False)
     wire.feed(headers(1, pseudo=((b":method", b"HEAD"), *PSEUDO[1:])))
     wire.server.respond(1, HEAD, b"body", TRAILERS)
-    assert [(each.kind, bool(each.flags & END_STREAM)) for each in wire.collect()] == [(HEADERS, True)]
+    assert [(sent.kind, bool(sent.flags & END_STREAM)) for sent in wire.collect()] == [(HEADERS, True)]
 
 
 def test_calls_on_closed_streams_are_ignored(engine: str) -> None:
-    wire = Wire(engine, answers=False)
+    wire = Wire(engine, auto_respond=False)
     wire.feed(headers(1), reset(1))
     assert wire.events[-1] == StreamReset(1, 8, by_peer=True)
     for stream_id in (1, 99):
@@ -194,16 +194,16 @@ def test_calls_on_closed_streams_are_ignored(engine: str) -> None:
 
 
 def test_a_local_reset_closes_only_its_stream(engine: str) -> None:
-    wire = Wire(engine, answers=False)
+    wire = Wire(engine, auto_respond=False)
     wire.feed(OPEN, headers(3))
     wire.server.reset_stream(3, ErrorCode.INTERNAL_ERROR)
-    assert [(each.stream_id, each.code) for each in wire.collect()] == [(3, ErrorCode.INTERNAL_ERROR)]
+    assert [(sent.stream_id, sent.code) for sent in wire.collect()] == [(3, ErrorCode.INTERNAL_ERROR)]
     assert wire.server.open_streams == 1
     assert wire.feed(reset(1)) == []  # it was never delivered
 
 
-def test_waiting_for_windows_and_draining(engine: str) -> None:
-    wire = Wire(engine, answers=False)
+def test_a_response_waits_for_the_window_and_reports_when_it_has_drained(engine: str) -> None:
+    wire = Wire(engine, auto_respond=False)
     low = HTTP2_LOW_WATER_BYTES
     wire.feed(settings((4, 10)), headers(1))
     wire.server.start_response(1, HEAD)
@@ -213,33 +213,33 @@ def test_waiting_for_windows_and_draining(engine: str) -> None:
     assert wire.feed(window_update(1, 1)) == [StreamDrained(1)]
     wire.feed(window_update(0, 1 << 20), window_update(1, 1 << 20))
     assert wire.server.open_streams == 0
-    assert sum(len(each.payload) for each in wire.of_kind(DATA)) == low + 10
+    assert sum(len(sent.payload) for sent in wire.of_kind(DATA)) == low + 10
     assert decode_blocks(wire.frames)[-1] == list(TRAILERS.pairs)
 
 
-def test_credit_and_reset_in_one_read(engine: str) -> None:
+def test_a_window_update_and_a_reset_in_one_read_do_not_break_other_streams(engine: str) -> None:
     """The second of two blocked streams is reset before the window update for both is processed."""
-    wire = Wire(engine, answers=False)
+    wire = Wire(engine, auto_respond=False)
     wire.feed(settings((4, 0)), headers(1), headers(3))
     for stream_id in (1, 3):
         wire.server.respond(stream_id, HEAD, b"waits", TRAILERS)
     malformed = headers(7, pseudo=(*PSEUDO[:3], (b":path", b"none")), end=False)
     wire.feed(settings((4, 100)), reset(3), headers(5), malformed, reset(7))
     assert wire.ended is None
-    assert {each.stream_id for each in wire.frames if each.flags & END_STREAM and each.kind == HEADERS} >= {1}
+    assert {sent.stream_id for sent in wire.frames if sent.flags & END_STREAM and sent.kind == HEADERS} >= {1}
     assert [event.stream_id for event in wire.events_of(RequestReceived)] == [1, 3, 5]
 
 
 def test_a_malformed_request_is_reset(engine: str) -> None:
-    wire = Wire(engine, body_limit=STREAMED, answers=False)
+    wire = Wire(engine, body_limit=STREAMED, auto_respond=False)
     no_path = (frame(HEADERS, END_HEADERS, 3, block(*PSEUDO[:3], (b":path", b"none"))),)
     wire.feed(*no_path)
-    assert [(each.stream_id, each.code) for each in wire.of_kind(RST_STREAM)] == [(3, ErrorCode.PROTOCOL_ERROR)]
+    assert [(sent.stream_id, sent.code) for sent in wire.of_kind(RST_STREAM)] == [(3, ErrorCode.PROTOCOL_ERROR)]
     assert wire.events == []
 
 
 def test_eof_resets_streams_and_ends_the_connection(engine: str) -> None:
-    wire = Wire(engine, answers=False)
+    wire = Wire(engine, auto_respond=False)
     wire.feed(headers(1), headers(3, end=False))
     assert wire.feed(b"") == [StreamReset(1, ErrorCode.CANCEL, by_peer=True), ConnectionEnded("", 0)]
     assert wire.server.is_finished
@@ -248,14 +248,14 @@ def test_eof_resets_streams_and_ends_the_connection(engine: str) -> None:
 
 
 def test_draining_accepts_requests_in_flight(engine: str) -> None:
-    wire = Wire(engine, answers=False)
+    wire = Wire(engine, auto_respond=False)
     wire.feed(headers(1))
     wire.server.close()
     wire.server.close()
     goaway, ping = wire.collect()
     assert goaway.payload == u32(2**31 - 1) + u32(0)
     wire.feed(headers(3), frame(PING, ACK, 0, ping.payload))
-    assert [each.payload for each in wire.collect()] == [u32(3) + u32(0)]
+    assert [sent.payload for sent in wire.collect()] == [u32(3) + u32(0)]
     wire.feed(headers(5))
     assert [event.stream_id for event in wire.events_of(RequestReceived)] == [1, 3]
     for stream_id in (1, 3):
@@ -278,11 +278,11 @@ def test_closing_with_a_code_while_draining_sends_the_final_goaway(engine: str) 
     wire.server.close()
     wire.server.close(ErrorCode.ENHANCE_YOUR_CALM, b"why")
     wire.tick(limits.HTTP2_GOAWAY_GRACE_SECONDS)
-    goaways = [each for each in wire.collect() if each.kind == GOAWAY]
-    assert [each.payload for each in goaways] == [u32(2**31 - 1) + u32(0), u32(0) + u32(11) + b"why"]
+    goaways = [sent for sent in wire.collect() if sent.kind == GOAWAY]
+    assert [sent.payload for sent in goaways] == [u32(2**31 - 1) + u32(0), u32(0) + u32(11) + b"why"]
 
 
-def test_the_peers_goaway(engine: str) -> None:
+def test_a_goaway_from_an_idle_peer_is_reported_and_finishes_the_connection(engine: str) -> None:
     wire = Wire(engine)
     events = wire.feed(frame(GOAWAY, 0, 0, u32(0) + u32(2) + b"why"))
     assert events[0] == GoawayReceived(0, 2, b"why")
@@ -299,7 +299,7 @@ def test_unacknowledged_settings_time_out(engine: str) -> None:
     assert wire.of_kind(GOAWAY)[0].code == ErrorCode.SETTINGS_TIMEOUT
 
 
-def test_keepalive(engine: str) -> None:
+def test_an_unacknowledged_keepalive_ping_closes_the_connection(engine: str) -> None:
     wire = Wire(engine, options=Http2Options(keepalive_interval_seconds=60, keepalive_timeout_seconds=20))
     wire.tick(60.0)
     (ping,) = wire.collect()
@@ -312,13 +312,13 @@ def test_keepalive(engine: str) -> None:
     assert wire.ended is not None
 
 
-def test_too_many_pings(engine: str) -> None:
-    wire = Wire(engine, answers=False)
+def test_too_many_pings_close_the_connection(engine: str) -> None:
+    wire = Wire(engine, auto_respond=False)
     wire.feed(headers(1))
-    wire.each([PING_FRAME] * 3)
+    wire.feed_separately([PING_FRAME] * 3)
     assert wire.ended is None
     wire.server.start_response(1, HEAD)
-    wire.each([PING_FRAME] * 3)
+    wire.feed_separately([PING_FRAME] * 3)
     assert wire.ended is None
     wire.feed(PING_FRAME)
     assert wire.of_kind(GOAWAY)[0].payload[8:] == b"too_many_pings"
@@ -326,8 +326,8 @@ def test_too_many_pings(engine: str) -> None:
 
 
 @pytest.mark.slow
-def test_cancelling_established_streams_is_no_rapid_reset(engine: str) -> None:
-    wire = Wire(engine, body_limit=STREAMED, answers=False)
+def test_cancelling_established_streams_is_not_a_rapid_reset_attack(engine: str) -> None:
+    wire = Wire(engine, body_limit=STREAMED, auto_respond=False)
     streams = range(1, 2 * (limits.HTTP2_RESET_BUDGET + 100), 2)
     wire.feed(*(headers(stream_id, end=False) for stream_id in streams))
     wire.now += limits.TYPICAL_RESPONSE_SECONDS
@@ -335,8 +335,8 @@ def test_cancelling_established_streams_is_no_rapid_reset(engine: str) -> None:
     assert (wire.ended, wire.server.open_streams) == (None, 1)
 
 
-def test_rapid_reset(engine: str) -> None:
-    wire = Wire(engine, answers=False)
+def test_a_rapid_reset_attack_closes_the_connection(engine: str) -> None:
+    wire = Wire(engine, auto_respond=False)
     for number in range(limits.HTTP2_RESET_BUDGET + 1):
         assert wire.ended is None
         wire.feed(headers(1 + 2 * number), reset(1 + 2 * number))
@@ -346,7 +346,7 @@ def test_rapid_reset(engine: str) -> None:
 @pytest.mark.parametrize("idle", [PING_FRAME, settings(), data(1), frame(0x77, 0, 0)])
 def test_a_flood_of_empty_frames_closes_the_connection(engine: str, idle: bytes) -> None:
     options = Http2Options(keepalive_min_time_seconds=0)
-    wire = Wire(engine, body_limit=STREAMED, answers=False, options=options)
+    wire = Wire(engine, body_limit=STREAMED, auto_respond=False, options=options)
     wire.feed(OPEN)
     for _ in range(11):
         wire.feed(idle * 1000)
@@ -357,16 +357,16 @@ def test_a_flood_of_empty_frames_closes_the_connection(engine: str, idle: bytes)
 def test_the_total_size_of_incomplete_bodies_is_limited(engine: str) -> None:
     wire = Wire(engine, options=Http2Options(gathered_bytes=100))
     wire.feed(OPEN, data(1, bytes(60)), headers(3, end=False), data(3, bytes(41)))
-    assert [(each.stream_id, each.code) for each in wire.of_kind(RST_STREAM)] == [(3, ErrorCode.ENHANCE_YOUR_CALM)]
+    assert [(sent.stream_id, sent.code) for sent in wire.of_kind(RST_STREAM)] == [(3, ErrorCode.ENHANCE_YOUR_CALM)]
     wire.feed(data(1, end=True))
     assert [len(event.body) for event in wire.events_of(RequestReceived)] == [60]
 
 
 def test_the_total_size_of_unread_responses_is_limited(engine: str) -> None:
     wire = Wire(engine, options=Http2Options(queued_bytes=100))
-    wire.answer_body = bytes(90)
+    wire.response_body = bytes(90)
     wire.feed(settings((4, 0)), headers(1), headers(3), headers(5))
-    assert [(each.stream_id, each.code) for each in wire.of_kind(RST_STREAM)] == [(5, ErrorCode.ENHANCE_YOUR_CALM)]
+    assert [(sent.stream_id, sent.code) for sent in wire.of_kind(RST_STREAM)] == [(5, ErrorCode.ENHANCE_YOUR_CALM)]
     wire.feed(window_update(1, 90), headers(7), reset(3), headers(9))
     assert len(wire.of_kind(RST_STREAM)) == 1
     assert wire.server.unsent_bytes(9) == 90
@@ -374,12 +374,12 @@ def test_the_total_size_of_unread_responses_is_limited(engine: str) -> None:
     assert wire.server.open_streams == 0
 
 
-PIECE_BYTES = HTTP2_QUEUED_CHUNK_BYTES
+CHUNK_OVERHEAD_BYTES = HTTP2_QUEUED_CHUNK_BYTES
 
 
-def stalled(engine: str, *stream_ids: int, streamed_bytes: int) -> Wire:
+def wire_with_stalled_streams(engine: str, *stream_ids: int, streamed_bytes: int) -> Wire:
     """Set up streams whose responses have started but whose windows are empty."""
-    wire = Wire(engine, answers=False, options=Http2Options(streamed_bytes=streamed_bytes))
+    wire = Wire(engine, auto_respond=False, options=Http2Options(streamed_bytes=streamed_bytes))
     wire.feed(settings((4, 0)), *map(headers, stream_ids))
     for stream_id in stream_ids:
         wire.server.start_response(stream_id, HEAD)
@@ -388,23 +388,23 @@ def stalled(engine: str, *stream_ids: int, streamed_bytes: int) -> Wire:
 
 
 def test_too_much_unread_stream_data_closes_the_connection(engine: str) -> None:
-    wire = stalled(engine, 1, 3, 5, 7, streamed_bytes=3 * (100 + PIECE_BYTES))
+    wire = wire_with_stalled_streams(engine, 1, 3, 5, 7, streamed_bytes=3 * (100 + CHUNK_OVERHEAD_BYTES))
     for stream_id in (1, 3, 5):
         wire.server.send_data(stream_id, bytes(100))
     wire.server.send_data(7, bytes(10_000))  # one message may have any size
-    assert [each.kind for each in wire.collect()] == []
+    assert [sent.kind for sent in wire.collect()] == []
     wire.server.send_data(1, b"more")
     wire.server.send_data(3, b"more")
-    assert [(each.kind, each.code) for each in wire.collect()] == [(GOAWAY, ErrorCode.ENHANCE_YOUR_CALM)]
+    assert [(sent.kind, sent.code) for sent in wire.collect()] == [(GOAWAY, ErrorCode.ENHANCE_YOUR_CALM)]
     assert wire.server.is_finished
     assert (wire.server.open_streams, wire.server.unsent_bytes(7)) == (0, 0)
-    told = wire.tick(1.0)
-    assert [type(event) for event in told] == [StreamReset] * 4 + [ConnectionEnded]
+    events = wire.tick(1.0)
+    assert [type(event) for event in events] == [StreamReset] * 4 + [ConnectionEnded]
     assert (wire.tick(2.0), wire.feed(headers(9)), wire.collect()) == ([], [], [])
 
 
 def test_streams_that_are_read_may_continue_indefinitely(engine: str) -> None:
-    wire = stalled(engine, 1, streamed_bytes=2 * (100 + PIECE_BYTES))
+    wire = wire_with_stalled_streams(engine, 1, streamed_bytes=2 * (100 + CHUNK_OVERHEAD_BYTES))
     for round_number in range(20):
         other, third = 4 * round_number + 3, 4 * round_number + 5
         wire.feed(headers(other), headers(third))
@@ -423,7 +423,7 @@ def test_streams_that_are_read_may_continue_indefinitely(engine: str) -> None:
 
 
 def test_small_chunks_count_with_their_overhead(engine: str) -> None:
-    wire = stalled(engine, 1, streamed_bytes=10 * PIECE_BYTES)
+    wire = wire_with_stalled_streams(engine, 1, streamed_bytes=10 * CHUNK_OVERHEAD_BYTES)
     for _ in range(10):
         wire.server.send_data(1, b"x")
     assert not wire.server.is_finished
@@ -434,7 +434,7 @@ def test_small_chunks_count_with_their_overhead(engine: str) -> None:
 # --- Client --------------------------------------------------------------------------------------------------------
 
 
-class Client:
+class ScriptedServer:
     """A scripted server for one client connection."""
 
     def __init__(self, engine: str, options: Http2Options | None = None) -> None:
@@ -452,8 +452,8 @@ def response(stream_id: int, status: bytes = b"200", end: bool = False) -> bytes
     return frame(HEADERS, END_HEADERS | (END_STREAM if end else 0), stream_id, block((b":status", status)))
 
 
-def test_a_unary_client_call(engine: str) -> None:
-    server = Client(engine)
+def test_a_client_receives_a_unary_response_after_an_interim_one(engine: str) -> None:
+    server = ScriptedServer(engine)
     assert server.client.open_stream(REQUEST, b"question", end=True) == 1
     events = server.feed(response(1, b"103"), response(1), data(1, b"answer"), trailers(1, (b"grpc-status", b"0")))
     assert events == [
@@ -464,31 +464,31 @@ def test_a_unary_client_call(engine: str) -> None:
     assert server.client.open_streams == 0
 
 
-def test_a_bidirectional_client_call(engine: str) -> None:
-    server = Client(engine)
+def test_a_client_stream_stays_open_until_both_sides_have_ended_it(engine: str) -> None:
+    server = ScriptedServer(engine)
     server.client.open_stream(REQUEST)
     server.client.send_data(1, b"one")
     server.feed(response(1), data(1, b"x", end=True))
     assert server.client.open_streams == 1
     server.client.end_stream(1)
     assert server.client.open_streams == 0
-    frames = cut(server.client.take_output())
-    assert [(each.kind, bool(each.flags & END_STREAM)) for each in frames] == [
+    frames = parse_frames(server.client.take_output())
+    assert [(sent.kind, bool(sent.flags & END_STREAM)) for sent in frames] == [
         (HEADERS, False),
         (DATA, False),
         (DATA, True),
     ]
 
 
-def test_a_malformed_response(engine: str) -> None:
-    server = Client(engine)
+def test_a_client_resets_a_stream_with_a_malformed_response(engine: str) -> None:
+    server = ScriptedServer(engine)
     server.client.open_stream(REQUEST, end=True)
     events = server.feed(response(1, b"20"))
     assert events == [StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False)]
 
 
 def test_streams_above_the_goaway_id_are_refused(engine: str) -> None:
-    server = Client(engine)
+    server = ScriptedServer(engine)
     server.client.open_stream(REQUEST, end=True)
     server.client.open_stream(REQUEST, end=True)
     events = server.feed(frame(GOAWAY, 0, 0, u32(1) + u32(0)))
@@ -498,7 +498,7 @@ def test_streams_above_the_goaway_id_are_refused(engine: str) -> None:
 
 @pytest.mark.parametrize("is_one_read", [True, False])
 def test_a_call_finishes_after_a_graceful_goaway(engine: str, is_one_read: bool) -> None:
-    server = Client(engine)
+    server = ScriptedServer(engine)
     server.client.open_stream(REQUEST)
     frames = [frame(GOAWAY, 0, 0, u32(last) + u32(0)) for last in (2**31 - 1, 1)] + [response(1, end=True)]
     events = [event for data in ([b"".join(frames)] if is_one_read else frames) for event in server.feed(data)]
@@ -509,30 +509,32 @@ def test_a_call_finishes_after_a_graceful_goaway(engine: str, is_one_read: bool)
     assert server.client.is_finished
 
 
-def test_closing_a_client(engine: str) -> None:
-    server = Client(engine)
+def test_a_closed_client_sends_goaway_and_finishes_its_open_call(engine: str) -> None:
+    server = ScriptedServer(engine)
     server.client.open_stream(REQUEST, end=True)
     server.client.take_output()
     server.client.close()
-    assert [each.payload for each in cut(server.client.take_output())] == [u32(0) + u32(0)]
+    assert [sent.payload for sent in parse_frames(server.client.take_output())] == [u32(0) + u32(0)]
     assert not server.client.can_open_stream()
     server.feed(response(1, end=True))
     assert server.client.is_finished
 
 
-def test_cancelling(engine: str) -> None:
-    server = Client(engine)
+def test_a_cancelled_client_call_sends_a_reset_and_ignores_late_frames(engine: str) -> None:
+    server = ScriptedServer(engine)
     server.client.open_stream(REQUEST, end=True)
     server.client.reset_stream(1, ErrorCode.CANCEL)
-    assert [each.code for each in cut(server.client.take_output()) if each.kind == RST_STREAM] == [ErrorCode.CANCEL]
+    assert [sent.code for sent in parse_frames(server.client.take_output()) if sent.kind == RST_STREAM] == [
+        ErrorCode.CANCEL
+    ]
     assert server.feed(response(1), data(1, b"x"), trailers(1, (b"a", b"b"))) == []
 
 
-def test_the_clients_keepalive(engine: str) -> None:
-    server = Client(engine, Http2Options(keepalive_interval_seconds=10))
+def test_a_client_sends_keepalive_pings_only_while_a_stream_is_open(engine: str) -> None:
+    server = ScriptedServer(engine, Http2Options(keepalive_interval_seconds=10))
     server.client.tick(50.0)
     assert server.client.take_output() == b""
     server.client.open_stream(REQUEST)
     server.client.take_output()
     server.client.tick(60.0)
-    assert [each.kind for each in cut(server.client.take_output())] == [PING]
+    assert [sent.kind for sent in parse_frames(server.client.take_output())] == [PING]

@@ -4,7 +4,7 @@ import pytest
 
 from dualmode.http.interface import ErrorCode as E
 from dualmode.http.options import Http2Options
-from tests.http.conformance import ALIVE, Case, answered, connection_error, parameters, run, stream_error
+from tests.http.conformance import ALIVE, Case, connection_error, parameters, responded, run, stream_error
 from tests.http.wire import (
     ACK,
     CONTINUATION,
@@ -66,7 +66,7 @@ PREFACE_CASES = [
         (PREFACE, frame(PING, 0, 0, bytes(8))),
         connection_error(E.PROTOCOL_ERROR),
         handshake=False,
-        h2_differs="h2 takes any first frame",
+        h2_differs="h2 accepts any first frame",
     ),
     Case(
         "3.4",
@@ -74,14 +74,14 @@ PREFACE_CASES = [
         (PREFACE, frame(SETTINGS, ACK, 0)),
         connection_error(E.PROTOCOL_ERROR),
         handshake=False,
-        h2_differs="h2 takes any first frame",
+        h2_differs="h2 accepts any first frame",
     ),
     Case("3.4", "preface and empty SETTINGS", (PREFACE, settings()), ALIVE, handshake=False),
     Case(
         "3.4",
-        "request before our SETTINGS are acknowledged",
+        "request before the server's SETTINGS are acknowledged",
         (PREFACE, settings(), headers(1)),
-        answered(),
+        responded(),
         handshake=False,
     ),
 ]
@@ -94,19 +94,39 @@ FRAME_CASES = [
         "4.1",
         "undefined flags on HEADERS",
         (frame(HEADERS, END_HEADERS | END_STREAM | 0xD2, 1, HEAD_BLOCK),),
-        answered(),
+        responded(),
     ),
     Case("4.1", "reserved bit is ignored", (frame(PING, 0, 0x80000000, bytes(8)),), ALIVE),
-    Case("4.2", "DATA of the greatest size", (OPEN, data(1, bytes(16384), end=True)), answered(body=bytes(16384))),
-    Case("4.2", "DATA above it", (OPEN, data(1, bytes(16385), end=True)), connection_error(E.FRAME_SIZE_ERROR)),
-    Case("4.2", "HEADERS above it", (frame(HEADERS, 5, 1, bytes(16385)),), connection_error(E.FRAME_SIZE_ERROR)),
-    Case("4.2", "SETTINGS above it", (frame(SETTINGS, 0, 0, bytes(16386)),), connection_error(E.FRAME_SIZE_ERROR)),
-    Case("4.2", "unknown type above it", (frame(0x16, 0, 0, bytes(16385)),), connection_error(E.FRAME_SIZE_ERROR)),
+    Case("4.2", "DATA of the maximum size", (OPEN, data(1, bytes(16384), end=True)), responded(body=bytes(16384))),
     Case(
         "4.2",
-        "greater frames when we allow them",
+        "DATA above the maximum size",
+        (OPEN, data(1, bytes(16385), end=True)),
+        connection_error(E.FRAME_SIZE_ERROR),
+    ),
+    Case(
+        "4.2",
+        "HEADERS above the maximum size",
+        (frame(HEADERS, 5, 1, bytes(16385)),),
+        connection_error(E.FRAME_SIZE_ERROR),
+    ),
+    Case(
+        "4.2",
+        "SETTINGS above the maximum size",
+        (frame(SETTINGS, 0, 0, bytes(16386)),),
+        connection_error(E.FRAME_SIZE_ERROR),
+    ),
+    Case(
+        "4.2",
+        "unknown type above the maximum size",
+        (frame(0x16, 0, 0, bytes(16385)),),
+        connection_error(E.FRAME_SIZE_ERROR),
+    ),
+    Case(
+        "4.2",
+        "larger frames when the server allows them",
         (OPEN, data(1, bytes(20000), end=True)),
-        answered(body=bytes(20000)),
+        responded(body=bytes(20000)),
         options=Http2Options(frame_bytes=32768),
         h2_differs="h2 keeps to the default until its SETTINGS are acknowledged a second time",
     ),
@@ -137,9 +157,9 @@ FRAME_CASES = [
 
 DATA_CASES = [
     Case("6.1", "DATA on stream 0", (data(0, b"x"),), connection_error(E.PROTOCOL_ERROR)),
-    Case("6.1", "padded DATA", (OPEN, frame(DATA, PADDED | END_STREAM, 1, b"\x03body\0\0\0")), answered(body=b"body")),
+    Case("6.1", "padded DATA", (OPEN, frame(DATA, PADDED | END_STREAM, 1, b"\x03body\0\0\0")), responded(body=b"body")),
     Case(
-        "6.1", "DATA of padding alone", (OPEN, frame(DATA, PADDED | END_STREAM, 1, b"\x03\0\0\0")), answered(body=b"")
+        "6.1", "DATA with only padding", (OPEN, frame(DATA, PADDED | END_STREAM, 1, b"\x03\0\0\0")), responded(body=b"")
     ),
     Case(
         "6.1",
@@ -158,25 +178,25 @@ DATA_CASES = [
         "DATA on a half-closed stream",
         (headers(1), data(1, b"x")),
         stream_error(1, E.STREAM_CLOSED),
-        answers=False,
+        auto_respond=False,
     ),
-    Case("6.1", "empty DATA that ends", (OPEN, data(1, end=True)), answered(body=b"")),
+    Case("6.1", "empty DATA that ends", (OPEN, data(1, end=True)), responded(body=b"")),
 ]
 
 HEADERS_CASES = [
     Case("6.2", "HEADERS on stream 0", (headers(0),), connection_error(E.PROTOCOL_ERROR)),
-    Case("6.2", "padded HEADERS", (frame(HEADERS, PADDED | 5, 1, b"\x02" + HEAD_BLOCK + bytes(2)),), answered()),
+    Case("6.2", "padded HEADERS", (frame(HEADERS, PADDED | 5, 1, b"\x02" + HEAD_BLOCK + bytes(2)),), responded()),
     Case(
         "6.2",
         "HEADERS with priority",
         (frame(HEADERS, WITH_PRIORITY | 5, 1, u32(0x80000003) + b"\xff" + HEAD_BLOCK),),
-        answered(),
+        responded(),
     ),
     Case(
         "6.2",
         "padded HEADERS with priority",
         (frame(HEADERS, WITH_PRIORITY | PADDED | 5, 1, b"\x01" + u32(0) + b"\x0f" + HEAD_BLOCK + b"\0"),),
-        answered(),
+        responded(),
     ),
     Case(
         "6.2",
@@ -186,13 +206,13 @@ HEADERS_CASES = [
     ),
     Case(
         "6.2",
-        "no room for the padding length",
+        "too short for the padding length",
         (frame(HEADERS, PADDED | 5, 1, b""),),
         connection_error(E.FRAME_SIZE_ERROR, E.PROTOCOL_ERROR),
     ),
     Case(
         "6.2",
-        "no room for priority",
+        "too short for priority",
         (frame(HEADERS, WITH_PRIORITY | 5, 1, bytes(4)),),
         connection_error(E.FRAME_SIZE_ERROR, E.PROTOCOL_ERROR),
     ),
@@ -200,7 +220,7 @@ HEADERS_CASES = [
 
 PRIORITY_CASES = [
     Case("6.3", "PRIORITY on an idle stream", (priority(9, 7),), ALIVE),
-    Case("6.3", "PRIORITY on a closed stream", (headers(1), priority(1, 3)), answered()),
+    Case("6.3", "PRIORITY on a closed stream", (headers(1), priority(1, 3)), responded()),
     Case("6.3", "PRIORITY on stream 0", (priority(0),), connection_error(E.PROTOCOL_ERROR)),
     Case("6.3", "PRIORITY too short", (OPEN, frame(PRIORITY, 0, 1, bytes(4))), stream_error(1, E.FRAME_SIZE_ERROR)),
     Case(
@@ -245,22 +265,25 @@ SETTINGS_CASES = [
     ),
     Case("6.5", "SETTINGS on a stream", (frame(SETTINGS, 0, 1),), connection_error(E.PROTOCOL_ERROR)),
     Case("6.5", "SETTINGS of an odd size", (frame(SETTINGS, 0, 0, bytes(5)),), connection_error(E.FRAME_SIZE_ERROR)),
-    Case("6.5", "unasked acknowledgement", (frame(SETTINGS, ACK, 0),), ALIVE),
+    Case("6.5", "unsolicited acknowledgement", (frame(SETTINGS, ACK, 0),), ALIVE),
     Case("6.5.2", "ENABLE_PUSH of 2", (setting(2, 2),), connection_error(E.PROTOCOL_ERROR)),
     Case("6.5.2", "ENABLE_PUSH of 1", (setting(2, 1),), ALIVE),
     Case("6.5.2", "window above 2^31-1", (setting(4, 2**31),), connection_error(E.FLOW_CONTROL_ERROR)),
     Case("6.5.2", "frame size below 2^14", (setting(5, 16383),), connection_error(E.PROTOCOL_ERROR)),
     Case("6.5.2", "frame size above 2^24-1", (setting(5, 2**24),), connection_error(E.PROTOCOL_ERROR)),
     Case(
-        "6.5.2", "bad value behind good ones", (settings((3, 1), (4, 100), (2, 9)),), connection_error(E.PROTOCOL_ERROR)
+        "6.5.2",
+        "invalid value after valid ones",
+        (settings((3, 1), (4, 100), (2, 9)),),
+        connection_error(E.PROTOCOL_ERROR),
     ),
     Case(
         "6.5.2",
-        "all lawful values",
+        "all valid values",
         (settings((1, 0), (2, 0), (3, 0), (4, MAX_WINDOW), (5, 2**24 - 1), (6, 0)),),
         ALIVE,
     ),
-    Case("6.5.3", "one setting twice", (settings((4, 1), (4, 2), (4, 60000)), headers(1)), answered()),
+    Case("6.5.3", "one setting twice", (settings((4, 1), (4, 2), (4, 60000)), headers(1)), responded()),
 ]
 
 PUSH_CASES = [
@@ -280,7 +303,7 @@ PUSH_CASES = [
 
 PING_CASES = [
     Case("6.7", "PING", (frame(PING, 0, 0, b"12345678"),), ALIVE),
-    Case("6.7", "unasked PING acknowledgement", (frame(PING, ACK, 0, b"12345678"),), ALIVE),
+    Case("6.7", "unsolicited PING acknowledgement", (frame(PING, ACK, 0, b"12345678"),), ALIVE),
     Case("6.7", "PING on a stream", (frame(PING, 0, 1, bytes(8)),), connection_error(E.PROTOCOL_ERROR)),
     Case("6.7", "PING too short", (frame(PING, 0, 0, bytes(7)),), connection_error(E.FRAME_SIZE_ERROR)),
     Case(
@@ -293,9 +316,9 @@ GOAWAY_CASES = [
     Case("6.8", "GOAWAY too short", (frame(GOAWAY, 0, 0, bytes(7)),), connection_error(E.FRAME_SIZE_ERROR)),
     Case(
         "6.8",
-        "streams go on after GOAWAY",
+        "streams continue after GOAWAY",
         (OPEN, frame(GOAWAY, 0, 0, bytes(8)), data(1, b"x", end=True)),
-        answered(body=b"x"),
+        responded(body=b"x"),
     ),
 ]
 
@@ -309,7 +332,7 @@ WINDOW_CASES = [
         connection_error(E.FRAME_SIZE_ERROR),
     ),
     Case("6.9", "WINDOW_UPDATE on an idle stream", (window_update(1, 1),), connection_error(E.PROTOCOL_ERROR)),
-    Case("6.9", "WINDOW_UPDATE on a closed stream", (headers(1), window_update(1, 10)), answered()),
+    Case("6.9", "WINDOW_UPDATE on a closed stream", (headers(1), window_update(1, 10)), responded()),
     Case(
         "6.9",
         "reserved bit is ignored",
@@ -353,13 +376,13 @@ CONTINUATION_CASES = [
             frame(CONTINUATION, 0, 1, HEAD_BLOCK[3:7]),
             frame(CONTINUATION, END_HEADERS, 1, HEAD_BLOCK[7:]),
         ),
-        answered(),
+        responded(),
     ),
     Case(
         "6.10",
         "empty CONTINUATION",
         (frame(HEADERS, END_STREAM, 1, HEAD_BLOCK), frame(CONTINUATION, END_HEADERS, 1)),
-        answered(),
+        responded(),
     ),
     Case(
         "6.10",
@@ -411,7 +434,7 @@ CONTINUATION_CASES = [
             frame(HEADERS, END_STREAM, 1, block((b"a", b"b"))[:2]),
             frame(CONTINUATION, END_HEADERS, 1, block((b"a", b"b"))[2:]),
         ),
-        answered(),
+        responded(),
     ),
     Case(
         "6.10",
@@ -419,7 +442,7 @@ CONTINUATION_CASES = [
         (frame(HEADERS, 0, 1, HEAD_BLOCK), settings()),
         connection_error(E.PROTOCOL_ERROR),
     ),
-    Case("6.2", "trailers after the head", (OPEN, trailers(1, (b"a", b"b"))), answered()),
+    Case("6.2", "trailers after the head", (OPEN, trailers(1, (b"a", b"b"))), responded()),
 ]
 
 CASES = [
@@ -439,5 +462,5 @@ CASES = [
 
 
 @pytest.mark.parametrize(("engine", "case"), parameters(CASES))
-def test_case(engine: str, case: Case) -> None:
+def test_frames_have_the_outcome_that_rfc_9113_requires(engine: str, case: Case) -> None:
     run(engine, case)

@@ -4,7 +4,16 @@ import pytest
 
 from dualmode.http.interface import ErrorCode as E
 from dualmode.http.options import Http2Options
-from tests.http.conformance import ALIVE, Case, answered, connection_error, judge, parameters, run, stream_error
+from tests.http.conformance import (
+    ALIVE,
+    Case,
+    assert_outcome,
+    connection_error,
+    parameters,
+    responded,
+    run,
+    stream_error,
+)
 from tests.http.wire import (
     CONTINUATION,
     END_HEADERS,
@@ -27,40 +36,48 @@ IDLE = [
     Case("5.1 idle", "WINDOW_UPDATE", (window_update(1, 1),), connection_error(E.PROTOCOL_ERROR)),
     Case("5.1 idle", "CONTINUATION", (CONTINUED,), connection_error(E.PROTOCOL_ERROR)),
     Case("5.1 idle", "PRIORITY", (priority(1, 3),), ALIVE),
-    Case("5.1 idle", "DATA on a stream of ours", (data(2, b"x"),), connection_error(E.PROTOCOL_ERROR)),
+    Case("5.1 idle", "DATA on a server-initiated stream", (data(2, b"x"),), connection_error(E.PROTOCOL_ERROR)),
     Case(
         "5.1 idle",
-        "WINDOW_UPDATE on a stream of ours",
+        "WINDOW_UPDATE on a server-initiated stream",
         (headers(5), window_update(2, 1)),
         connection_error(E.PROTOCOL_ERROR),
     ),
-    Case("5.1 idle", "HEADERS", (headers(1),), answered()),
+    Case("5.1 idle", "HEADERS", (headers(1),), responded()),
 ]
 
 HALF_CLOSED_REMOTE = [
     Case(
-        "5.1 half-closed (remote)", "DATA", (headers(1), data(1, b"x")), stream_error(1, E.STREAM_CLOSED), answers=False
+        "5.1 half-closed (remote)",
+        "DATA",
+        (headers(1), data(1, b"x")),
+        stream_error(1, E.STREAM_CLOSED),
+        auto_respond=False,
     ),
     Case(
         "5.1 half-closed (remote)",
         "DATA after DATA that ended",
         (OPEN, data(1, b"x", end=True), data(1, b"x")),
         stream_error(1, E.STREAM_CLOSED),
-        answers=False,
+        auto_respond=False,
     ),
     Case(
-        "5.1 half-closed (remote)", "HEADERS", (headers(1), headers(1)), stream_error(1, E.STREAM_CLOSED), answers=False
+        "5.1 half-closed (remote)",
+        "HEADERS",
+        (headers(1), headers(1)),
+        stream_error(1, E.STREAM_CLOSED),
+        auto_respond=False,
     ),
     Case(
         "5.1 half-closed (remote)",
         "CONTINUATION",
         (headers(1), CONTINUED),
         connection_error(E.PROTOCOL_ERROR, E.STREAM_CLOSED),
-        answers=False,
+        auto_respond=False,
     ),
-    Case("5.1 half-closed (remote)", "WINDOW_UPDATE", (headers(1), window_update(1, 1)), ALIVE, answers=False),
-    Case("5.1 half-closed (remote)", "RST_STREAM", (headers(1), reset(1)), ALIVE, answers=False),
-    Case("5.1 half-closed (remote)", "PRIORITY", (headers(1), priority(1, 3)), ALIVE, answers=False),
+    Case("5.1 half-closed (remote)", "WINDOW_UPDATE", (headers(1), window_update(1, 1)), ALIVE, auto_respond=False),
+    Case("5.1 half-closed (remote)", "RST_STREAM", (headers(1), reset(1)), ALIVE, auto_respond=False),
+    Case("5.1 half-closed (remote)", "PRIORITY", (headers(1), priority(1, 3)), ALIVE, auto_respond=False),
 ]
 
 RESET = [
@@ -74,15 +91,15 @@ RESET = [
     ),
     Case("5.1 closed", "WINDOW_UPDATE after RST_STREAM", (OPEN, reset(1), window_update(1, 9)), ALIVE),
     Case("5.1 closed", "RST_STREAM twice", (OPEN, reset(1), reset(1)), ALIVE),
-    Case("5.1 closed", "another stream after RST_STREAM", (OPEN, reset(1), headers(3)), answered(3)),
+    Case("5.1 closed", "another stream after RST_STREAM", (OPEN, reset(1), headers(3)), responded(3)),
     Case("5.1 closed", "PRIORITY after RST_STREAM", (OPEN, reset(1), priority(1, 3)), ALIVE),
 ]
 
-NUMBERS = [
-    Case("5.1.1", "even number", (headers(2),), connection_error(E.PROTOCOL_ERROR)),
-    Case("5.1.1", "lower number than one used", (headers(5), headers(3)), connection_error(E.PROTOCOL_ERROR)),
-    Case("5.1.1", "numbers may be left out", (headers(1), headers(9), headers(11)), answered(1, 9, 11)),
-    Case("5.1.1", "the greatest number", (headers(2**31 - 1),), answered(2**31 - 1)),
+STREAM_IDS = [
+    Case("5.1.1", "even stream ID", (headers(2),), connection_error(E.PROTOCOL_ERROR)),
+    Case("5.1.1", "stream ID below one already used", (headers(5), headers(3)), connection_error(E.PROTOCOL_ERROR)),
+    Case("5.1.1", "stream IDs may be skipped", (headers(1), headers(9), headers(11)), responded(1, 9, 11)),
+    Case("5.1.1", "maximum stream ID", (headers(2**31 - 1),), responded(2**31 - 1)),
     Case(
         "5.1.2",
         "one stream too many",
@@ -101,7 +118,7 @@ NUMBERS = [
         "5.1.2",
         "a stream that was reset does not count",
         (OPEN, reset(1), headers(3)),
-        answered(3),
+        responded(3),
         options=Http2Options(concurrent_streams=1),
     ),
     Case(
@@ -114,8 +131,8 @@ NUMBERS = [
 ]
 
 
-@pytest.mark.parametrize(("engine", "case"), parameters([*IDLE, *HALF_CLOSED_REMOTE, *RESET, *NUMBERS]))
-def test_case(engine: str, case: Case) -> None:
+@pytest.mark.parametrize(("engine", "case"), parameters([*IDLE, *HALF_CLOSED_REMOTE, *RESET, *STREAM_IDS]))
+def test_frames_in_each_stream_state_have_the_outcome_that_rfc_9113_requires(engine: str, case: Case) -> None:
     run(engine, case)
 
 
@@ -133,25 +150,25 @@ CLOSED = [
 
 @pytest.mark.parametrize(("engine", "case"), parameters(CLOSED))
 def test_frames_on_a_stream_closed_by_both_ends(engine: str, case: Case) -> None:
-    opened = Case(case.clause, case.what, (headers(1), *case.frames), case.outcome)
+    opened = Case(case.clause, case.description, (headers(1), *case.frames), case.outcome)
     run_in_two_reads(engine, opened)
 
 
 def run_in_two_reads(engine: str, case: Case) -> None:
-    """Run a case so that the first frame is answered before the others arrive."""
+    """Run a case so that the server responds to the first frame before the others arrive."""
     wire = Wire(engine)
     wire.feed(case.frames[0])
     wire.feed(*case.frames[1:])
-    judge(wire, case.outcome, exact=engine == "native")
+    assert_outcome(wire, case.outcome, exact=engine == "native")
 
 
 # Reset locally: frames in flight are dropped.
 @pytest.mark.parametrize("late", [data(1, b"x"), headers(1), trailers(1, (b"a", b"b")), window_update(1, 9), reset(1)])
-def test_frames_for_a_stream_we_reset_are_dropped(late: bytes) -> None:
-    wire = Wire(answers=False)
+def test_frames_for_a_locally_reset_stream_are_dropped(late: bytes) -> None:
+    wire = Wire(auto_respond=False)
     wire.feed(OPEN)
     wire.server.reset_stream(1, E.CANCEL)
     wire.feed(late, headers(3))
-    assert [each.stream_id for each in wire.collect() if each.kind == 3] == [1]
+    assert [sent.stream_id for sent in wire.collect() if sent.kind == 3] == [1]
     assert wire.ended is None
     assert [event.stream_id for event in wire.events] == [3]

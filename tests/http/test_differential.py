@@ -30,7 +30,7 @@ SMALL = Http2Options(stream_window_bytes=70_000, connection_window_bytes=100_000
 
 
 @dataclass
-class Story:
+class StreamRecord:
     """What one side observed on one stream, independent of how the engine split it into events."""
 
     head: Any = None
@@ -39,27 +39,27 @@ class Story:
 
 
 @dataclass
-class Side:
-    stories: dict[int, Story] = field(default_factory=dict)
+class Observations:
+    records: dict[int, StreamRecord] = field(default_factory=dict)
 
-    def see(self, event: Any) -> None:
+    def record(self, event: Any) -> None:
         if not hasattr(event, "stream_id"):
             return
-        story = self.stories.setdefault(event.stream_id, Story())
+        record = self.records.setdefault(event.stream_id, StreamRecord())
         if isinstance(event, (RequestReceived, RequestStarted)):
-            story.head = (event.head.method, event.head.path, event.head.authority, event.head.fields)
+            record.head = (event.head.method, event.head.path, event.head.authority, event.head.fields)
         if isinstance(event, RequestReceived):
-            story.body, story.end = event.body, "whole"
+            record.body, record.end = event.body, "whole"
         elif isinstance(event, ResponseStarted):
-            story.head = (event.status, event.fields)
+            record.head = (event.status, event.fields)
         elif isinstance(event, DataReceived):
-            story.body += event.data
+            record.body += event.data
         elif isinstance(event, StreamEnded):
-            story.end = event.trailers
+            record.end = event.trailers
         elif isinstance(event, BodyTooLarge):
-            story.end = ("too large", event.start)
+            record.end = ("too large", event.start)
         elif isinstance(event, StreamReset):
-            story.end = ("reset", event.error_code, event.by_peer)
+            record.end = ("reset", event.error_code, event.by_peer)
 
 
 class Pair:
@@ -68,7 +68,7 @@ class Pair:
     def __init__(self, client: str, server: str) -> None:
         self.client = ENGINES[client].client(SMALL)
         self.server = ENGINES[server].server(self._classify, SMALL)
-        self.seen_by_client, self.seen_by_server = Side(), Side()
+        self.seen_by_client, self.seen_by_server = Observations(), Observations()
         self.client.start(0.0)
         self.server.start(0.0)
         self.settle()
@@ -87,10 +87,10 @@ class Pair:
             self._deliver(self.client, to_client, self.seen_by_client)
 
     @staticmethod
-    def _deliver(receiver: Any, raw: bytes, side: Side) -> None:
+    def _deliver(receiver: Any, raw: bytes, side: Observations) -> None:
         if raw:
             for event in receiver.receive(raw, 0.0):
-                side.see(event)
+                side.record(event)
                 if isinstance(event, DataReceived):
                     receiver.acknowledge(event.stream_id, event.flow_bytes)
 
@@ -111,27 +111,29 @@ ACTIONS = st.one_of(
     st.tuples(st.just("cancel"), STREAMS),
     st.tuples(st.just("respond"), STREAMS, SIZES, st.booleans()),
     st.tuples(st.just("start"), STREAMS),
-    st.tuples(st.just("answer"), STREAMS, SIZES, st.booleans()),
+    st.tuples(st.just("send response data"), STREAMS, SIZES, st.booleans()),
     st.tuples(st.just("finish"), STREAMS, st.booleans()),
     st.tuples(st.just("refuse"), STREAMS),
     st.tuples(st.just("settle")),
 )
-# Without extra responses, most generated runs would be short and few calls would be answered.
-ANSWERS = st.tuples(st.just("respond"), STREAMS, SIZES, st.booleans())
-PLAYS = st.builds(
-    lambda opens, rest, answers: opens + rest + answers,
+# Without extra responses, most generated runs would be short and few calls would get one.
+RESPONSES = st.tuples(st.just("respond"), STREAMS, SIZES, st.booleans())
+ACTION_SEQUENCES = st.builds(
+    lambda opens, rest, auto_respond: opens + rest + auto_respond,
     st.lists(OPEN, min_size=1, max_size=3),
     st.lists(ACTIONS, min_size=4, max_size=16),
-    st.lists(ANSWERS, max_size=3),
+    st.lists(RESPONSES, max_size=3),
 )
 
 
-def play(actions: list[Any], client: str, server: str) -> tuple[dict[int, Story], dict[int, Story], int, int]:
+def run_actions(
+    actions: list[Any], client: str, server: str
+) -> tuple[dict[int, StreamRecord], dict[int, StreamRecord], int, int]:
     """Run the actions, end the open streams, and return what each side observed."""
     pair = Pair(client, server)
     opened: list[int] = []
     started: set[int] = set()
-    known = pair.seen_by_server.stories
+    known = pair.seen_by_server.records
 
     def act(action: Any) -> None:
         kind, *rest = action
@@ -164,7 +166,7 @@ def play(actions: list[Any], client: str, server: str) -> tuple[dict[int, Story]
         elif kind == "start" and stream_id not in started:
             started.add(stream_id)
             pair.server.start_response(stream_id, RESPONSE)
-        elif kind == "answer" and stream_id in started:
+        elif kind == "send response data" and stream_id in started:
             pair.server.send_data(stream_id, b"a" * rest[1], rest[2])
         elif kind == "finish" and stream_id in started:
             pair.server.end_stream(stream_id, TRAILERS if rest[1] else None)
@@ -174,7 +176,7 @@ def play(actions: list[Any], client: str, server: str) -> tuple[dict[int, Story]
     for action in actions:
         act(action)
     pair.settle()
-    return known, pair.seen_by_client.stories, pair.client.open_streams, pair.server.open_streams
+    return known, pair.seen_by_client.records, pair.client.open_streams, pair.server.open_streams
 
 
 PAIRS = [("native", "h2"), ("h2", "native"), ("native", "native")]
@@ -182,8 +184,8 @@ PAIRS = [("native", "h2"), ("h2", "native"), ("native", "native")]
 
 @pytest.mark.parametrize(("client", "server"), PAIRS)
 @settings(max_examples=60, deadline=None)
-@given(actions=PLAYS)
-# More than the connection's first window, on streams that have ended by the time their bytes are acknowledged.
+@given(actions=ACTION_SEQUENCES)
+# More than the initial connection window, on streams that have ended by the time their bytes are acknowledged.
 @example(
     actions=[
         ("open", b"/s", [], 0, True),
@@ -195,29 +197,29 @@ PAIRS = [("native", "h2"), ("h2", "native"), ("native", "native")]
     ]
 )
 def test_the_same_actions_cause_the_same_events(client: str, server: str, actions: list[Any]) -> None:
-    assert play(actions, client, server) == play(actions, "h2", "h2")
+    assert run_actions(actions, client, server) == run_actions(actions, "h2", "h2")
 
 
 @pytest.mark.parametrize(("client", "server"), [*PAIRS, ("h2", "h2")])
-def test_large_bodies_both_ways_through_small_windows(client: str, server: str) -> None:
+def test_large_bodies_pass_both_ways_through_small_windows(client: str, server: str) -> None:
     pair = Pair(client, server)
     head = Fields(*REQUEST.pairs[:3], (b":path", b"/s"))
     for _ in range(3):
         pair.client.open_stream(head, b"q" * 1_000_000, end=True)
     pair.settle()
     for stream_id in (1, 3, 5):
-        assert len(pair.seen_by_server.stories[stream_id].body) == 1_000_000
+        assert len(pair.seen_by_server.records[stream_id].body) == 1_000_000
         pair.server.respond(stream_id, RESPONSE, b"a" * 1_000_000, TRAILERS)
     pair.settle()
     for stream_id in (1, 3, 5):
-        story = pair.seen_by_client.stories[stream_id]
-        assert len(story.body) == 1_000_000
-        assert story.end == TRAILERS.pairs
+        record = pair.seen_by_client.records[stream_id]
+        assert len(record.body) == 1_000_000
+        assert record.end == TRAILERS.pairs
     assert pair.client.open_streams == pair.server.open_streams == 0
 
 
 @pytest.mark.parametrize(("client", "server"), [*PAIRS, ("h2", "h2")])
-def test_thousands_of_calls_on_one_connection(client: str, server: str) -> None:
+def test_thousands_of_calls_succeed_on_one_connection(client: str, server: str) -> None:
     """Well-behaved traffic must not exhaust any budget or cache."""
     pair = Pair(client, server)
     for number in range(2000 if "h2" not in (client, server) else 200):
@@ -225,5 +227,5 @@ def test_thousands_of_calls_on_one_connection(client: str, server: str) -> None:
         pair.settle()
         pair.server.respond(stream_id, RESPONSE, b"answer", TRAILERS)
         pair.settle()
-        assert pair.seen_by_client.stories.pop(stream_id).end == TRAILERS.pairs
-        pair.seen_by_server.stories.clear()
+        assert pair.seen_by_client.records.pop(stream_id).end == TRAILERS.pairs
+        pair.seen_by_server.records.clear()

@@ -10,41 +10,41 @@ from dualmode.http.native.frame_reader import FrameReader
 from tests.http.wire import PREFACE, frame
 
 FRAMES = [(0, 1, 3, b"abc"), (6, 0, 0, bytes(8)), (1, 4, 2**31 - 1, b""), (0, 0, 5, bytes(300))]
-STREAM = PREFACE + b"".join(frame(*each) for each in FRAMES)
+STREAM = PREFACE + b"".join(frame(*fields) for fields in FRAMES)
 
 
-def read(pieces: list[bytes]) -> list[tuple[int, int, int, bytes]]:
+def read(chunks: list[bytes]) -> list[tuple[int, int, int, bytes]]:
     reader = FrameReader(16_384, PREFACE)
-    return [each for piece in pieces for each in reader.frames(piece, 0.0)]
+    return [sent for chunk in chunks for sent in reader.frames(chunk, 0.0)]
 
 
-@pytest.mark.parametrize("at", range(1, len(STREAM)))
-def test_input_split_in_two(at: int) -> None:
-    assert read([STREAM[:at], STREAM[at:]]) == FRAMES
+@pytest.mark.parametrize("offset", range(1, len(STREAM)))
+def test_input_split_in_two_yields_the_same_frames(offset: int) -> None:
+    assert read([STREAM[:offset], STREAM[offset:]]) == FRAMES
 
 
-def test_input_split_into_single_bytes() -> None:
-    assert read([STREAM[at : at + 1] for at in range(len(STREAM))]) == FRAMES
+def test_input_split_into_single_bytes_yields_the_same_frames() -> None:
+    assert read([STREAM[offset : offset + 1] for offset in range(len(STREAM))]) == FRAMES
 
 
 @given(st.lists(st.integers(1, 40), min_size=1))
-def test_input_split_at_arbitrary_points(sizes: list[int]) -> None:
-    pieces, rest = [], STREAM
+def test_input_split_at_arbitrary_points_yields_the_same_frames(sizes: list[int]) -> None:
+    chunks, rest = [], STREAM
     for size in sizes:
-        pieces.append(rest[:size])
+        chunks.append(rest[:size])
         rest = rest[size:]
-    assert read([piece for piece in [*pieces, rest] if piece]) == FRAMES
+    assert read([chunk for chunk in [*chunks, rest] if chunk]) == FRAMES
 
 
 def test_a_frame_in_many_chunks_is_joined_once() -> None:
     """A 1 MiB frame in 100-byte chunks takes linear work, not 10,000 joins of a growing buffer."""
     reader = FrameReader(1 << 20, b"")
-    whole = frame(0, 0, 1, bytes(1 << 20))
+    encoded = frame(0, 0, 1, bytes(1 << 20))
     found = []
-    for at in range(0, len(whole), 100):
-        found += reader.frames(whole[at : at + 100], 0.0)
-        assert len(reader._chunks) <= len(whole) // 100 + 1
-    assert [len(each[3]) for each in found] == [1 << 20]
+    for offset in range(0, len(encoded), 100):
+        found += reader.frames(encoded[offset : offset + 100], 0.0)
+        assert len(reader._chunks) <= len(encoded) // 100 + 1
+    assert [len(payload) for _, _, _, payload in found] == [1 << 20]
 
 
 def test_a_frame_that_is_too_long_is_refused_by_its_header() -> None:
@@ -58,14 +58,14 @@ def test_a_frame_that_is_too_long_is_refused_by_its_header() -> None:
 
 def test_the_start_time_of_an_incomplete_frame_is_tracked() -> None:
     reader = FrameReader(100, b"")
-    whole = frame(0, 0, 1, b"abc")
+    encoded = frame(0, 0, 1, b"abc")
 
     def feed(data: bytes, now: float) -> float | None:
         reader.frames(data, now)
         return reader.partial_since
 
-    assert feed(whole, 1.0) is None
-    assert feed(whole[:5], 2.0) == 2.0
-    assert feed(whole[5:7], 3.0) == 2.0
-    assert feed(whole[7:] + whole[:2], 4.0) == 4.0
-    assert feed(whole[2:], 5.0) is None
+    assert feed(encoded, 1.0) is None
+    assert feed(encoded[:5], 2.0) == 2.0
+    assert feed(encoded[5:7], 3.0) == 2.0
+    assert feed(encoded[7:] + encoded[:2], 4.0) == 4.0
+    assert feed(encoded[2:], 5.0) is None

@@ -51,10 +51,10 @@ REQUESTS = b"".join(
 )
 
 
-def told(events: list[Any], said: dict[int, list[Any]]) -> None:
+def summarize(events: list[Any], summaries: dict[int, list[Any]]) -> None:
     """Reduce events to the head, body and end of each stream, as a driver would."""
     for event in events:
-        stream = said.setdefault(event.stream_id, ["", b"", None]) if hasattr(event, "stream_id") else []
+        stream = summaries.setdefault(event.stream_id, ["", b"", None]) if hasattr(event, "stream_id") else []
         match event:
             case RequestStarted():
                 stream[0] = "head"
@@ -74,22 +74,22 @@ def told(events: list[Any], said: dict[int, list[Any]]) -> None:
                 stream[2] = "reset"
 
 
-def requests_told(body_limit: int, pieces: list[bytes]) -> dict[int, list[Any]]:
+def summarize_requests(body_limit: int, chunks: list[bytes]) -> dict[int, list[Any]]:
     server = ServerConnection(lambda head: body_limit)
     server.start(0.0)
-    said: dict[int, list[Any]] = {}
-    told(server.receive(OPENING, 0.0), said)
-    for piece in pieces:
-        told(server.receive(piece, 0.0), said)
-    return said
+    summaries: dict[int, list[Any]] = {}
+    summarize(server.receive(OPENING, 0.0), summaries)
+    for chunk in chunks:
+        summarize(server.receive(chunk, 0.0), summaries)
+    return summaries
 
 
-def pieces_of(whole: bytes, cuts: list[int]) -> list[bytes]:
-    places = [0, *sorted(cuts), len(whole)]
-    return [whole[start:end] for start, end in pairwise(places) if start < end]
+def split_at(encoded: bytes, offsets: list[int]) -> list[bytes]:
+    bounds = [0, *sorted(offsets), len(encoded)]
+    return [encoded[start:end] for start, end in pairwise(bounds) if start < end]
 
 
-def test_whole_requests_are_one_event() -> None:
+def test_a_request_that_arrives_in_one_read_is_one_event() -> None:
     server = ServerConnection(lambda head: WHOLE_OR_STREAMED)
     server.start(0.0)
     server.receive(OPENING, 0.0)
@@ -103,17 +103,19 @@ def test_whole_requests_are_one_event() -> None:
 
 
 def test_requests_split_in_two_match_streaming() -> None:
-    expected = requests_told(STREAMED, [REQUESTS])
-    for cut in range(len(REQUESTS) + 1):
-        assert requests_told(WHOLE_OR_STREAMED, pieces_of(REQUESTS, [cut])) == expected, cut
+    expected = summarize_requests(STREAMED, [REQUESTS])
+    for offset in range(len(REQUESTS) + 1):
+        assert summarize_requests(WHOLE_OR_STREAMED, split_at(REQUESTS, [offset])) == expected, offset
 
 
 @given(st.lists(st.integers(0, len(REQUESTS)), max_size=8))
-def test_requests_split_at_arbitrary_points_match_streaming(cuts: list[int]) -> None:
-    assert requests_told(WHOLE_OR_STREAMED, pieces_of(REQUESTS, cuts)) == requests_told(STREAMED, [REQUESTS])
+def test_requests_split_at_arbitrary_points_match_streaming(offsets: list[int]) -> None:
+    assert summarize_requests(WHOLE_OR_STREAMED, split_at(REQUESTS, offsets)) == summarize_requests(
+        STREAMED, [REQUESTS]
+    )
 
 
-def test_a_whole_body_needs_no_credit_from_the_driver() -> None:
+def test_a_buffered_body_needs_no_acknowledgement_from_the_driver() -> None:
     """Requests that add up to many times the connection's window pass without an acknowledgement."""
     server = ServerConnection(lambda head: WHOLE_OR_STREAMED, Http2Options(connection_window_bytes=70_000))
     server.start(0.0)
@@ -126,27 +128,27 @@ def test_a_whole_body_needs_no_credit_from_the_driver() -> None:
 
 # --- Responses -----------------------------------------------------------------------------------------------------
 
-ANSWER_HEAD = ((b":status", b"200"), (b"a", b"b"))
-ANSWERS = b"".join(
+RESPONSE_HEAD = ((b":status", b"200"), (b"a", b"b"))
+RESPONSES = b"".join(
     [
-        *(headers(number, end=False, pseudo=ANSWER_HEAD) for number in (1, 3, 5)),
+        *(headers(number, end=False, pseudo=RESPONSE_HEAD) for number in (1, 3, 5)),
         data(3, b"three"),
         trailers(3, (b"grpc-status", b"0")),
         data(1, b"o"),
         data(1, b"ne"),
         trailers(1, (b"grpc-status", b"0")),
         data(5, b"five", end=True),
-        headers(7, end=True, pseudo=ANSWER_HEAD),
-        headers(9, end=False, pseudo=ANSWER_HEAD),
+        headers(7, end=True, pseudo=RESPONSE_HEAD),
+        headers(9, end=False, pseudo=RESPONSE_HEAD),
         data(9, b"on and"),
-        headers(11, end=False, pseudo=ANSWER_HEAD),
+        headers(11, end=False, pseudo=RESPONSE_HEAD),
         data(11, b"x"),
         reset(11),
     ]
 )
 
 
-def client_with_questions(gathers: bool) -> ClientConnection:
+def client_with_open_calls(gathers: bool) -> ClientConnection:
     client = ClientConnection(Http2Options(gathers_responses=gathers))
     client.start(0.0)
     client.receive(settings_frame() + frame(SETTINGS, ACK, 0), 0.0)
@@ -155,17 +157,17 @@ def client_with_questions(gathers: bool) -> ClientConnection:
     return client
 
 
-def answers_told(gathers: bool, pieces: list[bytes]) -> dict[int, list[Any]]:
-    client = client_with_questions(gathers)
-    said: dict[int, list[Any]] = {}
-    for piece in pieces:
-        told(client.receive(piece, 0.0), said)
-    return said
+def summarize_responses(gathers: bool, chunks: list[bytes]) -> dict[int, list[Any]]:
+    client = client_with_open_calls(gathers)
+    summaries: dict[int, list[Any]] = {}
+    for chunk in chunks:
+        summarize(client.receive(chunk, 0.0), summaries)
+    return summaries
 
 
-def test_whole_responses_are_one_event() -> None:
-    client = client_with_questions(True)
-    events: Any = client.receive(ANSWERS, 0.0)
+def test_a_response_that_arrives_in_one_read_is_one_event() -> None:
+    client = client_with_open_calls(True)
+    events: Any = client.receive(RESPONSES, 0.0)
     assert [type(event) for event in events] == [ResponseReceived] * 6 + [StreamReset]
     assert [(event.stream_id, event.data, event.trailers) for event in events[:5]] == [
         (1, b"one", ((b"grpc-status", b"0"),)),
@@ -178,14 +180,14 @@ def test_whole_responses_are_one_event() -> None:
 
 
 def test_responses_split_in_two_match_streaming() -> None:
-    expected = answers_told(False, [ANSWERS])
-    for cut in range(len(ANSWERS) + 1):
-        assert answers_told(True, pieces_of(ANSWERS, [cut])) == expected, cut
+    expected = summarize_responses(False, [RESPONSES])
+    for offset in range(len(RESPONSES) + 1):
+        assert summarize_responses(True, split_at(RESPONSES, [offset])) == expected, offset
 
 
-@given(st.lists(st.integers(0, len(ANSWERS)), max_size=8))
-def test_responses_split_at_arbitrary_points_match_streaming(cuts: list[int]) -> None:
-    assert answers_told(True, pieces_of(ANSWERS, cuts)) == answers_told(False, [ANSWERS])
+@given(st.lists(st.integers(0, len(RESPONSES)), max_size=8))
+def test_responses_split_at_arbitrary_points_match_streaming(offsets: list[int]) -> None:
+    assert summarize_responses(True, split_at(RESPONSES, offsets)) == summarize_responses(False, [RESPONSES])
 
 
 @pytest.mark.parametrize("body_bytes", [0, 8, 16_384, 16_385, 70_000])
@@ -198,9 +200,9 @@ def test_a_request_is_the_same_bytes_on_the_fast_and_the_general_path(body_bytes
     client.take_output()
     client.open_stream(head, bytes(body_bytes), end=True)  # encodes and caches the header block
     first = client.take_output()
-    client.receive(headers(1, pseudo=ANSWER_HEAD) + frame(8, 0, 0, (200_000).to_bytes(4, "big")), 0.0)
+    client.receive(headers(1, pseudo=RESPONSE_HEAD) + frame(8, 0, 0, (200_000).to_bytes(4, "big")), 0.0)
     client.take_output()
     client.open_stream(head, bytes(body_bytes), end=True)
     second = client.take_output()
-    cut = min(len(first), 65_000)
-    assert second[:cut].replace(b"\0\0\0\x03", b"\0\0\0\x01") == first[:cut]
+    length = min(len(first), 65_000)
+    assert second[:length].replace(b"\0\0\0\x03", b"\0\0\0\x01") == first[:length]

@@ -39,11 +39,11 @@ CHUNKED = b"POST /x HTTP/1.1\r\nHost: here\r\nTransfer-Encoding: chunked\r\n\r\n
 
 
 class Wire:
-    """A scripted client for one server connection. By default, complete requests are answered."""
+    """A scripted client for one server connection. By default, it responds to complete requests."""
 
-    def __init__(self, body_limit: int = 1000, answers: bool = True, trailers: Fields | None = None) -> None:
+    def __init__(self, body_limit: int = 1000, auto_respond: bool = True, trailers: Fields | None = None) -> None:
         self.server = Http1ServerConnection(lambda head: body_limit)
-        self.answers = answers
+        self.auto_respond = auto_respond
         self.trailers = trailers
         self.events: list[Any] = []
         self.output = b""
@@ -55,7 +55,7 @@ class Wire:
         while events:
             self.events += events
             for event in events:
-                if self.answers and isinstance(event, (RequestReceived, BodyTooLarge, StreamEnded)):
+                if self.auto_respond and isinstance(event, (RequestReceived, BodyTooLarge, StreamEnded)):
                     self.server.respond(event.stream_id, HEAD, b"answer", self.trailers)
             events = self.server.tick(now) if self.server.has_more else []
             seen += events
@@ -90,7 +90,7 @@ class Wire:
 # --- Requests ------------------------------------------------------------------------------------------------------
 
 
-def test_a_request() -> None:
+def test_a_request_is_parsed_and_gets_a_response() -> None:
     wire = Wire()
     (event,) = wire.feed(b"GET /x?y=1 HTTP/1.1\r\nHost: here\r\nConnection: keep-alive\r\nX-Y:  z \r\n\r\n")
     head = event.head
@@ -116,8 +116,8 @@ def test_a_request() -> None:
         (b"CONNECT there:1 HTTP/1.1", b"CONNECT", b"there:1", b""),
     ],
 )
-def test_forms_of_the_target(line: bytes, method: bytes, authority: bytes, path: bytes) -> None:
-    (event,) = Wire(answers=False).feed(line + b"\r\nHost: here\r\n\r\n")
+def test_every_form_of_request_target_is_parsed(line: bytes, method: bytes, authority: bytes, path: bytes) -> None:
+    (event,) = Wire(auto_respond=False).feed(line + b"\r\nHost: here\r\n\r\n")
     assert (event.head.method, event.head.authority, event.head.path) == (method, authority, path)
 
 
@@ -133,11 +133,11 @@ def test_forms_of_the_target(line: bytes, method: bytes, authority: bytes, path:
     ],
 )
 def test_bodies_are_parsed_however_they_are_split(raw: bytes, body: bytes) -> None:
-    for at in range(len(raw)):
+    for offset in range(len(raw)):
         wire = Wire()
-        wire.feed(raw[:at] or raw)
-        if at:
-            wire.feed(raw[at:])
+        wire.feed(raw[:offset] or raw)
+        if offset:
+            wire.feed(raw[offset:])
         assert [event.body for event in wire.events] == [body]
         assert wire.responses(b"POST") == [(200, b"answer")]
     wire = Wire()
@@ -148,7 +148,7 @@ def test_bodies_are_parsed_however_they_are_split(raw: bytes, body: bytes) -> No
 
 
 def test_pipelined_requests_are_served_one_after_the_other() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     assert [type(event) for event in wire.feed(POST + GET + POST)] == [RequestReceived]
     assert not wire.server.has_more
     wire.server.respond(1, HEAD, b"first")
@@ -162,8 +162,8 @@ def test_pipelined_requests_are_served_one_after_the_other() -> None:
     assert wire.responses(b"POST", b"GET", b"POST") == [(200, b"first"), (200, b"second"), (200, b"third")]
 
 
-def test_a_streamed_request() -> None:
-    wire = Wire(body_limit=STREAMED, answers=False)
+def test_a_streamed_request_is_delivered_chunk_by_chunk() -> None:
+    wire = Wire(body_limit=STREAMED, auto_respond=False)
     wire.feed(CHUNKED + b"2\r\nhe\r\n")
     wire.feed(b"3\r\nllo\r\n0\r\nT: v\r\n\r\n")
     assert wire.events == [
@@ -174,7 +174,7 @@ def test_a_streamed_request() -> None:
     ]
 
 
-def test_expect_100_continue() -> None:
+def test_100_continue_is_sent_only_if_the_body_is_within_the_limit() -> None:
     wire = Wire()
     head = b"POST /x HTTP/1.1\r\nHost: here\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n"
     wire.feed(head)
@@ -194,7 +194,7 @@ def test_trailers_need_a_chunked_response() -> None:
     wire = Wire(trailers=TRAILERS)
     wire.feed(GET)
     assert wire.output.endswith(b"Transfer-Encoding: chunked\r\n\r\n6\r\nanswer\r\n0\r\nGrpc-Status: 0\r\n\r\n")
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(GET)
     wire.server.respond(1, HEAD.plus((b"content-length", b"6")), b"answer", TRAILERS)
     wire.output = wire.server.take_output()
@@ -202,8 +202,8 @@ def test_trailers_need_a_chunked_response() -> None:
     assert wire.responses(b"GET") == [(200, b"answer")]
 
 
-def test_a_streamed_response() -> None:
-    wire = Wire(answers=False)
+def test_a_streamed_response_is_sent_in_chunks() -> None:
+    wire = Wire(auto_respond=False)
     wire.feed(GET)
     wire.server.start_response(1, HEAD)
     wire.server.send_data(1, b"one")
@@ -214,8 +214,8 @@ def test_a_streamed_response() -> None:
     assert wire.server.open_streams == 0
 
 
-def test_http_1_0_gets_a_stream_until_close() -> None:
-    wire = Wire(answers=False)
+def test_a_streamed_http_1_0_response_ends_by_closing_the_connection() -> None:
+    wire = Wire(auto_respond=False)
     wire.feed(b"GET /x HTTP/1.0\r\n\r\n")
     wire.server.start_response(1, HEAD)
     wire.server.send_data(1, b"one")
@@ -225,21 +225,21 @@ def test_http_1_0_gets_a_stream_until_close() -> None:
     assert wire.server.is_finished
 
 
-def test_http_1_0_gets_a_length_where_there_is_one() -> None:
+def test_a_buffered_http_1_0_response_has_a_content_length() -> None:
     wire = Wire(trailers=TRAILERS)
     wire.feed(b"GET /x HTTP/1.0\r\n\r\n")
     assert b"Content-Length: 6\r\n" in wire.output
     assert wire.server.is_finished
 
 
-def test_head_and_bodiless_statuses() -> None:
+def test_responses_to_head_and_with_status_204_or_304_have_no_body() -> None:
     wire = Wire()
     wire.feed(GET.replace(b"GET", b"HEAD") + GET)
     assert wire.output.startswith(
         b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 6\r\n\r\nHTTP/1.1 200 OK"
     )
     for status in (b"204", b"304"):
-        wire = Wire(answers=False)
+        wire = Wire(auto_respond=False)
         wire.feed(GET)
         wire.server.respond(1, Fields((b":status", status)), b"dropped")
         output = wire.server.take_output()
@@ -249,7 +249,7 @@ def test_head_and_bodiless_statuses() -> None:
 
 
 def test_a_non_standard_status_has_no_reason_phrase() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(GET)
     wire.server.respond(1, Fields((b":status", b"499")), b"")
     assert wire.server.take_output().startswith(b"HTTP/1.1 499 \r\n")
@@ -267,7 +267,7 @@ def test_the_client_may_request_connection_close(raw: bytes) -> None:
 
 
 def test_a_response_before_the_end_of_the_request_closes_the_connection() -> None:
-    wire = Wire(body_limit=STREAMED, answers=False)
+    wire = Wire(body_limit=STREAMED, auto_respond=False)
     wire.feed(POST[:-2])
     wire.server.respond(1, HEAD, b"early")
     wire.output = wire.server.take_output()
@@ -275,7 +275,7 @@ def test_a_response_before_the_end_of_the_request_closes_the_connection() -> Non
     assert wire.server.is_finished
 
 
-def test_a_body_over_its_limit() -> None:
+def test_a_body_over_its_limit_is_reported_once_and_closes_the_connection() -> None:
     chunked = CHUNKED + b"3\r\nabc\r\n3\r\ndef\r\n0\r\n\r\n"
     for raw, start in ((POST + GET, b"hello"), (chunked, b"abcdef")):
         wire = Wire(body_limit=4)
@@ -286,7 +286,7 @@ def test_a_body_over_its_limit() -> None:
 
 
 def test_closing_lets_the_current_request_finish() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(GET + GET)
     wire.server.close()
     assert not wire.server.is_finished
@@ -301,7 +301,7 @@ def test_closing_lets_the_current_request_finish() -> None:
 
 
 def test_a_reset_closes_the_connection() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(GET)
     wire.server.start_response(1, HEAD)
     wire.server.reset_stream(1, ErrorCode.INTERNAL_ERROR)
@@ -326,8 +326,8 @@ def test_calls_on_finished_requests_are_ignored() -> None:
     assert not wire.server.is_finished
 
 
-def test_switching_protocols_gives_bytes_both_ways() -> None:
-    wire = Wire(answers=False)
+def test_switching_protocols_passes_raw_bytes_both_ways() -> None:
+    wire = Wire(auto_respond=False)
     wire.feed(b"GET /x HTTP/1.1\r\nHost: here\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
     switch = Fields((b":status", b"101"), (b"upgrade", b"websocket"), (b"connection", b"Upgrade"))
     wire.server.start_response(1, switch)
@@ -361,7 +361,7 @@ REFUSED = [
     ("* for GET", 400, request(HOST, line=b"GET * HTTP/1.1")),
     ("bad method", 400, request(HOST, line=b"G(T / HTTP/1.1")),
     ("space before the colon", 400, request(HOST, b"X : y")),
-    ("name that is no token", 400, request(HOST, b"X(: y")),
+    ("name that is not a token", 400, request(HOST, b"X(: y")),
     ("no colon", 400, request(HOST, b"X")),
     ("folded line", 400, request(HOST, b"X: y", b" z")),
     ("folded first line", 400, request(b" X: y", HOST)),
@@ -384,7 +384,7 @@ REFUSED = [
     ("other coding", 501, request(HOST, b"Transfer-Encoding: gzip, chunked")),
     ("disguised coding", 501, request(HOST, b"Transfer-Encoding: xchunked")),
     ("unknown expectation", 417, request(HOST, b"Expect: a-miracle")),
-    ("chunk size that is no number", 400, CHUNKED + b"zz\r\n"),
+    ("chunk size that is not a number", 400, CHUNKED + b"zz\r\n"),
     ("chunk size with a sign", 400, CHUNKED + b"+5\r\nhello\r\n0\r\n\r\n"),
     ("chunk that is too long", 400, CHUNKED + b"1\r\nab\r\n0\r\n\r\n"),
     ("head too large", 431, b"GET /" + b"x" * (HTTP1_HEADER_BYTES + 10)),
@@ -392,17 +392,19 @@ REFUSED = [
 ]
 
 
-@pytest.mark.parametrize(("status", "raw"), [pytest.param(status, raw, id=what) for what, status, raw in REFUSED])
+@pytest.mark.parametrize(
+    ("status", "raw"), [pytest.param(status, raw, id=description) for description, status, raw in REFUSED]
+)
 def test_an_invalid_request_gets_an_error_response(status: int, raw: bytes) -> None:
-    for cut in (len(raw), 1 if len(raw) < 1000 else 1000):
+    for chunk_bytes in (len(raw), 1 if len(raw) < 1000 else 1000):
         wire = Wire()
-        for at in range(0, len(raw), cut):
-            wire.feed(raw[at : at + cut])
+        for offset in range(0, len(raw), chunk_bytes):
+            wire.feed(raw[offset : offset + chunk_bytes])
         assert isinstance(wire.events[-1], ConnectionEnded)
         assert wire.events[-1].error
         assert wire.server.is_finished
-        ((found, body),) = wire.responses(b"GET")
-        assert found == status
+        ((actual_status, body),) = wire.responses(b"GET")
+        assert actual_status == status
         assert body.startswith(b"%d " % status)
         assert b"bytearray" not in body
         assert b"Connection: close" in wire.output
@@ -418,7 +420,7 @@ def test_input_that_is_not_http_1_gets_no_response(raw: bytes) -> None:
 
 
 def test_a_malformed_body_during_a_response_closes_the_connection() -> None:
-    wire = Wire(body_limit=STREAMED, answers=False)
+    wire = Wire(body_limit=STREAMED, auto_respond=False)
     wire.feed(CHUNKED)
     wire.server.start_response(1, HEAD)
     assert [type(event) for event in wire.feed(b"zz\r\n")] == [StreamReset, ConnectionEnded]
@@ -426,7 +428,7 @@ def test_a_malformed_body_during_a_response_closes_the_connection() -> None:
 
 
 def test_too_much_pipelined_input_closes_the_connection() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(GET)
     while wire.server.wants_input:
         wire.feed(GET * 100)
@@ -435,8 +437,8 @@ def test_too_much_pipelined_input_closes_the_connection() -> None:
     assert wire.events[-1].error_code == ErrorCode.ENHANCE_YOUR_CALM
 
 
-def test_a_streamed_body_that_is_not_consumed() -> None:
-    wire = Wire(body_limit=STREAMED, answers=False)
+def test_an_unconsumed_streamed_body_pauses_input_and_then_closes_the_connection() -> None:
+    wire = Wire(body_limit=STREAMED, auto_respond=False)
     length = 10 * HTTP1_UNREAD_BYTES
     wire.feed(b"POST /x HTTP/1.1\r\nHost: here\r\nContent-Length: %d\r\n\r\n" % length)
     while wire.server.wants_input:
@@ -458,7 +460,7 @@ def test_an_idle_connection_wants_input() -> None:
 
 def test_a_half_closed_client_gets_its_responses() -> None:
     """Shell probes half-close like this: `printf 'GET /health ...' | nc`."""
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(GET + GET)
     assert wire.feed(b"") == []
     assert not wire.server.is_finished
@@ -473,7 +475,7 @@ def test_a_half_closed_client_gets_its_responses() -> None:
 
 
 def test_a_client_that_stays_half_closed_is_presumed_gone() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(GET)
     assert wire.server.is_awaited(1, 100.0)
     wire.feed(b"")
@@ -487,7 +489,7 @@ def test_a_client_that_stays_half_closed_is_presumed_gone() -> None:
 
 @pytest.mark.parametrize("body_limit", [1000, STREAMED])
 def test_a_half_closed_connection_times_out(body_limit: int) -> None:
-    wire = Wire(body_limit, answers=False)
+    wire = Wire(body_limit, auto_respond=False)
     wire.feed(GET)
     wire.feed(b"")
     assert wire.server.tick(HALF_CLOSED_SECONDS - 0.1) == []
@@ -496,7 +498,7 @@ def test_a_half_closed_connection_times_out(body_limit: int) -> None:
 
 
 def test_eof_within_a_pipelined_request_closes_the_connection() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(GET + GET[:-1])
     wire.feed(b"")
     wire.server.respond(1, HEAD, b"answer")
@@ -519,15 +521,15 @@ def test_responses_have_a_date() -> None:
 
 def test_an_upgrade_needs_the_connection_option() -> None:
     fields = b"Upgrade: websocket\r\n\r\n"
-    for option, asked in ((b"keep-alive", None), (b"keep-alive, Upgrade", b"websocket")):
+    for option, expected in ((b"keep-alive", None), (b"keep-alive, Upgrade", b"websocket")):
         wire = Wire()
         (event,) = wire.feed(b"GET /x HTTP/1.1\r\nHost: here\r\nConnection: %b\r\n%b" % (option, fields))
-        assert event.head.get(b"upgrade") == asked
+        assert event.head.get(b"upgrade") == expected
 
 
 def test_eof_ends_the_connection() -> None:
     assert Wire().feed(b"") == [ConnectionEnded("", 0)]
-    wire = Wire(body_limit=STREAMED, answers=False)
+    wire = Wire(body_limit=STREAMED, auto_respond=False)
     wire.feed(GET)
     wire.server.start_response(1, HEAD)
     assert wire.feed(b"") == [StreamReset(1, ErrorCode.CANCEL, by_peer=True), ConnectionEnded("", 0)]
@@ -568,17 +570,17 @@ def test_a_stalled_body_times_out() -> None:
 
 
 def test_a_request_being_served_does_not_time_out() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(GET)
     assert wire.server.tick(1e6) == []
-    streamed = Wire(body_limit=STREAMED, answers=False)
+    streamed = Wire(body_limit=STREAMED, auto_respond=False)
     streamed.feed(POST[:-1])
     assert streamed.server.tick(1e6) == []
 
 
 # --- Garbage -------------------------------------------------------------------------------------------------------
 
-PIECES = st.one_of(
+CHUNKS = st.one_of(
     st.binary(max_size=20),
     st.sampled_from(
         [GET, POST, CHUNKED, b"5\r\nhello\r\n", b"0\r\n\r\n", b"\r\n", b"Host: x\r\n", POST[:-2], b"GET / "]
@@ -587,24 +589,24 @@ PIECES = st.one_of(
 
 
 @settings(max_examples=300)
-@given(st.lists(PIECES, max_size=8), st.sampled_from([0, 4, STREAMED]), st.booleans())
-def test_garbage_produces_events_and_no_exceptions(pieces: list[bytes], body_limit: int, answers: bool) -> None:
-    wire = Wire(body_limit=body_limit, answers=answers)
-    for piece in pieces:
-        if piece:
-            wire.feed(piece)
+@given(st.lists(CHUNKS, max_size=8), st.sampled_from([0, 4, STREAMED]), st.booleans())
+def test_garbage_produces_events_and_no_exceptions(chunks: list[bytes], body_limit: int, auto_respond: bool) -> None:
+    wire = Wire(body_limit=body_limit, auto_respond=auto_respond)
+    for chunk in chunks:
+        if chunk:
+            wire.feed(chunk)
     wire.server.tick(1e6)
     wire.feed(b"")
-    assert wire.server.is_finished or not answers
+    assert wire.server.is_finished or not auto_respond
 
 
 @settings(max_examples=100)
 @given(st.lists(st.sampled_from([GET, POST, CHUNKED + b"5\r\nhello\r\n0\r\n\r\n"]), min_size=1, max_size=4), st.data())
 def test_pipelined_requests_are_served_however_they_are_split(requests: list[bytes], drawn: Any) -> None:
     raw = b"".join(requests)
-    cuts = sorted(drawn.draw(st.sets(st.integers(1, len(raw)), max_size=6)))
+    offsets = sorted(drawn.draw(st.sets(st.integers(1, len(raw)), max_size=6)))
     wire = Wire()
-    for start, end in zip([0, *cuts], [*cuts, len(raw)], strict=True):
+    for start, end in zip([0, *offsets], [*offsets, len(raw)], strict=True):
         if raw[start:end]:
             wire.feed(raw[start:end])
     assert wire.responses(*[b"GET"] * len(requests)) == [(200, b"answer")] * len(requests)

@@ -26,7 +26,7 @@ REQUESTS = {
     "put": PUT + b"body",
     "other body": PUT + b"BODY",
     "kept alive": b"GET /a HTTP/1.1\r\nHost: here\r\nConnection: keep-alive\r\n\r\n",
-    "streamed answer": b"POST /stream HTTP/1.1\r\nHost: here\r\nContent-Length: 1\r\n\r\nx",
+    "streamed response": b"POST /stream HTTP/1.1\r\nHost: here\r\nContent-Length: 1\r\n\r\nx",
     "trailers": b"POST /trailers HTTP/1.1\r\nHost: here\r\n\r\n",
     "no content": b"GET /nothing HTTP/1.1\r\nHost: here\r\n\r\n",
     "length given": b"GET /length HTTP/1.1\r\nHost: here\r\n\r\n",
@@ -37,10 +37,10 @@ REQUESTS = {
     "last": b"GET /last HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n",
 }
 #: The requests after which the connection stays open.
-GOING_ON = [name for name in REQUESTS if name not in ("too long", "old", "last")]
+KEEP_ALIVE_REQUESTS = [name for name in REQUESTS if name not in ("too long", "old", "last")]
 
 
-def answer(server: Http1ServerConnection, stream_id: int, head: RequestHead, body: bytes) -> None:
+def respond(server: Http1ServerConnection, stream_id: int, head: RequestHead, body: bytes) -> None:
     match head.path:
         case b"/stream":
             server.start_response(stream_id, CHUNKED_HEAD)
@@ -56,68 +56,72 @@ def answer(server: Http1ServerConnection, stream_id: int, head: RequestHead, bod
             server.respond(stream_id, JSON_HEAD, head.method + b" " + head.path + b" " + body)
 
 
-def talk(pieces: list[bytes]) -> tuple[list[Any], bytes]:
-    """Answer each request as soon as it is complete, and return the requests in order and all output."""
+def serve(chunks: list[bytes]) -> tuple[list[Any], bytes]:
+    """Respond to each request as soon as it is complete, and return the requests in order and all output."""
     server = Http1ServerConnection(lambda head: -1 if head.path == b"/up" else 1000)
     server.start(0.0)
-    heard: list[Any] = []
-    said = b""
+    requests: list[Any] = []
+    output = b""
     bodies: dict[int, tuple[RequestHead, bytes]] = {}
 
     def handle(events: list[Any]) -> None:
         for event in events:
             match event:
                 case RequestReceived():
-                    heard.append((event.stream_id, event.head.path, event.head.fields, event.body))
-                    answer(server, event.stream_id, event.head, event.body)
+                    requests.append((event.stream_id, event.head.path, event.head.fields, event.body))
+                    respond(server, event.stream_id, event.head, event.body)
                 case RequestStarted():
                     bodies[event.stream_id] = event.head, b""
                 case StreamEnded():
                     head, body = bodies[event.stream_id]
-                    heard.append((event.stream_id, head.path, head.fields, body))
-                    answer(server, event.stream_id, head, body)
+                    requests.append((event.stream_id, head.path, head.fields, body))
+                    respond(server, event.stream_id, head, body)
                 case _ if type(event).__name__ == "DataReceived":
                     head, body = bodies[event.stream_id]
                     bodies[event.stream_id] = head, body + event.data
                     server.acknowledge(event.stream_id, event.flow_bytes)
                 case _ if type(event).__name__ == "BodyTooLarge":
-                    heard.append((event.stream_id, event.head.path, event.head.fields, b"too large"))
+                    requests.append((event.stream_id, event.head.path, event.head.fields, b"too large"))
                     server.respond(event.stream_id, JSON_HEAD, b"too large")
 
-    for piece in pieces:
-        handle(server.receive(piece, 0.0))
+    for chunk in chunks:
+        handle(server.receive(chunk, 0.0))
         while server.has_more and (events := server.tick(0.0)):
             handle(events)
-        said += server.take_output()
-    return heard, said + (b"finished" if server.is_finished else b"")
+        output += server.take_output()
+    return requests, output + (b"finished" if server.is_finished else b"")
 
 
-def the_long_way(pieces: list[bytes]) -> tuple[list[Any], bytes]:
+def serve_without_cache(chunks: list[bytes]) -> tuple[list[Any], bytes]:
     with mock.patch("dualmode.http.h1.messages.HTTP1_CACHED_HEAD_BYTES", 0):
-        return talk(pieces)
+        return serve(chunks)
 
 
 @pytest.mark.parametrize("name", REQUESTS)
 def test_a_cached_head_gives_the_same_result_as_parsing(name: str) -> None:
-    pieces = [REQUESTS[name]] * 3
-    assert talk(pieces) == the_long_way(pieces)
+    chunks = [REQUESTS[name]] * 3
+    assert serve(chunks) == serve_without_cache(chunks)
 
 
-@pytest.mark.parametrize("name", ["put", "streamed answer", "trailers", "head"])
+@pytest.mark.parametrize("name", ["put", "streamed response", "trailers", "head"])
 def test_two_requests_give_the_same_result_at_every_split(name: str) -> None:
-    whole = REQUESTS[name] * 2
-    expected = the_long_way([whole])
-    for cut in range(1, len(whole)):
-        assert talk([whole[:cut], whole[cut:]]) == expected, cut
+    encoded = REQUESTS[name] * 2
+    expected = serve_without_cache([encoded])
+    for offset in range(1, len(encoded)):
+        assert serve([encoded[:offset], encoded[offset:]]) == expected, offset
 
 
 @settings(suppress_health_check=[HealthCheck.too_slow])
-@given(st.lists(st.sampled_from(GOING_ON), max_size=8), st.sampled_from([*REQUESTS]), st.lists(st.integers(0, 3000)))
-def test_arbitrary_requests_and_splits_match_the_general_path(names: list[str], last: str, cuts: list[int]) -> None:
-    whole = b"".join(REQUESTS[name] for name in (*names, last))
-    places = [0, *sorted(cut for cut in cuts if cut < len(whole)), len(whole)]
-    pieces = [whole[start:end] for start, end in itertools.pairwise(places) if start < end]
-    assert talk(pieces) == the_long_way(pieces)
+@given(
+    st.lists(st.sampled_from(KEEP_ALIVE_REQUESTS), max_size=8),
+    st.sampled_from([*REQUESTS]),
+    st.lists(st.integers(0, 3000)),
+)
+def test_arbitrary_requests_and_splits_match_the_general_path(names: list[str], last: str, offsets: list[int]) -> None:
+    encoded = b"".join(REQUESTS[name] for name in (*names, last))
+    bounds = [0, *sorted(offset for offset in offsets if offset < len(encoded)), len(encoded)]
+    chunks = [encoded[start:end] for start, end in itertools.pairwise(bounds) if start < end]
+    assert serve(chunks) == serve_without_cache(chunks)
 
 
 def test_the_head_cache_is_bounded() -> None:

@@ -44,20 +44,20 @@ def test_header_lists_round_trip(pairs: list[tuple[bytes, bytes]]) -> None:
 
 
 @given(st.sampled_from(STATIC), st.integers(0, 20_000))
-def test_long_values(name: bytes, length: int) -> None:
+def test_long_values_round_trip(name: bytes, length: int) -> None:
     pairs = ((name, b"z" * length),)
     assert tuple(map(tuple, hpack.Decoder().decode(block_of(Fields(*pairs)), raw=True))) == pairs
 
 
 @given(st.lists(st.tuples(LISTS, st.booleans()), max_size=6))
-def test_blocks_of_an_indexing_encoder(blocks: list[tuple[list[tuple[bytes, bytes]], bool]]) -> None:
+def test_blocks_from_an_indexing_encoder_are_decoded(blocks: list[tuple[list[tuple[bytes, bytes]], bool]]) -> None:
     encoder, decoder = hpack.Encoder(), HeaderDecoder(1 << 20)
     for pairs, huffman in blocks:
         decoded, _ = decoder.decode(encoder.encode(pairs, huffman=huffman))
         assert decoded == tuple(pairs)
 
 
-PIECES = st.one_of(
+FRAGMENTS = st.one_of(
     st.binary(min_size=1, max_size=6),
     st.sampled_from(
         [
@@ -71,43 +71,43 @@ PIECES = st.one_of(
 
 def size_updates_at_the_start(block: bytes) -> int:
     """Count the table size updates that start a block. Each is one byte, or 0x3f with continuation bytes."""
-    updates = at = 0
-    while at < len(block) and block[at] & 0xE0 == 0x20:
+    updates = offset = 0
+    while offset < len(block) and block[offset] & 0xE0 == 0x20:
         updates += 1
-        if block[at] == 0x3F:
-            at += 1
-            while at < len(block) and block[at] & 0x80:
-                at += 1
-        at += 1
+        if block[offset] == 0x3F:
+            offset += 1
+            while offset < len(block) and block[offset] & 0x80:
+                offset += 1
+        offset += 1
     return updates
 
 
 @pytest.mark.slow
 @example(blocks=[b"\x20\x3f\x00\x20"])
 @settings(max_examples=300)
-@given(st.lists(st.lists(PIECES, max_size=6).map(b"".join), max_size=5))
+@given(st.lists(st.lists(FRAGMENTS, max_size=6).map(b"".join), max_size=5))
 def test_arbitrary_bytes_decode_as_with_hpack(blocks: list[bytes]) -> None:
     """Both decoders produce the same fields and table, or both reject the block.
 
     The exception is three consecutive size updates, which only the native decoder rejects.
     """
-    theirs, ours = hpack.Decoder(200), HeaderDecoder(200)
-    for each in blocks:
+    reference, native = hpack.Decoder(200), HeaderDecoder(200)
+    for encoded in blocks:
         try:
-            wanted: object = tuple(map(tuple, theirs.decode(each, raw=True)))
+            expected: object = tuple(map(tuple, reference.decode(encoded, raw=True)))
         except hpack.HPACKError:
-            wanted = None
+            expected = None
         try:
-            found: object = ours.decode(each)[0]
+            actual: object = native.decode(encoded)[0]
         except (Http2ConnectionError, Http2StreamError):
-            found = None
-        if found is None and wanted is not None:
-            assert size_updates_at_the_start(each) > 2
+            actual = None
+        if actual is None and expected is not None:
+            assert size_updates_at_the_start(encoded) > 2
             return
-        assert found == wanted
-        if wanted is None:
+        assert actual == expected
+        if expected is None:
             return
-        assert list(ours._table.dynamic_entries) == list(theirs.header_table.dynamic_entries)
+        assert list(native._table.dynamic_entries) == list(reference.header_table.dynamic_entries)
 
 
 def test_the_decoder_reports_whether_a_block_changes_the_table() -> None:
@@ -124,12 +124,12 @@ def test_a_first_block_means_the_same_to_every_connection() -> None:
     """Later decoders reuse the first decoder's result, including its dynamic table."""
     encoded = hpack.Encoder().encode([(b":method", b"POST"), (b"first", b"block"), (b"of", b"all")])
     decoders = [HeaderDecoder(1000) for _ in range(3)]
-    pairs, known, known_again = (decoder.decode(encoded)[0] for decoder in decoders)
-    assert known is known_again, "or it was decoded again"
-    assert pairs == known == ((b":method", b"POST"), (b"first", b"block"), (b"of", b"all"))
+    pairs, cached, cached_again = (decoder.decode(encoded)[0] for decoder in decoders)
+    assert cached is cached_again, "the cached result is reused"
+    assert pairs == cached == ((b":method", b"POST"), (b"first", b"block"), (b"of", b"all"))
     for decoder in decoders:
         assert decoder.decode(b"\xbe\xbf") == (((b"of", b"all"), (b"first", b"block")), True)
-        assert decoder.decode(encoded)[0] == pairs, "it is not the first any more"
+        assert decoder.decode(encoded)[0] == pairs, "the same block also decodes as a later block"
         assert decoder.decode(b"\xc1\xc0") == (((b"first", b"block"), (b"of", b"all")), True)
     with pytest.raises(Http2StreamError, match="too large"):
         HeaderDecoder(100).decode(encoded)

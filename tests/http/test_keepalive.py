@@ -61,6 +61,6 @@ def test_any_received_data_counts_as_a_ping_response() -> None:
     assert keepalive.check(21, True) is Due.PING
 
 
-def test_no_ping_when_it_is_not_allowed_or_not_wanted() -> None:
+def test_no_ping_is_sent_if_it_is_disallowed_or_disabled() -> None:
     assert Keepalive(Http2Options(keepalive_interval_seconds=10)).check(100, False) is Due.NOTHING
     assert Keepalive(Http2Options(keepalive_interval_seconds=0)).check(1e9, True) is Due.NOTHING

@@ -34,10 +34,10 @@ from tests.http.wire import (
     SETTINGS,
     Frame,
     block,
-    cut,
     data,
     decode_blocks,
     frame,
+    parse_frames,
     priority,
     reset,
     settings,
@@ -58,7 +58,7 @@ def trailing(stream_id: int, *pairs: tuple[bytes, bytes], end: bool = True) -> b
     return frame(HEADERS, END_HEADERS | (END_STREAM if end else 0), stream_id, block(*pairs))
 
 
-class Server:
+class ScriptedServer:
     """A scripted server for one client connection."""
 
     def __init__(self, *values: tuple[int, int], options: Http2Options | None = None) -> None:
@@ -72,22 +72,22 @@ class Server:
         return list(self.client.receive(b"".join(frames), now))
 
     def collect(self) -> list[Frame]:
-        return cut(self.client.take_output())
+        return parse_frames(self.client.take_output())
 
 
-def test_it_opens_with_the_preface_and_without_push() -> None:
-    server = Server()
+def test_a_client_opens_with_the_preface_and_disables_push() -> None:
+    server = ScriptedServer()
     assert server.preface.startswith(PREFACE)
-    first = cut(server.preface[len(PREFACE) :])[0]
+    first = parse_frames(server.preface[len(PREFACE) :])[0]
     assert b"\0\x02\0\0\0\0" in first.payload
     assert first.kind == SETTINGS
 
 
-def test_a_unary_call() -> None:
-    server = Server()
+def test_a_unary_call_sends_its_request_and_receives_the_response() -> None:
+    server = ScriptedServer()
     assert server.client.open_stream(REQUEST, b"question", end=True) == 1
     frames = server.collect()
-    assert [(each.kind, each.flags) for each in frames] == [(HEADERS, END_HEADERS), (DATA, END_STREAM)]
+    assert [(sent.kind, sent.flags) for sent in frames] == [(HEADERS, END_HEADERS), (DATA, END_STREAM)]
     assert decode_blocks(frames) == [list(REQUEST.pairs)]
     assert server.client.open_streams == 1
     assert server.feed(response(1, (b"a", b"b")), data(1, b"answer"), trailing(1, (b"grpc-status", b"0"))) == [
@@ -99,25 +99,25 @@ def test_a_unary_call() -> None:
 
 
 def test_equal_blocks_are_decoded_once() -> None:
-    server = Server()
-    meanings: list[object] = []
+    server = ScriptedServer()
+    cached: list[object] = []
     for stream_id in (1, 3, 5):
         server.client.open_stream(REQUEST, b"question", end=True)
-        answer = response(stream_id, (b"a", b"b")), data(stream_id, b"x"), trailing(stream_id, (b"grpc-status", b"0"))
-        assert server.feed(*answer) == [
+        frames = response(stream_id, (b"a", b"b")), data(stream_id, b"x"), trailing(stream_id, (b"grpc-status", b"0"))
+        assert server.feed(*frames) == [
             ResponseStarted(stream_id, 200, ((b"a", b"b"),)),
             DataReceived(stream_id, b"x", 1),
             StreamEnded(stream_id, ((b"grpc-status", b"0"),)),
         ]
         found = list(server.client._decoder.memory.values())
         assert len(found) == 2
-        meanings = meanings or found
-        assert all(map(operator.is_, found, meanings)), "what is decoded again is remembered anew"
+        cached = cached or found
+        assert all(map(operator.is_, found, cached)), "the cached entries are reused"
 
 
 def test_a_cached_block_is_invalidated_when_the_table_changes() -> None:
     """The second block is a single dynamic table index, whose meaning changes with every new entry."""
-    server = Server()
+    server = ScriptedServer()
     encoder = hpack.Encoder()
     for number in range(6):
         stream_id = server.client.open_stream(GET, end=True)
@@ -127,49 +127,49 @@ def test_a_cached_block_is_invalidated_when_the_table_changes() -> None:
         assert server.feed(head)[0] == ResponseStarted(stream_id, 200, ((b"x", value),))
 
 
-@pytest.mark.parametrize("is_known", [False, True])
+@pytest.mark.parametrize("is_cached", [False, True])
 @pytest.mark.parametrize(
     "blocks", [[response(1), response(1, end=True)], [trailing(1, (b"a", b"b"))]], ids=["two heads", "no head"]
 )
-def test_a_cached_block_in_the_wrong_place_is_a_protocol_error(is_known: bool, blocks: list[bytes]) -> None:
-    server = Server()
+def test_a_cached_block_in_the_wrong_place_is_a_protocol_error(is_cached: bool, blocks: list[bytes]) -> None:
+    server = ScriptedServer()
     server.client.open_stream(REQUEST)
     server.client.open_stream(REQUEST)
-    if is_known:
+    if is_cached:
         server.feed(response(3), trailing(3, (b"a", b"b")))
-    told = server.feed(*blocks)
-    assert told[-1] == StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False)
+    events = server.feed(*blocks)
+    assert events[-1] == StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False)
 
 
 def test_a_request_without_a_body_ends_with_its_head() -> None:
-    server = Server()
+    server = ScriptedServer()
     server.client.open_stream(GET, end=True)
-    assert [(each.kind, each.flags) for each in server.collect()] == [(HEADERS, END_HEADERS | END_STREAM)]
+    assert [(sent.kind, sent.flags) for sent in server.collect()] == [(HEADERS, END_HEADERS | END_STREAM)]
     assert server.feed(response(1, end=True)) == [ResponseStarted(1, 200, ()), StreamEnded(1, ())]
 
 
-def test_a_stream_both_ways() -> None:
-    server = Server()
+def test_a_bidirectional_stream_stays_open_until_both_sides_have_ended_it() -> None:
+    server = ScriptedServer()
     server.client.open_stream(REQUEST)
-    assert [each.kind for each in server.collect()] == [HEADERS]
+    assert [sent.kind for sent in server.collect()] == [HEADERS]
     server.client.send_data(1, b"one")
     server.feed(response(1), data(1, b"x"), data(1, b"y", end=True))
     assert server.client.open_streams == 1
     server.client.send_data(1, b"two")
     server.client.end_stream(1)
     assert server.client.open_streams == 0
-    assert [each.payload for each in server.collect()] == [b"one", b"two", b""]
+    assert [sent.payload for sent in server.collect()] == [b"one", b"two", b""]
 
 
 def test_interim_responses_are_dropped() -> None:
-    server = Server()
+    server = ScriptedServer()
     server.client.open_stream(GET, end=True)
     events = server.feed(response(1, status=b"100"), response(1, status=b"103"), response(1, end=True))
     assert events == [ResponseStarted(1, 200, ()), StreamEnded(1, ())]
 
 
-def test_content_length_without_a_body() -> None:
-    server = Server()
+def test_head_and_304_responses_may_have_a_content_length_without_a_body() -> None:
+    server = ScriptedServer()
     server.client.open_stream(HEAD, end=True)
     server.client.open_stream(GET, end=True)
     length = (b"content-length", b"10")
@@ -177,7 +177,7 @@ def test_content_length_without_a_body() -> None:
     assert [type(event) for event in events] == [ResponseStarted, StreamEnded] * 2
 
 
-FAULTS = [
+STREAM_ERRORS = [
     ("no status", frame(HEADERS, END_HEADERS, 1, block((b"a", b"b")))),
     ("status twice", frame(HEADERS, END_HEADERS, 1, block((b":status", b"200"), (b":status", b"200")))),
     ("status of a request", frame(HEADERS, END_HEADERS, 1, block((b":status", b"200"), (b":path", b"/")))),
@@ -195,18 +195,18 @@ FAULTS = [
 ]
 
 
-@pytest.mark.parametrize("frames", [pytest.param(frames, id=what) for what, frames in FAULTS])
-def test_stream_errors(frames: bytes) -> None:
-    server = Server()
+@pytest.mark.parametrize("frames", [pytest.param(frames, id=description) for description, frames in STREAM_ERRORS])
+def test_a_malformed_response_resets_only_its_stream(frames: bytes) -> None:
+    server = ScriptedServer()
     server.client.open_stream(GET, end=True)
     server.collect()
     assert server.feed(frames)[-1] == StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False)
-    assert [(each.kind, each.code) for each in server.collect()] == [(RST_STREAM, ErrorCode.PROTOCOL_ERROR)]
+    assert [(sent.kind, sent.code) for sent in server.collect()] == [(RST_STREAM, ErrorCode.PROTOCOL_ERROR)]
     assert server.client.can_open_stream()
 
 
-CONNECTION_FAULTS = [
-    ("HEADERS on a stream we did not open", response(3), ErrorCode.PROTOCOL_ERROR),
+CONNECTION_ERRORS = [
+    ("HEADERS on a stream that the client did not open", response(3), ErrorCode.PROTOCOL_ERROR),
     ("HEADERS on a stream of the server", response(2), ErrorCode.PROTOCOL_ERROR),
     ("push", frame(PUSH_PROMISE, END_HEADERS, 1, u32(2)), ErrorCode.PROTOCOL_ERROR),
     ("push allowed by a server", settings((2, 1)), ErrorCode.PROTOCOL_ERROR),
@@ -217,10 +217,10 @@ CONNECTION_FAULTS = [
 
 
 @pytest.mark.parametrize(
-    ("frames", "code"), [pytest.param(frames, code, id=what) for what, frames, code in CONNECTION_FAULTS]
+    ("frames", "code"), [pytest.param(frames, code, id=description) for description, frames, code in CONNECTION_ERRORS]
 )
-def test_connection_errors(frames: bytes, code: ErrorCode) -> None:
-    server = Server()
+def test_a_protocol_violation_closes_the_connection(frames: bytes, code: ErrorCode) -> None:
+    server = ScriptedServer()
     server.client.open_stream(GET, end=True)
     server.collect()
     last = server.feed(frames)[-1]
@@ -231,22 +231,22 @@ def test_connection_errors(frames: bytes, code: ErrorCode) -> None:
     assert not server.client.can_open_stream()
 
 
-def test_more_frames_after_the_peers_end_on_a_stream_that_is_half_open() -> None:
-    server = Server()
+def test_a_frame_after_the_end_of_the_response_resets_a_half_open_stream() -> None:
+    server = ScriptedServer()
     server.client.open_stream(REQUEST)
     events = server.feed(response(1, end=True), trailing(1, (b"a", b"b")))
     assert events[-1] == StreamReset(1, ErrorCode.STREAM_CLOSED, by_peer=False)
 
 
-def test_the_servers_reset() -> None:
-    server = Server()
+def test_a_reset_from_the_server_is_reported() -> None:
+    server = ScriptedServer()
     server.client.open_stream(GET, end=True)
     assert server.feed(reset(1, 7)) == [StreamReset(1, 7, by_peer=True)]
     assert server.client.open_streams == 0
 
 
 def test_local_resets_of_invalid_streams_have_a_refilling_budget() -> None:
-    server = Server()
+    server = ScriptedServer()
     for _ in range(limits.HTTP2_RESET_BUDGET):
         server.client.open_stream(GET, end=True)
         server.feed(window_update(server.client._table.highest, 0))
@@ -259,15 +259,15 @@ def test_local_resets_of_invalid_streams_have_a_refilling_budget() -> None:
     assert isinstance(server.feed(window_update(server.client._table.highest, 0))[-1], ConnectionEnded)
 
 
-def test_many_resets_of_a_server_are_no_attack() -> None:
-    server = Server()
+def test_many_resets_from_a_server_do_not_close_the_connection() -> None:
+    server = ScriptedServer()
     for _ in range(2 * limits.HTTP2_RESET_BUDGET):
         server.feed(reset(server.client.open_stream(GET, end=True)))
     assert server.client.can_open_stream()
 
 
-def test_late_frames_on_a_stream_we_cancelled_are_dropped() -> None:
-    server = Server()
+def test_late_frames_on_a_locally_cancelled_stream_are_dropped() -> None:
+    server = ScriptedServer()
     server.client.open_stream(GET, end=True)
     server.client.reset_stream(1, ErrorCode.CANCEL)
     server.collect()
@@ -275,7 +275,7 @@ def test_late_frames_on_a_stream_we_cancelled_are_dropped() -> None:
     assert server.collect() == []
 
 
-def test_the_servers_limit_on_streams() -> None:
+def test_the_client_respects_the_concurrent_stream_limit() -> None:
     client = ClientConnection()
     client.start(0.0)
     for _ in range(HTTP2_STREAMS_BEFORE_SETTINGS):
@@ -295,14 +295,14 @@ def test_the_servers_limit_on_streams() -> None:
 
 
 def test_no_stream_can_be_opened_once_ids_are_exhausted() -> None:
-    server = Server()
+    server = ScriptedServer()
     server.client._table.highest = 2**31 - 3
     assert server.client.open_stream(GET, end=True) == 2**31 - 1
     assert not server.client.can_open_stream()
 
 
-def test_goaway() -> None:
-    server = Server()
+def test_goaway_refuses_later_streams_and_lets_earlier_ones_finish() -> None:
+    server = ScriptedServer()
     for _ in range(3):
         server.client.open_stream(GET, end=True)
     events = server.feed(frame(GOAWAY, 0, 0, u32(3) + u32(0) + b"bye"))
@@ -316,33 +316,33 @@ def test_goaway() -> None:
     assert server.client.is_finished
 
 
-def test_closing() -> None:
-    server = Server()
+def test_a_closed_client_sends_goaway_and_finishes_its_open_call() -> None:
+    server = ScriptedServer()
     server.client.open_stream(GET, end=True)
     server.collect()
     server.client.close()
-    assert [each.payload for each in server.collect()] == [u32(0) + u32(0)]
+    assert [sent.payload for sent in server.collect()] == [u32(0) + u32(0)]
     assert not server.client.can_open_stream()
     server.feed(response(1, end=True))
     assert server.client.is_finished
 
 
-def test_keepalive_only_with_streams_unless_allowed() -> None:
+def test_keepalive_pings_need_an_open_stream_unless_configured_otherwise() -> None:
     quiet = Http2Options(keepalive_interval_seconds=10)
-    server = Server(options=quiet)
+    server = ScriptedServer(options=quiet)
     server.client.tick(50.0)
     assert server.collect() == []
     server.client.open_stream(GET)
     server.collect()
     server.client.tick(50.0)
-    assert [each.kind for each in server.collect()] == [PING]
-    eager = Server(options=Http2Options(keepalive_interval_seconds=10, keepalive_without_streams=True))
+    assert [sent.kind for sent in server.collect()] == [PING]
+    eager = ScriptedServer(options=Http2Options(keepalive_interval_seconds=10, keepalive_without_streams=True))
     eager.client.tick(50.0)
-    assert [each.kind for each in eager.collect()] == [PING]
+    assert [sent.kind for sent in eager.collect()] == [PING]
 
 
 def test_server_pings_are_not_limited() -> None:
-    server = Server()
+    server = ScriptedServer()
     server.feed(frame(PING, 0, 0, bytes(8)) * 100)
     assert len(server.collect()) == 100
 
@@ -356,7 +356,7 @@ def test_an_invalid_server_preface_ends_the_connection() -> None:
 
 
 def test_credentials_are_never_indexed() -> None:
-    server = Server()
+    server = ScriptedServer()
     server.client.open_stream(REQUEST.plus((b"authorization", b"secret"), (b"token", b"secret")), end=True)
     (first,) = server.collect()
     assert b"\x1f\x08\x06secret" in first.payload

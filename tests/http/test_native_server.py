@@ -82,8 +82,10 @@ def test_start_announces_settings_and_window() -> None:
     wire.server = server  # type: ignore[assignment]
     first, second = wire.collect()
     values = {
-        int.from_bytes(first.payload[at : at + 2], "big"): int.from_bytes(first.payload[at + 2 : at + 6], "big")
-        for at in range(0, len(first.payload), 6)
+        int.from_bytes(first.payload[offset : offset + 2], "big"): int.from_bytes(
+            first.payload[offset + 2 : offset + 6], "big"
+        )
+        for offset in range(0, len(first.payload), 6)
     }
     assert first.kind == SETTINGS
     assert values == {3: 7, 4: HTTP2_STREAM_WINDOW_BYTES, 5: 20_000, 6: HTTP2_HEADER_LIST_BYTES}
@@ -113,7 +115,7 @@ def test_a_unary_call_is_one_event_and_one_response() -> None:
     )
     assert (event.stream_id, event.body, event.head.version) == (1, b"hello", b"2")
     frames = wire.collect()
-    assert [(each.kind, each.flags) for each in frames] == [
+    assert [(sent.kind, sent.flags) for sent in frames] == [
         (HEADERS, END_HEADERS),
         (DATA, 0),
         (HEADERS, END_HEADERS | END_STREAM),
@@ -124,22 +126,22 @@ def test_a_unary_call_is_one_event_and_one_response() -> None:
 
 def test_a_body_in_many_frames_is_gathered() -> None:
     wire = Wire()
-    wire.each([OPEN, data(1, b"a"), data(1, b"b"), frame(DATA, PADDED, 1, b"\x01c\0"), data(1, end=True)])
+    wire.feed_separately([OPEN, data(1, b"a"), data(1, b"b"), frame(DATA, PADDED, 1, b"\x01c\0"), data(1, end=True)])
     assert [event.body for event in wire.events_of(RequestReceived)] == [b"abc"]
 
 
-@pytest.mark.parametrize("pieces", [(b"123456",), (b"123", b"456"), (b"123", b"4", b"56")])
-def test_an_oversized_body_is_reported_once_and_the_rest_dropped(pieces: tuple[bytes, ...]) -> None:
-    wire = Wire(body_limit=5, answers=False)
-    wire.feed(OPEN, *(data(1, piece) for piece in pieces), data(1, b"x"), data(1, b"y", end=True))
-    (told,) = wire.events_of(BodyTooLarge)
+@pytest.mark.parametrize("chunks", [(b"123456",), (b"123", b"456"), (b"123", b"4", b"56")])
+def test_an_oversized_body_is_reported_once_and_the_rest_dropped(chunks: tuple[bytes, ...]) -> None:
+    wire = Wire(body_limit=5, auto_respond=False)
+    wire.feed(OPEN, *(data(1, chunk) for chunk in chunks), data(1, b"x"), data(1, b"y", end=True))
+    (too_large,) = wire.events_of(BodyTooLarge)
     assert len(wire.events) == 1
-    assert told.start == b"123456"
+    assert too_large.start == b"123456"
     wire.server.respond(1, HEAD, b"", TRAILERS)
     assert wire.server.open_streams == 0
 
 
-def test_the_rest_of_an_answered_body_is_dropped_with_its_trailers() -> None:
+def test_the_rest_of_a_body_and_its_trailers_are_dropped_after_the_response() -> None:
     wire = Wire(body_limit=1)
     wire.feed(OPEN, data(1, b"123"))
     assert not wire.of_kind(RST_STREAM)
@@ -147,8 +149,8 @@ def test_the_rest_of_an_answered_body_is_dropped_with_its_trailers() -> None:
     assert wire.ended is None
 
 
-def test_a_streamed_request() -> None:
-    wire = Wire(body_limit=STREAMED, answers=False)
+def test_a_streamed_request_is_delivered_as_start_data_and_end_events() -> None:
+    wire = Wire(body_limit=STREAMED, auto_respond=False)
     wire.feed(OPEN, data(1, b"ab"), data(1, b""), frame(DATA, PADDED, 1, b"\x02c\0\0"), trailers(1, (b"x", b"y")))
     head = wire.events[0].head  # type: ignore[union-attr]
     assert wire.events == [
@@ -158,8 +160,8 @@ def test_a_streamed_request() -> None:
     ]
 
 
-def test_small_frames_of_a_stream_are_one_event_within_a_bound() -> None:
-    wire = Wire(body_limit=STREAMED, answers=False)
+def test_small_data_frames_are_joined_into_one_event_up_to_a_limit() -> None:
+    wire = Wire(body_limit=STREAMED, auto_respond=False)
     wire.feed(OPEN, data(1, b"a"))
     assert wire.feed(data(1, b"b"), data(1, bytes(JOINED_DATA_BYTES)), data(1, b"c"), data(1, b"d")) == [
         DataReceived(1, b"b" + bytes(JOINED_DATA_BYTES), 1 + JOINED_DATA_BYTES),
@@ -167,14 +169,14 @@ def test_small_frames_of_a_stream_are_one_event_within_a_bound() -> None:
     ]
 
 
-def test_a_streamed_request_without_a_body() -> None:
-    wire = Wire(body_limit=STREAMED, answers=False)
+def test_a_streamed_request_without_a_body_starts_and_ends_immediately() -> None:
+    wire = Wire(body_limit=STREAMED, auto_respond=False)
     assert [type(event) for event in wire.feed(headers(1))] == [RequestStarted, StreamEnded]
 
 
 def test_identical_data_frames_are_shared_between_connections() -> None:
     """The same bytes object is reused as long as the whole frame is identical."""
-    wires = [Wire(body_limit=STREAMED, answers=False) for _ in range(3)]
+    wires = [Wire(body_limit=STREAMED, auto_respond=False) for _ in range(3)]
     event = b"something has changed"
 
     def sent(wire: Wire, stream_id: int, end: bool = False) -> bytes:
@@ -199,10 +201,10 @@ def test_identical_data_frames_are_shared_between_connections() -> None:
 
 
 def test_equal_blocks_share_one_head_and_one_classification() -> None:
-    asked: list[RequestHead] = []
+    classified: list[RequestHead] = []
 
     def classify(head: RequestHead) -> int:
-        asked.append(head)
+        classified.append(head)
         head.route = "route"
         return 100
 
@@ -216,7 +218,7 @@ def test_equal_blocks_share_one_head_and_one_classification() -> None:
     assert first.head is second.head
     assert second.head.route == "route"
     assert third.head is not first.head
-    assert len(asked) == 2
+    assert len(classified) == 2
 
 
 def test_the_header_cache_is_invalidated_when_the_table_changes() -> None:
@@ -251,12 +253,12 @@ def test_the_header_cache_is_bounded() -> None:
 # --- Responses and windows -----------------------------------------------------------------------------------------
 
 
-def test_a_response_without_trailers_and_without_a_body() -> None:
-    wire = Wire(answers=False)
+def test_the_last_frame_of_a_response_without_trailers_ends_the_stream() -> None:
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1), headers(3))
     wire.server.respond(1, HEAD, b"")
     wire.server.respond(3, HEAD, b"body")
-    assert [(each.kind, each.flags, each.payload[-4:]) for each in wire.collect()[-3:]] == [
+    assert [(sent.kind, sent.flags, sent.payload[-4:]) for sent in wire.collect()[-3:]] == [
         (HEADERS, END_HEADERS | END_STREAM, b"grpc"),
         (HEADERS, END_HEADERS, b"grpc"),
         (DATA, END_STREAM, b"body"),
@@ -264,33 +266,33 @@ def test_a_response_without_trailers_and_without_a_body() -> None:
 
 
 def test_a_response_to_head_has_no_body() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     get_head = ((b":method", b"HEAD"), *PSEUDO[1:])
     wire.feed(headers(1, pseudo=get_head), headers(3, pseudo=get_head))
     wire.server.respond(1, HEAD, b"body", TRAILERS)
     wire.server.start_response(3, HEAD)
     wire.server.send_data(3, b"body")
     wire.server.end_stream(3, TRAILERS)
-    assert [(each.kind, each.payload == b"") for each in wire.collect()] == [(HEADERS, False)] * 2 + [(DATA, True)]
+    assert [(sent.kind, sent.payload == b"") for sent in wire.collect()] == [(HEADERS, False)] * 2 + [(DATA, True)]
     assert wire.server.open_streams == 0
 
 
-def test_a_streamed_response() -> None:
-    wire = Wire(answers=False)
+def test_a_streamed_response_sends_one_frame_per_non_empty_chunk() -> None:
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     wire.server.start_response(1, HEAD)
     wire.server.send_data(1, b"one")
     wire.server.send_data(1, b"")
     wire.server.send_data(1, b"two", end=True)
     wire.server.send_data(1, b"ignored")
-    assert [(each.kind, each.flags, each.payload) for each in wire.collect()[1:]] == [
+    assert [(sent.kind, sent.flags, sent.payload) for sent in wire.collect()[1:]] == [
         (DATA, 0, b"one"),
         (DATA, END_STREAM, b"two"),
     ]
 
 
 def test_calls_on_closed_streams_are_ignored() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1), reset(1))
     for stream_id in (1, 99):
         wire.server.respond(stream_id, HEAD, b"", TRAILERS)
@@ -304,18 +306,18 @@ def test_calls_on_closed_streams_are_ignored() -> None:
 
 
 def test_a_finished_response_accepts_no_more_data() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(settings((4, 0)), headers(1))
     wire.server.respond(1, HEAD, b"waits", TRAILERS)
     wire.server.respond(1, HEAD, b"ignored", TRAILERS)
     wire.server.send_data(1, b"ignored")
     wire.feed(settings((4, 0)), settings((4, 100)))
-    assert [each.payload for each in wire.of_kind(DATA)] == [b"waits"]
+    assert [sent.payload for sent in wire.of_kind(DATA)] == [b"waits"]
     assert wire.server.open_streams == 0
 
 
-def test_a_response_has_one_head() -> None:
-    wire = Wire(answers=False)
+def test_a_second_response_head_fails_an_assertion() -> None:
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     wire.server.start_response(1, HEAD)
     with pytest.raises(AssertionError):
@@ -325,22 +327,22 @@ def test_a_response_has_one_head() -> None:
 
 
 def test_a_long_header_block_is_continued() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     fields = Fields((b":status", b"200"), *((b"x%d" % number, b"y" * 1000) for number in range(40)))
     wire.server.respond(1, fields, b"", fields)
     frames = wire.collect()
-    assert [each.kind for each in frames] == [HEADERS, CONTINUATION, CONTINUATION] * 2
-    assert [each.flags for each in frames] == [0, 0, END_HEADERS, END_STREAM, 0, END_HEADERS]
+    assert [sent.kind for sent in frames] == [HEADERS, CONTINUATION, CONTINUATION] * 2
+    assert [sent.flags for sent in frames] == [0, 0, END_HEADERS, END_STREAM, 0, END_HEADERS]
     assert decode_blocks(frames) == [list(fields.pairs)] * 2
 
 
 def test_a_lower_table_limit_is_acknowledged_once() -> None:
     wire = Wire()
     wire.feed(settings((1, 100)), headers(1), headers(3))
-    blocks = [each.payload for each in wire.of_kind(HEADERS)]
+    blocks = [sent.payload for sent in wire.of_kind(HEADERS)]
     assert blocks[0][:1] == b"\x20"
-    assert [each[:1] for each in blocks[1:]] != [b"\x20"] * 3
+    assert [sent[:1] for sent in blocks[1:]] != [b"\x20"] * 3
     assert decode_blocks(wire.frames) == [list(HEAD.pairs), list(TRAILERS.pairs)] * 2
     wire.frames.clear()
     wire.feed(settings((1, 4096)), settings((1, 50)), headers(5))
@@ -349,22 +351,22 @@ def test_a_lower_table_limit_is_acknowledged_once() -> None:
 
 def test_data_waits_for_the_streams_window() -> None:
     wire = Wire()
-    wire.answer_body = bytes(range(100))
+    wire.response_body = bytes(range(100))
     wire.feed(settings((4, 10)), headers(1))
-    assert [each.payload for each in wire.of_kind(DATA)] == [bytes(range(10))]
+    assert [sent.payload for sent in wire.of_kind(DATA)] == [bytes(range(10))]
     assert wire.server.unsent_bytes(1) == 90
     wire.feed(window_update(1, 80))
     wire.feed(settings((4, 15)))
     wire.feed(window_update(1, 1000))
-    assert b"".join(each.payload for each in wire.of_kind(DATA)) == bytes(range(100))
-    assert [len(each.payload) for each in wire.of_kind(DATA)] == [10, 80, 5, 5]
+    assert b"".join(sent.payload for sent in wire.of_kind(DATA)) == bytes(range(100))
+    assert [len(sent.payload) for sent in wire.of_kind(DATA)] == [10, 80, 5, 5]
     assert wire.frames[-1].kind == HEADERS
     assert wire.server.open_streams == 0
 
 
 def test_a_window_can_be_negative() -> None:
     """Section 6.9.2: nothing is sent until it is above zero again; an end without bytes needs no window."""
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(settings((4, 10)), headers(1), headers(3))
     for stream_id in (1, 3):
         wire.server.start_response(stream_id, HEAD)
@@ -374,29 +376,29 @@ def test_a_window_can_be_negative() -> None:
     wire.server.send_data(3, b"", end=True)
     wire.feed(window_update(1, 6))
     assert wire.server.unsent_bytes(1) == 3
-    assert [(each.stream_id, each.flags) for each in wire.of_kind(DATA)[2:]] == [(3, END_STREAM)]
+    assert [(sent.stream_id, sent.flags) for sent in wire.of_kind(DATA)[2:]] == [(3, END_STREAM)]
     wire.feed(window_update(1, 2))
     assert wire.of_kind(DATA)[-1].payload == b"ab"
 
 
-def test_data_waits_for_the_connections_window_and_streams_take_turns() -> None:
-    wire = Wire(answers=False)
+def test_streams_share_the_connection_window_in_round_robin_order() -> None:
+    wire = Wire(auto_respond=False)
     wire.feed(settings((4, 1 << 20)), *(headers(stream_id) for stream_id in (1, 3, 5)))
     for stream_id in (1, 3, 5):
         wire.server.start_response(stream_id, HEAD)
         wire.server.send_data(stream_id, bytes(60_000), end=True)
-    assert sum(len(each.payload) for each in wire.collect() if each.kind == DATA) == 65_535
+    assert sum(len(sent.payload) for sent in wire.collect() if sent.kind == DATA) == 65_535
     wire.feed(window_update(0, 16_384 * 4))
-    turns = [each.stream_id for each in wire.of_kind(DATA)]
-    assert turns == [3, 5, 3, 5]
+    order = [sent.stream_id for sent in wire.of_kind(DATA)]
+    assert order == [3, 5, 3, 5]
     wire.frames.clear()
     wire.feed(window_update(0, 1 << 20))
-    assert {each.stream_id for each in wire.frames if each.flags & END_STREAM} == {3, 5}
+    assert {sent.stream_id for sent in wire.frames if sent.flags & END_STREAM} == {3, 5}
     assert wire.server.open_streams == 0
 
 
 def test_a_closed_stream_leaves_the_send_queue() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(settings((4, 1 << 20)), headers(1), headers(3))
     for stream_id in (1, 3):
         wire.server.start_response(stream_id, HEAD)
@@ -408,8 +410,8 @@ def test_a_closed_stream_leaves_the_send_queue() -> None:
     assert wire.collect() == []
 
 
-def test_a_stream_whose_window_shrank_loses_its_turn_until_it_is_credited() -> None:
-    wire = Wire(answers=False)
+def test_a_stream_whose_window_shrank_waits_for_a_window_update() -> None:
+    wire = Wire(auto_respond=False)
     wire.feed(settings((4, 200_000)), headers(1))
     wire.server.start_response(1, HEAD)
     wire.server.send_data(1, bytes(100_000), end=True)
@@ -420,7 +422,7 @@ def test_a_stream_whose_window_shrank_loses_its_turn_until_it_is_credited() -> N
 
 
 def test_the_driver_is_notified_at_the_low_water_mark() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     low = HTTP2_LOW_WATER_BYTES
     wire.feed(settings((4, 0)), headers(1))
     wire.server.start_response(1, HEAD)
@@ -435,9 +437,9 @@ def test_the_driver_is_notified_at_the_low_water_mark() -> None:
 
 def test_the_peers_larger_frame_size_is_used_up_to_a_limit() -> None:
     wire = Wire()
-    wire.answer_body = bytes(HTTP2_SENT_FRAME_BYTES + 1)
+    wire.response_body = bytes(HTTP2_SENT_FRAME_BYTES + 1)
     wire.feed(settings((5, 2**24 - 1), (4, 1 << 24)), window_update(0, 1 << 24), headers(1))
-    assert [len(each.payload) for each in wire.of_kind(DATA)] == [HTTP2_SENT_FRAME_BYTES, 1]
+    assert [len(sent.payload) for sent in wire.of_kind(DATA)] == [HTTP2_SENT_FRAME_BYTES, 1]
 
 
 # --- Credit --------------------------------------------------------------------------------------------------------
@@ -447,32 +449,32 @@ def test_gathered_bodies_are_credited_when_half_a_window_is_used() -> None:
     options = Http2Options(stream_window_bytes=100_000, connection_window_bytes=200_000)
     wire = Wire(options=options)
     wire.feed(OPEN)
-    wire.each([data(1, bytes(10_000))] * 11)
-    updates = [(each.stream_id, int.from_bytes(each.payload, "big")) for each in wire.of_kind(WINDOW_UPDATE)]
+    wire.feed_separately([data(1, bytes(10_000))] * 11)
+    updates = [(sent.stream_id, int.from_bytes(sent.payload, "big")) for sent in wire.of_kind(WINDOW_UPDATE)]
     assert updates == [(1, 60_000), (0, 110_000)]
 
 
 def test_streamed_bodies_are_credited_when_they_are_acknowledged() -> None:
     options = Http2Options(stream_window_bytes=65_535, connection_window_bytes=65_535)
-    wire = Wire(body_limit=STREAMED, options=options, answers=False)
+    wire = Wire(body_limit=STREAMED, options=options, auto_respond=False)
     wire.server.receive(OPEN + data(1, bytes(16_384)) * 3, 0.0)
     assert wire.collect() == []
     wire.server.acknowledge(1, 1000)
     assert wire.collect() == []
     wire.server.acknowledge(1, 1 << 30)  # more than there is to acknowledge
-    updates = [(each.stream_id, int.from_bytes(each.payload, "big")) for each in wire.collect()]
+    updates = [(sent.stream_id, int.from_bytes(sent.payload, "big")) for sent in wire.collect()]
     assert updates == [(0, 3 * 16_384), (1, 3 * 16_384)]
 
 
 def test_the_stream_window_is_enforced() -> None:
-    wire = Wire(body_limit=STREAMED, options=Http2Options(stream_window_bytes=65_535), answers=False)
+    wire = Wire(body_limit=STREAMED, options=Http2Options(stream_window_bytes=65_535), auto_respond=False)
     wire.server.receive(OPEN + data(1, bytes(16_384)) * 4, 0.0)
     (last,) = wire.collect()
     assert (last.kind, last.code) == (RST_STREAM, ErrorCode.FLOW_CONTROL_ERROR)
 
 
 def test_the_connection_window_is_enforced() -> None:
-    wire = Wire(body_limit=STREAMED, options=Http2Options(connection_window_bytes=65_535), answers=False)
+    wire = Wire(body_limit=STREAMED, options=Http2Options(connection_window_bytes=65_535), auto_respond=False)
     wire.server.receive(OPEN + data(1, bytes(16_384)) * 4, 0.0)
     (last,) = wire.collect()
     assert (last.kind, last.code) == (GOAWAY, ErrorCode.FLOW_CONTROL_ERROR)
@@ -481,31 +483,31 @@ def test_the_connection_window_is_enforced() -> None:
 @pytest.mark.parametrize("end", [reset(1), b""])
 def test_a_closed_streams_buffered_data_is_credited_to_the_connection(end: bytes) -> None:
     options = Http2Options(connection_window_bytes=65_535)
-    wire = Wire(body_limit=STREAMED, options=options, answers=False)
+    wire = Wire(body_limit=STREAMED, options=options, auto_respond=False)
     wire.server.receive(OPEN + data(1, bytes(16_384)) * 3, 0.0)
     if end:
         wire.server.receive(end, 0.0)
     else:
         wire.server.reset_stream(1, ErrorCode.CANCEL)
         wire.server.receive(PING_FRAME, 0.0)
-    updates = [(each.stream_id, int.from_bytes(each.payload, "big")) for each in wire.collect() if each.kind == 8]
+    updates = [(sent.stream_id, int.from_bytes(sent.payload, "big")) for sent in wire.collect() if sent.kind == 8]
     assert updates == [(0, 3 * 16_384)]
 
 
 def test_unexpected_data_is_credited_to_the_connection() -> None:
-    wire = Wire(options=Http2Options(connection_window_bytes=65_535), answers=False)
+    wire = Wire(options=Http2Options(connection_window_bytes=65_535), auto_respond=False)
     wire.feed(OPEN)
     wire.server.reset_stream(1, ErrorCode.CANCEL)
     wire.feed(*[data(1, bytes(16_384))] * 3)
-    assert [int.from_bytes(each.payload, "big") for each in wire.of_kind(WINDOW_UPDATE)] == [3 * 16_384]
+    assert [int.from_bytes(sent.payload, "big") for sent in wire.of_kind(WINDOW_UPDATE)] == [3 * 16_384]
 
 
 def test_a_window_below_the_default_is_enforced_once_acknowledged() -> None:
-    wire = Wire(options=Http2Options(stream_window_bytes=10), handshake=False, body_limit=STREAMED, answers=False)
+    wire = Wire(options=Http2Options(stream_window_bytes=10), handshake=False, body_limit=STREAMED, auto_respond=False)
     wire.server.receive(PREFACE + settings() + OPEN + data(1, bytes(100)), 0.0)
     wire.server.acknowledge(1, 100)
     wire.server.receive(frame(SETTINGS, ACK, 0) + headers(3, end=False) + data(3, bytes(11)), 0.0)
-    assert [(each.stream_id, each.code) for each in wire.collect() if each.kind == RST_STREAM] == [
+    assert [(sent.stream_id, sent.code) for sent in wire.collect() if sent.kind == RST_STREAM] == [
         (3, ErrorCode.FLOW_CONTROL_ERROR)
     ]
 
@@ -514,7 +516,7 @@ def test_a_window_below_the_default_is_enforced_once_acknowledged() -> None:
 
 
 def test_the_peers_reset_is_reported() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     assert wire.feed(reset(1, 5)) == [StreamReset(1, 5, by_peer=True)]
 
@@ -525,13 +527,13 @@ def test_a_reset_of_an_undelivered_request_causes_no_event() -> None:
 
 
 def test_a_local_reset_of_an_invalid_stream_is_reported() -> None:
-    wire = Wire(body_limit=STREAMED, answers=False)
+    wire = Wire(body_limit=STREAMED, auto_respond=False)
     events = wire.feed(OPEN, window_update(1, 0))
     assert events[1:] == [StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False)]
 
 
 def test_eof_resets_streams_and_ends_the_connection() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1), headers(3, end=False))
     assert wire.feed(b"") == [StreamReset(1, ErrorCode.CANCEL, by_peer=True), ConnectionEnded("", 0)]
     assert wire.server.is_finished
@@ -542,7 +544,7 @@ def test_eof_resets_streams_and_ends_the_connection() -> None:
 
 
 def test_a_connection_error_resets_streams_and_ends_the_connection() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     events = wire.feed(headers(1), data(0, b"x"), headers(3))
     assert events[1:] == [
         StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False),
@@ -555,7 +557,7 @@ def test_a_connection_error_resets_streams_and_ends_the_connection() -> None:
 
 
 def test_draining_accepts_requests_in_flight() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     wire.server.close()
     wire.server.close()
@@ -577,12 +579,12 @@ def test_draining_finishes_without_a_ping_acknowledgement() -> None:
     wire = Wire()
     wire.server.close()
     wire.tick(limits.HTTP2_GOAWAY_GRACE_SECONDS)
-    assert [each.payload[:4] for each in wire.of_kind(GOAWAY)] == [u32(2**31 - 1), u32(0)]
+    assert [sent.payload[:4] for sent in wire.of_kind(GOAWAY)] == [u32(2**31 - 1), u32(0)]
     assert wire.server.is_finished
 
 
 def test_closing_with_a_code_is_one_goaway() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     wire.server.close(ErrorCode.ENHANCE_YOUR_CALM, b"d" * 1000)
     (goaway,) = wire.collect()
@@ -593,7 +595,7 @@ def test_closing_with_a_code_is_one_goaway() -> None:
 
 
 def test_header_blocks_of_ignored_streams_are_still_decoded() -> None:
-    wire = Wire(body_limit=STREAMED, answers=False)
+    wire = Wire(body_limit=STREAMED, auto_respond=False)
     wire.feed(OPEN)
     wire.server.close(ErrorCode.NO_ERROR + 2)
     base = block(*PSEUDO)
@@ -602,7 +604,7 @@ def test_header_blocks_of_ignored_streams_are_still_decoded() -> None:
 
 
 def test_the_peers_goaway_is_reported_and_closes_after_the_last_stream() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     assert wire.feed(frame(GOAWAY, 0, 0, u32(0) + u32(2) + b"why")) == [GoawayReceived(0, 2, b"why")]
     assert not wire.server.is_finished
@@ -623,12 +625,12 @@ def test_unacknowledged_settings_time_out() -> None:
 
 
 @pytest.mark.parametrize(
-    "begun", [headers(1)[:5], headers(1)[:12], frame(HEADERS, 0, 1, b""), frame(HEADERS, 0, 1, b"") + b"\0"]
+    "partial_frame", [headers(1)[:5], headers(1)[:12], frame(HEADERS, 0, 1, b""), frame(HEADERS, 0, 1, b"") + b"\0"]
 )
-def test_a_trickled_frame_times_out(begun: bytes) -> None:
+def test_a_trickled_frame_times_out(partial_frame: bytes) -> None:
     wire = Wire()
     wire.now = 100.0
-    wire.feed(begun)
+    wire.feed(partial_frame)
     wire.now = 120.0
     wire.feed(b"\0")  # one more byte does not restart the timer
     assert wire.tick(100.0 + HTTP2_FRAME_TIMEOUT_SECONDS - 0.1) == []
@@ -646,13 +648,13 @@ def test_a_busy_connection_does_not_hit_the_frame_timeout() -> None:
     wire = Wire()
     stream = b"".join(headers(1 + 2 * number) for number in range(100))
     step = len(headers(1)) + 1
-    for number, at in enumerate(range(0, len(stream) - step, step)):
+    for number, offset in enumerate(range(0, len(stream) - step, step)):
         wire.now = float(number)
-        wire.feed(stream[at : at + step])
+        wire.feed(stream[offset : offset + step])
         assert wire.tick(wire.now) == []
 
 
-def test_keepalive_pings_and_gives_up() -> None:
+def test_an_unacknowledged_keepalive_ping_closes_the_connection() -> None:
     wire = Wire(options=Http2Options(keepalive_interval_seconds=60, keepalive_timeout_seconds=20))
     assert wire.tick(59.0) == []
     assert wire.collect() == []
@@ -664,7 +666,7 @@ def test_keepalive_pings_and_gives_up() -> None:
     wire.tick(80.0)
     assert wire.ended is None
     wire.tick(139.0)
-    assert [each.kind for each in wire.collect()] == [PING]
+    assert [sent.kind for sent in wire.collect()] == [PING]
     wire.tick(159.0)
     assert wire.ended is not None
 
@@ -672,10 +674,10 @@ def test_keepalive_pings_and_gives_up() -> None:
 # --- Pings of the client -------------------------------------------------------------------------------------------
 
 
-def test_too_many_pings() -> None:
-    wire = Wire(answers=False)
+def test_too_many_pings_close_the_connection() -> None:
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1))
-    wire.each([PING_FRAME] * 3)
+    wire.feed_separately([PING_FRAME] * 3)
     assert wire.ended is None
     wire.feed(PING_FRAME)
     assert wire.ended is not None
@@ -686,7 +688,7 @@ def test_too_many_pings() -> None:
 def test_sending_resets_the_ping_strikes() -> None:
     wire = Wire()
     for number in range(10):
-        wire.each([PING_FRAME] * 3)
+        wire.feed_separately([PING_FRAME] * 3)
         wire.feed(headers(1 + 2 * number))
     assert wire.ended is None
 
@@ -694,30 +696,30 @@ def test_sending_resets_the_ping_strikes() -> None:
 # --- Floods --------------------------------------------------------------------------------------------------------
 
 
-def assert_calm_down(wire: Wire) -> None:
+def assert_closed_as_flood(wire: Wire) -> None:
     assert wire.ended is not None
     assert wire.ended.error_code == ErrorCode.ENHANCE_YOUR_CALM
 
 
-def test_rapid_reset() -> None:
-    wire = Wire(answers=False)
+def test_a_rapid_reset_attack_closes_the_connection() -> None:
+    wire = Wire(auto_respond=False)
     for number in range(limits.HTTP2_RESET_BUDGET):
         wire.feed(headers(1 + 2 * number), reset(1 + 2 * number))
     assert wire.ended is None
     wire.feed(headers(9001), reset(9001))
-    assert_calm_down(wire)
+    assert_closed_as_flood(wire)
 
 
 def test_resets_provoked_by_the_client_are_limited() -> None:
     """CVE-2025-8671: the client starts each call and then breaks it, so that the server resets it."""
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     for number in range(limits.HTTP2_RESET_BUDGET + 1):
         wire.feed(headers(1 + 2 * number), window_update(1 + 2 * number, 0))
-    assert_calm_down(wire)
+    assert_closed_as_flood(wire)
 
 
 def test_finished_calls_and_time_refill_the_reset_budget() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     stream_id = 1
     for number in range(3 * limits.HTTP2_RESET_BUDGET):
         wire.feed(headers(stream_id), reset(stream_id), headers(stream_id + 2))
@@ -747,17 +749,17 @@ def test_finished_calls_and_time_refill_the_reset_budget() -> None:
     ],
 )
 def test_a_flood_of_empty_frames_closes_the_connection(idle: bytes) -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(OPEN, headers(3), reset(3), headers(5, end=False), data(5, b"x"))
     wire.feed(idle * HTTP2_IDLE_FRAMES_BUDGET)
     assert wire.ended is None
     wire.feed(idle)
-    assert_calm_down(wire)
+    assert_closed_as_flood(wire)
 
 
 def test_useful_frames_and_time_refill_the_budget_of_idle_ones() -> None:
     half = window_update(0, 1) * (HTTP2_IDLE_FRAMES_BUDGET // 2)
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(headers(1), OPEN.replace(u32(1), u32(3), 1))
     wire.server.start_response(1, HEAD)
     for _ in range(3):
@@ -772,28 +774,28 @@ def test_useful_frames_and_time_refill_the_budget_of_idle_ones() -> None:
 
 
 def test_a_settings_frame_that_moves_many_windows_costs_more() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(*(headers(1 + 2 * number) for number in range(6400)))
     frames = (settings((4, 1)) + settings((4, 2))) * (HTTP2_IDLE_FRAMES_BUDGET // 200)
     wire.feed(frames)
-    assert_calm_down(wire)
+    assert_closed_as_flood(wire)
 
 
-def test_data_between_settings_frames_does_not_excuse_them() -> None:
-    wire = Wire(answers=False)
+def test_data_between_settings_frames_does_not_refill_their_budget() -> None:
+    wire = Wire(auto_respond=False)
     wire.feed(*(headers(1 + 2 * number, end=False) for number in range(2000)))
     pair = settings((4, 1)) + data(1, b"x") + settings((4, 2)) + data(1, b"x")
-    wire.each([pair] * 50)
+    wire.feed_separately([pair] * 50)
     assert wire.ended is None
     wire.frames.clear()
     wire.feed(pair * 1300)
-    assert_calm_down(wire)
+    assert_closed_as_flood(wire)
     assert len(wire.of_kind(SETTINGS)) < 100
 
 
 @pytest.mark.parametrize("has_response", [True, False])
 def test_a_client_may_cancel_all_its_established_streams(has_response: bool) -> None:
-    wire = Wire(body_limit=STREAMED, answers=False)
+    wire = Wire(body_limit=STREAMED, auto_respond=False)
     streams = range(1, 2 * (HTTP2_IDLE_FRAMES_BUDGET + 100), 2)
     wire.feed(*(headers(stream_id, end=False) for stream_id in streams))
     if has_response:
@@ -806,19 +808,19 @@ def test_a_client_may_cancel_all_its_established_streams(has_response: bool) -> 
     assert (wire.ended, wire.server.open_streams) == (None, 1)
 
 
-def test_continuation_flood() -> None:
+def test_a_continuation_flood_closes_the_connection() -> None:
     wire = Wire()
     wire.feed(frame(HEADERS, 0, 1, block(*PSEUDO)))
     wire.feed(*[frame(CONTINUATION, 0, 1, b"")] * HTTP2_CONTINUATION_FRAMES)
     assert wire.ended is None
     wire.feed(frame(CONTINUATION, 0, 1, b""))
-    assert_calm_down(wire)
+    assert_closed_as_flood(wire)
 
 
 def test_an_oversized_header_block_is_refused_before_decoding() -> None:
     wire = Wire()
     wire.feed(frame(HEADERS, 0, 1, bytes(16_384)), *[frame(CONTINUATION, 0, 1, bytes(16_384))] * 64)
-    assert_calm_down(wire)
+    assert_closed_as_flood(wire)
 
 
 def test_a_short_block_that_expands_beyond_the_limit_is_refused() -> None:
@@ -827,24 +829,24 @@ def test_a_short_block_that_expands_beyond_the_limit_is_refused() -> None:
     bomb = block(*PSEUDO) + big + b"\xbe" * 300
     wire = Wire()
     wire.feed(frame(HEADERS, END_HEADERS | END_STREAM, 1, bomb))
-    assert_calm_down(wire)
+    assert_closed_as_flood(wire)
     wire = Wire()
     big_name = b"\x40\x7f\xa1\x1e" + b"y" * 4000 + b"\x01x"
     wire.feed(frame(HEADERS, END_HEADERS | END_STREAM, 1, block(*PSEUDO) + big_name + b"\x0f\x2f\x00" * 300))
-    assert_calm_down(wire)
+    assert_closed_as_flood(wire)
 
 
 def test_the_total_size_of_incomplete_bodies_is_limited() -> None:
     wire = Wire(options=Http2Options(gathered_bytes=100))
     wire.feed(OPEN, data(1, bytes(60)), headers(3, end=False), data(3, bytes(40)), headers(5, end=False))
     wire.feed(data(5, b"x"))
-    assert [(each.stream_id, each.code) for each in wire.of_kind(RST_STREAM)] == [(5, ErrorCode.ENHANCE_YOUR_CALM)]
+    assert [(sent.stream_id, sent.code) for sent in wire.of_kind(RST_STREAM)] == [(5, ErrorCode.ENHANCE_YOUR_CALM)]
     wire.feed(data(1, end=True), reset(3), headers(7, end=False), data(7, bytes(90)), data(7, b"y", end=True))
     assert [len(event.body) for event in wire.events_of(RequestReceived)] == [60, 91]
 
 
 def test_queued_bytes_are_counted_exactly() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     wire.feed(settings((4, 10)), headers(1), headers(3), headers(5))
     for stream_id in (1, 3, 5):
         wire.server.start_response(stream_id, HEAD)
@@ -859,7 +861,7 @@ def test_queued_bytes_are_counted_exactly() -> None:
 
 
 def test_remembered_resets_are_bounded() -> None:
-    wire = Wire(answers=False)
+    wire = Wire(auto_respond=False)
     for number in range(HTTP2_REMEMBERED_RESETS + 10):
         wire.feed(headers(1 + 2 * number))
         wire.server.reset_stream(1 + 2 * number, ErrorCode.CANCEL)

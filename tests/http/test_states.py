@@ -29,40 +29,40 @@ def test_the_hot_path_comparison_agrees_with_the_table(state: int) -> None:
 
 def table(state: int) -> StreamTable:
     """Return a table with stream 5 in the given state. Stream 3 was skipped, and 7 is the highest."""
-    made = StreamTable()
+    streams = StreamTable()
     for stream_id in (1, 5, 7):
-        made.use_number(stream_id)
+        streams.use_number(stream_id)
     if state in (states.OPEN, states.HALF_CLOSED_LOCAL, states.HALF_CLOSED_REMOTE):
-        made.live[5] = Stream(5, state, None, 0, -1, 0, 0)
+        streams.live[5] = Stream(5, state, None, 0, -1, 0, 0)
     elif state in (states.RESET_BY_PEER, states.RESET_BY_US):
-        made.note_reset(5, state)
-    return made
+        streams.note_reset(5, state)
+    return streams
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("state", ALL)
 def test_the_rule_for_each_state_is_applied(state: int, kind: int) -> None:
     stream_id = 9 if state == states.IDLE else 5
-    made = table(state)
-    assert made.state_of(stream_id) == state
+    streams = table(state)
+    assert streams.state_of(stream_id) == state
     scope, code = states.RECEIVED[state][kind]
     if scope == "connection":
         with pytest.raises(Http2ConnectionError) as caught:
-            made.check_frame(kind, stream_id)
+            streams.check_frame(kind, stream_id)
         assert caught.value.code == code
         assert states.NAMES[state] in str(caught.value)
     elif scope == "stream":
-        with pytest.raises(Http2StreamError) as fault:
-            made.check_frame(kind, stream_id)
-        assert (fault.value.stream_id, fault.value.code) == (stream_id, code)
+        with pytest.raises(Http2StreamError) as stream_error:
+            streams.check_frame(kind, stream_id)
+        assert (stream_error.value.stream_id, stream_error.value.code) == (stream_id, code)
     else:
-        assert made.check_frame(kind, stream_id) == (scope == "accept")
+        assert streams.check_frame(kind, stream_id) == (scope == "accept")
 
 
 def test_skipped_stream_ids_are_distinguished_from_closed_ones() -> None:
-    made = table(states.CLOSED)
+    streams = table(states.CLOSED)
     with pytest.raises(Http2ConnectionError, match="opened after"):
-        made.check_frame(HEADERS, 3)
+        streams.check_frame(HEADERS, 3)
     with pytest.raises(Http2ConnectionError, match="closed"):
-        made.check_frame(HEADERS, 5)
-    assert made.state_of(2) == states.IDLE
+        streams.check_frame(HEADERS, 5)
+    assert streams.state_of(2) == states.IDLE

@@ -49,7 +49,7 @@ def test_unusual_but_valid_authorities_are_accepted() -> None:
     assert request_head((METHOD, SCHEME, PATH))[0].authority == b""
 
 
-def test_content_length() -> None:
+def test_content_length_is_parsed_and_bounded() -> None:
     assert request_head(PSEUDO)[1] == UNKNOWN_LENGTH
     assert request_head((*PSEUDO, (b"content-length", b"0017")))[1] == 17
     assert response_head(((b":status", b"200"), (b"content-length", b"5")))[2] == 5

@@ -46,15 +46,15 @@ class Frame:
     @property
     def code(self) -> int:
         """The error code of RST_STREAM or GOAWAY."""
-        at = 4 if self.kind == GOAWAY else 0
-        return int.from_bytes(self.payload[at : at + 4], "big")
+        offset = 4 if self.kind == GOAWAY else 0
+        return int.from_bytes(self.payload[offset : offset + 4], "big")
 
 
 def frame(kind: int, flags: int, stream_id: int, payload: bytes = b"") -> bytes:
     return len(payload).to_bytes(3, "big") + bytes((kind, flags)) + stream_id.to_bytes(4, "big") + payload
 
 
-def cut(data: bytes) -> list[Frame]:
+def parse_frames(data: bytes) -> list[Frame]:
     """Split output into frames. It must end at a frame boundary."""
     frames = []
     while data:
@@ -122,14 +122,14 @@ class Wire:
         engine: str = "native",
         body_limit: int = 1 << 20,
         options: Http2Options | None = None,
-        answers: bool = True,
+        auto_respond: bool = True,
         handshake: bool = True,
     ) -> None:
         self.server = ENGINES[engine].server(lambda head: body_limit, options or Http2Options())
-        self.answers = answers
+        self.auto_respond = auto_respond
         self.events: list[Event] = []
         self.frames: list[Frame] = []
-        self.answer_body = b"\0\0\0\0\x02hi"
+        self.response_body = b"\0\0\0\0\x02hi"
         self.now = 0.0
         self.server.start(self.now)
         if handshake:
@@ -142,10 +142,10 @@ class Wire:
         self._handle(events)
         return events
 
-    def each(self, frames: Iterable[bytes]) -> None:
+    def feed_separately(self, frames: Iterable[bytes]) -> None:
         """Pass each frame to the server in a separate read."""
-        for piece in frames:
-            self.feed(piece)
+        for encoded in frames:
+            self.feed(encoded)
 
     def tick(self, now: float) -> list[Event]:
         self.now = now
@@ -154,8 +154,8 @@ class Wire:
         return events
 
     def collect(self) -> list[Frame]:
-        """Add the server's new output to `frames`."""
-        self.frames.extend(cut(self.server.take_output()))
+        """Return all frames that the server has sent since the last call."""
+        self.frames.extend(parse_frames(self.server.take_output()))
         frames, self.frames = self.frames, []
         return frames
 
@@ -164,12 +164,12 @@ class Wire:
         for event in events:
             if isinstance(event, DataReceived):
                 self.server.acknowledge(event.stream_id, event.flow_bytes)
-            elif self.answers and isinstance(event, (RequestReceived, StreamEnded, BodyTooLarge)):
-                self.server.respond(event.stream_id, HEAD, self.answer_body, TRAILERS)
-        self.frames.extend(cut(self.server.take_output()))
+            elif self.auto_respond and isinstance(event, (RequestReceived, StreamEnded, BodyTooLarge)):
+                self.server.respond(event.stream_id, HEAD, self.response_body, TRAILERS)
+        self.frames.extend(parse_frames(self.server.take_output()))
 
     def of_kind(self, kind: int) -> list[Frame]:
-        return [each for each in self.frames if each.kind == kind]
+        return [sent for sent in self.frames if sent.kind == kind]
 
     def events_of(self, kind: type) -> list[Any]:
         return [event for event in self.events if isinstance(event, kind)]
@@ -183,11 +183,11 @@ class Wire:
 def decode_blocks(frames: Iterable[Frame]) -> list[list[tuple[bytes, bytes]]]:
     """Return the header lists of HEADERS and CONTINUATION frames, decoded in order."""
     decoder = hpack.Decoder()
-    lists, pieces = [], b""
-    for each in frames:
-        if each.kind in (HEADERS, CONTINUATION):
-            pieces += each.payload
-            if each.flags & END_HEADERS:
-                lists.append([tuple(pair) for pair in decoder.decode(pieces, raw=True)])
-                pieces = b""
+    lists, fragments = [], b""
+    for sent in frames:
+        if sent.kind in (HEADERS, CONTINUATION):
+            fragments += sent.payload
+            if sent.flags & END_HEADERS:
+                lists.append([tuple(pair) for pair in decoder.decode(fragments, raw=True)])
+                fragments = b""
     return lists

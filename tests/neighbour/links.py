@@ -81,7 +81,7 @@ class Http2Link:
                 raise ConnectionError("the server has not responded")
             self._input += data
             while len(self._input) >= (size := 9 + int.from_bytes(self._input[:3], "big")):
-                self._on_frame(*wire.cut(self._input[:size]))
+                self._on_frame(*wire.parse_frames(self._input[:size]))
                 self._input = self._input[size:]
 
     def _on_frame(self, frame: wire.Frame) -> None:
