@@ -45,7 +45,7 @@ def check(data: bytes) -> None:
 
 def _check_server(variant: int, reads: list[bytes]) -> None:
     client = wire.Wire(body_limit=_BODY_LIMITS[variant & 3], options=_OPTIONS, auto_respond=bool(variant & _RESPONDS))
-    client.each(reads)
+    client.feed_separately(reads)
     client.tick(30.0)
     client.feed(b"")
     assert client.server.is_finished

@@ -119,7 +119,7 @@ ACTIONS = st.one_of(
 # Without extra responses, most generated runs would be short and few calls would get one.
 RESPONSES = st.tuples(st.just("respond"), STREAMS, SIZES, st.booleans())
 ACTION_SEQUENCES = st.builds(
-    lambda opens, rest, auto_respond: opens + rest + auto_respond,
+    lambda opens, rest, responses: opens + rest + responses,
     st.lists(OPEN, min_size=1, max_size=3),
     st.lists(ACTIONS, min_size=4, max_size=16),
     st.lists(RESPONSES, max_size=3),
