@@ -24,9 +24,6 @@ class AuthorisedClient(Client):
         self.token = ask(self, "Authenticate", name=name, password=password).token
         return self.token
 
-    def call(self, method: str, request: Any, timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS) -> Any:
-        return self._unary[method](request, timeout=timeout_seconds, metadata=(("token", self.token),))
-
 
 def ask(client: Client, method: str, **fields: Any) -> Any:
     """Call a method of the Auth service and return its response."""

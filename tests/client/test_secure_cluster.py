@@ -8,25 +8,26 @@ import pytest
 
 import dualmode
 from tests.client.programs import Open, everywhere
-from tests.interop.secure_cluster import SecureCluster, secure_cluster
+from tests.interop.clusters.cluster import Cluster
+from tests.interop.secure_cluster import secure_cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("client-secure-cluster")]
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureCluster]:
-    with secure_cluster(tmp_path_factory.mktemp("secure"), lambda _: ()) as cluster:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with secure_cluster(tmp_path_factory.mktemp("secure")) as cluster:
         cluster.add_user("app", b"app/")
         yield cluster
 
 
 @everywhere
 @pytest.mark.parametrize("node", ["follower", "proxy"])
-def test_the_recipes_work_within_the_permissions_of_a_namespace(run, cluster: SecureCluster, node: str) -> None:
-    cert_file, key_file = cluster.issue("")
-    options = {"ca_file": cluster.tls.ca, "cert_file": cert_file, "key_file": key_file, "timeout": 60}
+def test_the_recipes_work_within_the_permissions_of_a_namespace(run, cluster: Cluster, node: str) -> None:
+    tls = cluster.tls
+    options = {"ca_file": tls.authority, "cert_file": tls.nameless, "key_file": tls.nameless_key, "timeout": 60}
     options |= {"user": "app", "password": "app-password"}
-    url = f"https://127.0.0.1:{cluster.nodes[node].port}"
+    url = cluster.server(node).url
 
     async def copy(stm: dualmode.AsyncSTM) -> None:
         stm.put("keys/b", (await stm.get("keys/a")).value)

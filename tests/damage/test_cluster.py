@@ -8,7 +8,7 @@ from random import Random
 import grpc
 import pytest
 
-from tests.interop.clusters.cluster import eventually
+from tests.interop.clusters.cluster import ROOT_PASSWORD, eventually
 from tests.interop.processes import ServerFailedError
 from tests.interop.secure_cluster import secure_cluster
 
@@ -17,9 +17,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.interop]
 
 def test_a_follower_with_a_flipped_bit_exits_and_the_cluster_continues(tmp_path: Path) -> None:
     value = Random(1).randbytes(20_000)
-    with secure_cluster(tmp_path, lambda name: []) as cluster:
-        follower = cluster.nodes["follower"]
-        on_follower = cluster.connect(follower).log_in("root", "r")
+    with secure_cluster(tmp_path) as cluster:
+        follower = cluster.server("follower")
+        on_follower = cluster.connect(follower).log_in("root", ROOT_PASSWORD)
         revision = on_follower("etcdserverpb.KV/Put", key=b"large", value=value).header.revision
         on_follower("etcdserverpb.KV/Put", key=b"large")  # past revisions are read from disk
         on_follower("etcdserverpb.Maintenance/Defragment")
@@ -32,10 +32,10 @@ def test_a_follower_with_a_flipped_bit_exits_and_the_cluster_continues(tmp_path:
             on_follower("etcdserverpb.KV/Range", key=b"large", revision=revision)
         eventually(lambda: not follower.process.is_alive, "the follower exits")
         assert follower.process.stop() == 1
-        assert cluster.log_of(follower)[-1]["msg"].startswith(f"data corruption in {blob.parent}")
+        assert follower.process.log_entries()[-1]["msg"].startswith(f"data corruption in {blob.parent}")
         with pytest.raises(ServerFailedError, match="data corruption in"):
             follower.process.start()
 
-        on_leader = cluster.connect(cluster.nodes["leader"]).log_in("root", "r")
+        on_leader = cluster.connect(cluster.server("leader")).log_in("root", ROOT_PASSWORD)
         on_leader("etcdserverpb.KV/Put", key=b"after")
         assert on_leader("etcdserverpb.KV/Range", key=b"large", revision=revision).kvs[0].value == value

@@ -16,8 +16,8 @@ from tests.differential.json_transport import JsonTransport
 from tests.differential.reset import reset_servers
 from tests.differential.run import Report, Run
 from tests.differential.transport import GrpcTransport
+from tests.interop.server_under_test import start_server_under_test
 from tests.interop.servers import start_etcd
-from tests.interop.tested import start_tested
 
 #: Cheap password hashes, because a run authenticates often, and no fsync, because durability is not compared.
 FLAGS = ("--bcrypt-cost=4", "--unsafe-no-fsync")
@@ -53,7 +53,10 @@ def main(
             if a_url is None or b_url is None:
                 # Each run gets new servers, because its history names revisions and must replay on new ones.
                 directory = Path(stack.enter_context(TemporaryDirectory()))
-                urls = [stack.enter_context(start(directory, flags=FLAGS)).url for start in (start_etcd, start_tested)]
+                urls = [
+                    stack.enter_context(start(directory, flags=FLAGS)).url
+                    for start in (start_etcd, start_server_under_test)
+                ]
             else:
                 urls = [a_url, b_url]
             if not compare(urls[0], urls[1], number, operations, as_json, replay, history):

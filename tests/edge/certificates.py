@@ -43,10 +43,10 @@ def write_pair(leaf: trustme.LeafCert, cert: str, key: str) -> None:
     leaf.private_key_pem.write_to_path(key)
 
 
-def revocation_list(certificates: Certificates, *revoked: str) -> x509.CertificateRevocationList:
+def revocation_list(authority: trustme.CA, *revoked: str) -> x509.CertificateRevocationList:
     """Return a revocation list, signed by the CA, for the certificates in these files."""
-    key = serialization.load_pem_private_key(certificates.authority.private_key_pem.bytes(), None)
-    issuer = x509.load_pem_x509_certificate(certificates.authority.cert_pem.bytes()).subject
+    key = serialization.load_pem_private_key(authority.private_key_pem.bytes(), None)
+    issuer = x509.load_pem_x509_certificate(authority.cert_pem.bytes()).subject
     day = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)
     builder = x509.CertificateRevocationListBuilder().issuer_name(issuer).last_update(day)
     builder = builder.next_update(day + datetime.timedelta(days=1))

@@ -1,6 +1,6 @@
 """Servers for the interoperability tests, started on first use and shared by the tests of one worker.
 
-`INTEROP_TARGET` selects the server under test; see `tested.py`.
+`INTEROP_TARGET` selects the server under test; see `server_under_test.py`.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import dualmode
 from tests.interop.ctl import InProcess, ServerGroup, Side, server_group_of
 from tests.interop.failure_logs import pytest_runtest_makereport  # noqa: F401
 from tests.interop.grpc_client import connect
+from tests.interop.server_under_test import start_server_under_test
 from tests.interop.servers import (
     DEBIAN_ETCDCTL,
     ETCDCTL,
@@ -28,7 +29,6 @@ from tests.interop.servers import (
     start_proxy,
 )
 from tests.interop.shell import Shell
-from tests.interop.tested import start_tested
 
 #: All compared members have the same name, because etcdctl prints it.
 NAME = "one"
@@ -63,7 +63,7 @@ class ServerPool:
         self._directory = directory
         self._stack = stack
         self.etcd = _once(self._start_etcd)
-        self.tested = _once(self._start_tested)
+        self.tested = _once(self._start_server_under_test)
         self.proxy = _once(self._start_proxy)
         self.certificates = _once(self._make_certificates)
 
@@ -75,9 +75,11 @@ class ServerPool:
         directory = self._directory(f"etcd{purpose}{tls}")
         return self._stack.enter_context(start_etcd(directory, self.certificates() if tls else None, name=NAME))
 
-    def _start_tested(self, tls: bool = False) -> Server:
+    def _start_server_under_test(self, tls: bool = False) -> Server:
         directory = self._directory(f"tested{tls}")
-        return self._stack.enter_context(start_tested(directory, self.certificates() if tls else None, name=NAME))
+        return self._stack.enter_context(
+            start_server_under_test(directory, self.certificates() if tls else None, name=NAME)
+        )
 
     def _start_proxy(self) -> Server:
         behind = self.etcd(purpose="behind-proxy")

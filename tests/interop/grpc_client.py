@@ -9,14 +9,17 @@ import contextlib
 import os
 import queue
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import Any, Final
 
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")  # tests start child processes while channels are open
 os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
 import grpc
+from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api import etcdserverpb
+from dualmode.api.descriptors import POOL
 from tests.interop.servers import Certificates, Server
 
 _CONCURRENT_PUTS: Final = 100
@@ -44,15 +47,24 @@ UNARY: Final[dict[str, tuple[str, str, str]]] = {
     "RoleDelete": ("Auth", "AuthRoleDeleteRequest", "AuthRoleDeleteResponse"),
 }
 
+#: The full name of each method of etcd's main services, such as `etcdserverpb.KV/Put` for `Put`.
+_FULL_NAMES: Final = {
+    method.name: f"etcdserverpb.{service}/{method.name}"
+    for service in ("KV", "Lease", "Cluster", "Maintenance", "Auth")
+    for method in POOL.FindServiceByName(f"etcdserverpb.{service}").methods
+}
+
 DEFAULT_TIMEOUT_SECONDS: Final = 10.0
 CHANNEL_OPTIONS: Final = (("grpc.max_receive_message_length", -1), ("grpc.max_send_message_length", -1))
 
 
 def path_of(method: str) -> str:
+    """Return the HTTP path of a method in `UNARY`."""
     return f"/etcdserverpb.{UNARY[method][0]}/{method}"
 
 
 def request_class(method: str) -> Any:
+    """Return the request message class of a method in `UNARY`."""
     return getattr(etcdserverpb, UNARY[method][1])
 
 
@@ -77,34 +89,73 @@ def stream_call(channel: grpc.Channel, path: str, request: str, response: str) -
 
 
 class Client:
-    """One connection. `client.Put(key=b"a", value=b"1")` returns the response or raises `grpc.RpcError`."""
+    """One connection. `client.Put(key=b"a", value=b"1")` returns the response or raises `grpc.RpcError`.
 
-    def __init__(self, target: str, tls: Certificates | None = None) -> None:
+    Calling the client reaches a method of any service by its full name, such as `v3electionpb.Election/Campaign`.
+    """
+
+    def __init__(
+        self, target: str, tls: Certificates | None = None, timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS
+    ) -> None:
         self.channel = open_channel(target, tls)
-        self._unary = {
-            method: self.channel.unary_unary(
-                path_of(method),
-                request_serializer=getattr(etcdserverpb, request).SerializeToString,
-                response_deserializer=getattr(etcdserverpb, response).FromString,
-            )
-            for method, (_, request, response) in UNARY.items()
-        }
+        #: The authentication token that is sent with each call, if it is not empty.
+        self.token = ""
+        self._timeout_seconds = timeout_seconds
+        self._stubs: dict[str, tuple[Any, Any]] = {}
         self.keep_alive = stream_call(
             self.channel, "/etcdserverpb.Lease/LeaseKeepAlive", "LeaseKeepAliveRequest", "LeaseKeepAliveResponse"
         )
         self.watch = stream_call(self.channel, "/etcdserverpb.Watch/Watch", "WatchRequest", "WatchResponse")
 
-    def call(self, method: str, request: Any, timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS) -> Any:
-        return self._unary[method](request, timeout=timeout_seconds)
+    def log_in(self, name: str, password: str) -> Client:
+        """Authenticate, make later calls as this user, and return the client."""
+        self.token = self.Authenticate(name=name, password=password).token
+        return self
 
-    def begin(self, method: str, request: Any, timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS) -> Any:
-        """Start a call and return its future."""
-        return self._unary[method].future(request, timeout=timeout_seconds)
+    def call(self, method: str, request: Any, timeout_seconds: float | None = None) -> Any:
+        """Make a unary call with a request message."""
+        return self._stub(method)[1](request, **self._call_options(timeout_seconds))
+
+    def begin(self, method: str, request: Any, timeout_seconds: float | None = None) -> Any:
+        """Start a unary call and return its future."""
+        return self._stub(method)[1].future(request, **self._call_options(timeout_seconds))
+
+    def stream(
+        self, method: str, *requests: dict[str, Any], keep_open: bool = True, timeout_seconds: float | None = None
+    ) -> Any:
+        """Open a stream, send requests with these fields, and return the iterator of responses."""
+        request_type, stub = self._stub(method)
+        feed = RequestFeed()
+        for fields in requests:
+            feed.send(request_type(**fields))
+        if not keep_open:
+            feed.close()
+        responses = stub(feed, **self._call_options(timeout_seconds))
+        responses.add_callback(feed.close)
+        return responses
+
+    def __call__(self, method: str, /, **fields: Any) -> Any:
+        """Make a unary call with a request that has these fields."""
+        return self.call(method, self._stub(method)[0](**fields))
 
     def __getattr__(self, method: str) -> Any:
-        if method not in UNARY:
+        if method not in _FULL_NAMES:
             raise AttributeError(method)
-        return lambda **fields: self.call(method, request_class(method)(**fields))
+        return partial(self, method)
+
+    def _stub(self, method: str) -> tuple[Any, Any]:
+        """Return the request class and grpcio's multi-callable for a method's short or full name."""
+        if method not in self._stubs:
+            name = _FULL_NAMES.get(method, method)
+            descriptor = POOL.FindMethodByName(name.replace("/", "."))
+            request, response = GetMessageClass(descriptor.input_type), GetMessageClass(descriptor.output_type)
+            make = self.channel.stream_stream if descriptor.server_streaming else self.channel.unary_unary
+            self._stubs[method] = request, make(f"/{name}", request.SerializeToString, response.FromString)
+        return self._stubs[method]
+
+    def _call_options(self, timeout_seconds: float | None) -> dict[str, Any]:
+        timeout = self._timeout_seconds if timeout_seconds is None else timeout_seconds
+        return {"timeout": timeout, "metadata": [("token", self.token)] if self.token else None}
 
     def close(self) -> None:
         self.channel.close()
@@ -117,6 +168,7 @@ class Client:
 
 
 def connect(server: Server) -> Client:
+    """Open a connection to `server`, with its client certificate if it uses TLS."""
     return Client(server.target, server.tls)
 
 
@@ -154,23 +206,23 @@ def reset_servers(*clients: Client) -> int:
 def align_revisions(*clients: Client) -> int:
     """Put and delete a key on the servers that lag until all have the same revision, and return it."""
     revisions = [client.Range(key=b"level").header.revision for client in clients]
-    goal = max(revisions)
-    if any(revision != goal for revision in revisions):
-        goal += 2  # every server needs at least one put and one delete to reach it
+    target = max(revisions)
+    if any(revision != target for revision in revisions):
+        target += 2  # every server needs at least one put and one delete to reach it
     for client, revision in zip(clients, revisions, strict=True):
-        if revision == goal:
+        if revision == target:
             continue
-        _put_often(client, goal - revision - 1)
+        _put_often(client, target - revision - 1)
         client.DeleteRange(key=b"level")
-    return goal
+    return target
 
 
 def _put_often(client: Client, times: int) -> None:
     """Put one key `times` times, in concurrent batches, because a load test can leave a very large gap."""
     request = etcdserverpb.PutRequest(key=b"level")
     for done in range(0, times, _CONCURRENT_PUTS):
-        for answer in [client.begin("Put", request) for _ in range(min(_CONCURRENT_PUTS, times - done))]:
-            answer.result()
+        for future in [client.begin("Put", request) for _ in range(min(_CONCURRENT_PUTS, times - done))]:
+            future.result()
 
 
 class RequestFeed:
@@ -196,4 +248,5 @@ class RequestFeed:
 
 
 def once(request: Any) -> Iterable[Any]:
+    """Return the request iterator of a stream that sends one request."""
     return iter((request,))

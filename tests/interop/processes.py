@@ -6,8 +6,8 @@ The command lines are in `servers.py`.
 from __future__ import annotations
 
 import atexit
-import contextlib
 import http.client
+import json
 import os
 import random
 import signal
@@ -17,9 +17,9 @@ import subprocess
 import sys
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 READY_TIMEOUT_SECONDS = 30.0
 STOP_TIMEOUT_SECONDS = 15.0
@@ -69,9 +69,9 @@ def free_port() -> int:
     too, because both sockets have SO_REUSEADDR and only one listens. Later calls bind without that option and are
     refused.
     """
-    draw = random.SystemRandom()
+    rng = random.SystemRandom()
     while True:
-        port = draw.choice(PORTS)
+        port = rng.choice(PORTS)
         holder = socket.socket()
         try:
             holder.bind(("127.0.0.1", port))
@@ -125,6 +125,7 @@ class ServerProcess:
         self.log_path = directory / f"{name}.log"
         self._is_ready = is_ready
         self._child: Child | None = None
+        self._log_offset = 0
 
     @property
     def pid(self) -> int:
@@ -139,12 +140,15 @@ class ServerProcess:
     def launch(self) -> None:
         """Start the server without waiting for it."""
         assert self._child is None, f"{self.name} is already running"
+        self._log_offset = self.log_path.stat().st_size if self.log_path.exists() else 0
         self._child = self.start_child(self.command, self.log_path)
         atexit.register(self.kill)
         RUNNING.add(self)
 
-    def wait_ready(self) -> None:
-        deadline = time.monotonic() + READY_TIMEOUT_SECONDS
+    def wait_ready(self, timeout_seconds: float | None = None) -> None:
+        """Wait until the server is ready. Raises `ServerFailedError` if it exits or takes too long."""
+        timeout_seconds = timeout_seconds or READY_TIMEOUT_SECONDS
+        deadline = time.monotonic() + timeout_seconds
         while not self._is_ready():
             assert self._child is not None
             code = self._child.poll()
@@ -153,9 +157,7 @@ class ServerProcess:
                 raise ServerFailedError(f"{self.name} exited with status {code} before it was ready\n{self.describe()}")
             if time.monotonic() > deadline:
                 self.kill()
-                raise ServerFailedError(
-                    f"{self.name} was not ready within {READY_TIMEOUT_SECONDS} s\n{self.describe()}"
-                )
+                raise ServerFailedError(f"{self.name} was not ready within {timeout_seconds} s\n{self.describe()}")
             time.sleep(0.02)
 
     @property
@@ -163,22 +165,29 @@ class ServerProcess:
         """Whether the process was started and has not exited."""
         return self._child is not None and self._child.poll() is None
 
+    def wait_for_exit(self, timeout_seconds: float = READY_TIMEOUT_SECONDS) -> int:
+        """Wait until the process exits without being stopped, and return its exit code."""
+        assert self._child is not None, f"{self.name} was not started"
+        code = self._child.wait(timeout_seconds)
+        self._forget()
+        return code
+
     def stop(self) -> int | None:
         """Send SIGTERM, and SIGKILL if the process does not exit in time.
 
         Return the exit code, negative for a signal.
         """
-        return self._end(signal.SIGTERM)
+        return self._terminate(signal.SIGTERM)
 
     def kill(self) -> int | None:
         """Send SIGKILL to simulate a crash, and return the exit code."""
-        return self._end(signal.SIGKILL)
+        return self._terminate(signal.SIGKILL)
 
-    def _end(self, how: signal.Signals) -> int | None:
+    def _terminate(self, signal_number: signal.Signals) -> int | None:
         if self._child is None:
             return None
         child = self._child
-        child.send_signal(how)
+        child.send_signal(signal_number)
         try:
             code = child.wait(STOP_TIMEOUT_SECONDS)
         except subprocess.TimeoutExpired:
@@ -193,9 +202,21 @@ class ServerProcess:
         RUNNING.discard(self)
 
     def describe(self) -> str:
+        """Return the command line and the end of the log, for a failure message."""
         return f"command: {' '.join(self.command)}\nlog: ...{self.log_tail()}"
 
+    def log_since_launch(self) -> str:
+        """Return what the process has logged since it was last started."""
+        with self.log_path.open("rb") as log:
+            log.seek(self._log_offset)
+            return log.read().decode(errors="replace")
+
+    def log_entries(self) -> list[dict[str, Any]]:
+        """Return the complete JSON lines of the log, parsed."""
+        return [json.loads(line) for line in self.log_path.read_text().split("\n")[:-1] if line.startswith("{")]
+
     def log_tail(self) -> str:
+        """Return the end of the log."""
         text = self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
         return text[-LOG_TAIL_CHARACTERS:]
 
@@ -215,17 +236,5 @@ def environment() -> dict[str, str]:
     PYTHONDONTWRITEBYTECODE, which containers often set, so that modules are not compiled again at each of hundreds of
     starts.
     """
-    ours = ("ETCD_", "ETCDCTL_", "DUALMODE_", "PYTHONDONTWRITEBYTECODE")
-    return {name: value for name, value in os.environ.items() if not name.startswith(ours)}
-
-
-@contextlib.contextmanager
-def all_stopped(*servers: ServerProcess) -> Iterator[None]:
-    """Start `servers` concurrently, wait until all are ready, and stop them in reverse order on exit."""
-    with contextlib.ExitStack() as stack:
-        for server in servers:
-            stack.callback(server.stop)
-            server.launch()
-        for server in servers:
-            server.wait_ready()
-        yield
+    omitted = ("ETCD_", "ETCDCTL_", "DUALMODE_", "PYTHONDONTWRITEBYTECODE")
+    return {name: value for name, value in os.environ.items() if not name.startswith(omitted)}

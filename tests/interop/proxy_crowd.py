@@ -233,7 +233,7 @@ def _frozen(cluster: Cluster, name: str) -> None:
 
 
 def _cut_off(cluster: Cluster, name: str) -> None:
-    _without(cluster, name, cluster.cut_off)
+    _without(cluster, name, cluster.partitioned)
 
 
 def _without(cluster: Cluster, name: str, how: Callable[[str], Any]) -> None:

@@ -116,7 +116,7 @@ def faults(cluster: Cluster, program: str, number: int) -> None:
     cluster.kill(names[0])
     cluster.wait_for_leader()
     cluster.restart(names[0])
-    for how in (cluster.paused, cluster.cut_off):
+    for how in (cluster.paused, cluster.partitioned):
         leader = cluster.wait_for_leader()
         with how(leader):
             eventually(lambda leader=leader: cluster.leader(set(names) - {leader}) not in (None, leader), "a leader")

@@ -17,8 +17,8 @@ from typing import Final
 from dualmode.api import authpb
 from tests.differential.reset import call_method
 from tests.interop.grpc_client import connect
+from tests.interop.server_under_test import start_server_under_test
 from tests.interop.servers import Server, make_certificates
-from tests.interop.tested import start_tested
 
 _SCRIPTS: Final = Path(__file__).parent / "client_scripts"
 INSTALL_TIMEOUT_SECONDS: Final = 240
@@ -95,10 +95,10 @@ def add_user(server: Server) -> tuple[str, str]:
 def try_all(client: PythonClient, python: Path, directory: Path) -> list[subprocess.CompletedProcess[str]]:
     """Run the client's script without and with authentication, each time on a new member."""
     directory.mkdir(exist_ok=True)
-    with start_tested(directory, name="open") as server:
+    with start_server_under_test(directory, name="open") as server:
         done = run_script(client, python, server)
     tls = make_certificates(directory / "certificates") if client.logs_in_over_tls else None
-    with start_tested(directory, tls, flags=("--bcrypt-cost=4",), name="closed") as server:
+    with start_server_under_test(directory, tls, flags=("--bcrypt-cost=4",), name="closed") as server:
         files = () if tls is None else (str(tls.authority), str(tls.client_certificate), str(tls.client_key))
         return [done, run_script(client, python, server, *add_user(server), *files)]
 

@@ -24,8 +24,8 @@ from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
 from tests.interop.ctl import server_group_of
 from tests.interop.grpc_client import RequestFeed, open_channel
+from tests.interop.server_under_test import IS_DUALMODE, IS_PROXY, start_server_under_test
 from tests.interop.servers import ETCDCTL, Certificates, Server, make_certificates, start_etcd
-from tests.interop.tested import IS_DUALMODE, IS_PROXY, start_tested
 
 pytestmark = pytest.mark.interop
 
@@ -121,7 +121,7 @@ class Sides:
 def sides(tmp_path: Path) -> Iterator[Sides]:
     """Two servers without users."""
     with ExitStack() as stack:
-        servers = (start_etcd(tmp_path, flags=CHEAP), start_tested(tmp_path, flags=CHEAP))
+        servers = (start_etcd(tmp_path, flags=CHEAP), start_server_under_test(tmp_path, flags=CHEAP))
         pair = Sides(*(Side(stack.enter_context(server)) for server in servers))
         yield pair
         for side in pair.both():
@@ -456,7 +456,7 @@ def test_etcd_and_dualmode_accept_each_others_jwt_tokens(tmp_path: Path) -> None
     )
     flags = (*CHEAP, f"--auth-token=jwt,pub-key={public},priv-key={pem},sign-method=PS256,ttl=10m")
     with ExitStack() as stack:
-        servers = (start_etcd(tmp_path, flags=flags), start_tested(tmp_path, flags=flags))
+        servers = (start_etcd(tmp_path, flags=flags), start_server_under_test(tmp_path, flags=flags))
         sides = Sides(*(Side(stack.enter_context(server)) for server in servers))
         settle(sides)
         sides.etcd.tokens, sides.ours.tokens = sides.ours.tokens, sides.etcd.tokens
@@ -487,7 +487,7 @@ def test_a_client_certificate_authenticates_a_user(tmp_path: Path) -> None:
     """
     tls = make_certificates(tmp_path / "tls")
     with ExitStack() as stack:
-        servers = (start_etcd(tmp_path, tls, CHEAP), start_tested(tmp_path, tls, CHEAP))
+        servers = (start_etcd(tmp_path, tls, CHEAP), start_server_under_test(tmp_path, tls, CHEAP))
         sides = Sides(*(Side(stack.enter_context(server), tls) for server in servers))
         for side in sides.both():
             side.ask("", "Put", key=b"k", value=b"v")

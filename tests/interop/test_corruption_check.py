@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.clusters.cluster import eventually
+from tests.interop.clusters.cluster import ROOT_PASSWORD, eventually
 from tests.interop.secure_cluster import secure_cluster
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
@@ -15,11 +15,11 @@ pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
 def test_a_follower_that_cannot_read_its_store_exits_and_is_reported(tmp_path: Path) -> None:
     with secure_cluster(tmp_path, lambda name: [] if name == "proxy" else ["--corrupt-check-time=1s"]) as cluster:
-        leader, follower = cluster.nodes["leader"], cluster.nodes["follower"]
-        at_follower, values = cluster.connect(follower).log_in("root", "r"), random.Random(0)
+        leader, follower = cluster.server("leader"), cluster.server("follower")
+        at_follower, values = cluster.connect(follower).log_in("root", ROOT_PASSWORD), random.Random(0)
         # Overwriting one key leaves old revisions that only the hash reads.
         for _ in range(100):
-            member_id = at_follower("etcdserverpb.KV/Put", key=b"k", value=values.randbytes(1000)).header.member_id
+            member_id = at_follower.Put(key=b"k", value=values.randbytes(1000)).header.member_id
         follower.process.stop()
         table = max((tmp_path / follower.process.name).rglob("*.sst"), key=lambda path: path.stat().st_size)
         data = bytearray(table.read_bytes())
@@ -28,9 +28,9 @@ def test_a_follower_that_cannot_read_its_store_exits_and_is_reported(tmp_path: P
         follower.process.launch()
 
         def is_reported() -> bool:
-            errors = [line for line in cluster.log_of(leader) if "could not verify a member" in line["msg"]]
+            errors = [line for line in leader.process.log_entries() if "could not verify a member" in line["msg"]]
             return {line["member_id"] for line in errors} == {f"{member_id:x}"}
 
         eventually(lambda: table.name in follower.process.log_path.read_text(), "the follower names the damaged file")
         eventually(is_reported, "the leader names the follower")
-        cluster.connect(leader).log_in("root", "r")("etcdserverpb.KV/Put", key=b"k", value=b"writes continue")
+        cluster.connect(leader).log_in("root", ROOT_PASSWORD)("etcdserverpb.KV/Put", key=b"k", value=b"writes continue")

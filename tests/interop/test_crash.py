@@ -9,8 +9,8 @@ import pytest
 
 from tests.interop.crash import Ledger, check_log, check_pair, crash_rounds
 from tests.interop.grpc_client import connect
+from tests.interop.server_under_test import start_server_under_test
 from tests.interop.servers import Server
-from tests.interop.tested import start_tested
 
 pytestmark = pytest.mark.interop
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.interop
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[Server]:
     """A dedicated server, because the tests kill it."""
-    with start_tested(tmp_path) as server:
+    with start_server_under_test(tmp_path) as server:
         yield server
 
 

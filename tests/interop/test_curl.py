@@ -10,8 +10,8 @@ import pytest
 from tests.interop.conftest import ServerPool
 from tests.interop.curl import PROGRAM, WAYS, curl, curl_lines
 from tests.interop.grpc_client import connect, reset_servers
+from tests.interop.server_under_test import IS_DUALMODE, TARGET
 from tests.interop.servers import Server
-from tests.interop.tested import IS_DUALMODE, TARGET
 
 pytestmark = [
     pytest.mark.interop,

@@ -6,7 +6,7 @@ import pytest
 
 from tests.interop.ctl import InProcess, Output, ServerGroup
 from tests.interop.scenarios import Scenario, load
-from tests.interop.tested import IS_MULTI_MEMBER
+from tests.interop.server_under_test import IS_MULTI_MEMBER
 
 pytestmark = pytest.mark.interop
 

@@ -22,8 +22,8 @@ from tests.interop.conftest import ServerPool, open_pair
 from tests.interop.ctl import ServerGroup, Side
 from tests.interop.grpc_client import connect
 from tests.interop.processes import environment
+from tests.interop.server_under_test import IS_MULTI_MEMBER
 from tests.interop.servers import DEBIAN_ETCDCTL, ETCDCTL
-from tests.interop.tested import IS_MULTI_MEMBER
 
 pytestmark = pytest.mark.interop
 

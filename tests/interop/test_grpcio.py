@@ -11,7 +11,7 @@ import pytest
 from dualmode.api import etcdserverpb, healthpb, reflectionpb, reflectionpb_v1alpha
 from tests.interop.conftest import ServerPool
 from tests.interop.grpc_client import Client, RequestFeed, connect, open_channel, reset_servers
-from tests.interop.tested import IS_DUALMODE
+from tests.interop.server_under_test import IS_DUALMODE
 
 pytestmark = pytest.mark.interop
 

@@ -59,10 +59,7 @@ def says(member: ClusterMember, text: str) -> None:
 
 def ends_saying(member: ClusterMember, text: str) -> str:
     """Wait for the member to exit, and return the log line that gives the cause and the remedy."""
-    child = member.running._child
-    assert child is not None
-    assert child.wait(30) == 1
-    member.running.kill()
+    assert member.running.wait_for_exit() == 1
     member.process = None
     last = member.directory.with_name(f"{member.name}.log").read_text().splitlines()[-1]
     assert text in last
@@ -238,7 +235,7 @@ def test_a_lost_member_can_be_replaced_with_the_logged_commands(cluster: Cluster
     commands = re.findall(r"etcdctl (member [^;]+);", told)
     assert len(commands) == 2
     for command in commands:
-        cluster._retried(*command.split(), via="m1")
+        cluster.change_membership(*command.split(), via="m1")
     cluster.launch(lost, initial)
     lost.running.wait_ready()
 

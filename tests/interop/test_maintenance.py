@@ -14,7 +14,7 @@ import pytest
 
 from dualmode.api import etcdserverpb as pb
 from tests.interop.clusters.cluster import eventually
-from tests.interop.conftest import ServerPool, start_tested
+from tests.interop.conftest import ServerPool, start_server_under_test
 from tests.interop.grpc_client import Client, connect, reset_servers
 from tests.interop.servers import ETCDCTL, Server, start_etcd
 
@@ -64,7 +64,7 @@ def small(tmp_path: Path) -> Iterator[tuple[Server, Server]]:
     flags = (f"--quota-backend-bytes={QUOTA_BYTES}",)
     with contextlib.ExitStack() as stack:
         etcd = stack.enter_context(start_etcd(_made(tmp_path / "etcd"), flags=flags))
-        yield etcd, stack.enter_context(start_tested(_made(tmp_path / "tested"), flags=flags))
+        yield etcd, stack.enter_context(start_server_under_test(_made(tmp_path / "tested"), flags=flags))
 
 
 def until_full(client: Client) -> Any:

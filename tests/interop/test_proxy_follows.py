@@ -16,13 +16,13 @@ from dualmode.api import etcdserverpb
 from tests.interop import proxy_faults
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.grpc_client import Client, stream_call
-from tests.interop.in_front import InFront
+from tests.interop.proxy_process import ProxyProcess
 from tests.interop.servers import DUALMODE, start_proxy
 
 pytestmark = pytest.mark.interop
 
 
-class Proxy(InFront):
+class Proxy(ProxyProcess):
     """A `dualmode proxy` process, configured with flags."""
 
     def __init__(self, directory: Path, *flags: str) -> None:

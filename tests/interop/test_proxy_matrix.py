@@ -22,7 +22,9 @@ from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api.descriptors import POOL
 from dualmode.api.methods import METHODS
-from tests.interop.secure_cluster import TIMEOUT_SECONDS, Node, SecureCluster, secure_cluster
+from tests.interop.clusters.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster
+from tests.interop.secure_cluster import secure_cluster
+from tests.interop.servers import Certificates, Server
 from tests.interop.websocket import WebSocketClient
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
@@ -70,11 +72,11 @@ def comparable(value: Any) -> Any:
 class Session:
     """One user's connection to one node. Requests and responses are JSON objects on every transport."""
 
-    def __init__(self, cluster: SecureCluster, node: Node, transport: str, pair: tuple[str, str] | None) -> None:
+    def __init__(self, cluster: Cluster, node: Server, transport: str, tls: Certificates | None) -> None:
         self._transport = transport
-        self._target = f"127.0.0.1:{node.port}"
-        self._context = cluster.context(pair)
-        self._caller = cluster.connect(node, pair)
+        self._target = node.target
+        self._context = (tls or cluster.tls).client_context()
+        self._caller = cluster.connect(node, tls)
         self._http = httpx.Client(base_url=f"https://{self._target}", verify=self._context, timeout=TIMEOUT_SECONDS)
         self.token = ""
 
@@ -221,12 +223,11 @@ class Deployment:
     """A cluster with one type of token, and every proxy of the matrix in front of it."""
 
     tokens: str
-    cluster: SecureCluster
-    proxies: dict[str, Node]
-    alice: tuple[str, str]
+    cluster: Cluster
+    alice: Certificates
     direct_results: dict[tuple[str, Step], Any] = field(default_factory=dict)
 
-    def session(self, node: Node, transport: str, user: str) -> closing[Session]:
+    def session(self, node: Server, transport: str, user: str) -> closing[Session]:
         session = Session(self.cluster, node, transport, self.alice if user == "certificate" else None)
         if user == "password":
             session.log_in()
@@ -236,12 +237,12 @@ class Deployment:
         """Run `steps` at a member. Its JSON gateway takes no certificate users, so they log in with the password."""
         if missing := [step for step in steps if (transport, step) not in self.direct_results]:
             with self.session(
-                self.cluster.members[0], transport, "password" if user != "anonymous" else user
+                self.cluster.server("leader"), transport, "password" if user != "anonymous" else user
             ) as direct:
                 self.direct_results |= {(transport, step): comparable(step(direct)) for step in missing}
         return [self.direct_results[transport, step] for step in steps]
 
-    def watch(self, proxy: Node, stack: ExitStack) -> Any:
+    def watch(self, proxy: Server, stack: ExitStack) -> Any:
         """Open a watch that must survive every event. A client with a password would have to log in again itself."""
         caller = self.cluster.connect(proxy, None if self.tokens == "none" else self.alice)
         create = {"create_request": {"key": b"app/events"}}
@@ -250,27 +251,27 @@ class Deployment:
         assert next(responses).created
         return responses
 
-    def as_root(self, member: Node) -> Any:
+    def as_root(self, member: Server) -> Any:
         caller = self.cluster.connect(member)
-        return caller if self.tokens == "none" else caller.log_in("root", "r")
+        return caller if self.tokens == "none" else caller.log_in("root", ROOT_PASSWORD)
 
     def expire_tokens(self) -> None:
         """Set the password again, which invalidates tokens as expiry does but independently of timing."""
         root = self.cluster.root
         if self.tokens != "none":
-            root.log_in("root", "r")
-        root("etcdserverpb.Auth/UserChangePassword", **PASSWORD)
-        for member in self.cluster.members:
-            assert self.cluster.http.get(f"https://127.0.0.1:{member.port}/health").status_code == 200
+            root.log_in("root", ROOT_PASSWORD)
+        root.UserChangePassword(**PASSWORD)
+        for member in self.cluster.members.values():
+            assert self.cluster.http.get(f"{member.url}/health").status_code == 200
 
     def cause(self, event: str) -> None:
         """Cause `event` and wait until every member has applied it and has a leader."""
-        members = self.cluster.members
+        members = [member.server for member in self.cluster.members.values()]
         if event == "token-expiry":
             self.expire_tokens()
         elif event == "leader-change":
             roots = [self.as_root(member) for member in members]
-            statuses = [root("etcdserverpb.Maintenance/Status") for root in roots]
+            statuses = [root.Status() for root in roots]
             ids = [status.header.member_id for status in statuses]
             leader = ids.index(statuses[0].leader)
             roots[leader]("etcdserverpb.Maintenance/MoveLeader", targetID=ids[leader - 1])
@@ -280,7 +281,7 @@ class Deployment:
                 member.process.start()
         for member in members:
             member.process.wait_ready()  # /health makes a linearizable read
-        for proxy in self.proxies.values():
+        for proxy in self.cluster.proxies.values():
             proxy.process.wait_ready()
 
 
@@ -297,17 +298,16 @@ def deployment(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
         return [f"--user-credentials={directory / 'users'}", *(f for one in PROXIES[name] for f in OPTIONS[one])]
 
     with secure_cluster(directory, flags) as cluster:
-        proxies = {name: cluster.launch_proxy(name, *cluster.members) for name in PROXIES if name != "proxy"}
-        cluster.root("etcdserverpb.Lease/LeaseGrant", ID=1, TTL=3600)
+        for name in PROXIES.keys() - {"proxy"}:
+            cluster.launch_proxy(name, flags=flags(name))
+        cluster.root.LeaseGrant(ID=1, TTL=3600)
         for prefix in (b"app/", b"ns/app/"):
-            cluster.root("etcdserverpb.KV/Put", key=prefix + b"constant", value=b"1")
+            cluster.root.Put(key=prefix + b"constant", value=b"1")
             cluster.root("v3electionpb.Election/Campaign", name=prefix + b"election", lease=1, value=b"me")
         cluster.add_user("alice", b"app/", b"ns/app/")
-        deployment = Deployment(
-            request.param, cluster, proxies | {"proxy": cluster.nodes["proxy"]}, cluster.issue("alice")
-        )
+        deployment = Deployment(request.param, cluster, cluster.tls.for_user("alice"))
         if request.param == "none":
-            cluster.connect(cluster.members[0]).log_in("root", "r")("etcdserverpb.Auth/AuthDisable")
+            cluster.connect(cluster.server("leader")).log_in("root", ROOT_PASSWORD)("etcdserverpb.Auth/AuthDisable")
         deployment.cause("nothing")
         yield deployment
 
@@ -336,17 +336,17 @@ def test_a_proxy_behaves_like_a_direct_connection(deployment: Deployment, event:
     with ExitStack() as stack:
         sessions = {
             (proxy, user, transport): stack.enter_context(
-                deployment.session(deployment.proxies[proxy], transport, user)
+                deployment.session(deployment.cluster.proxies[proxy], transport, user)
             )
             for proxy, user, transport in cells(deployment.tokens, event)
         }
         for session in sessions.values():
             assert "kvs" in read(session)  # the proxy now holds a token and a connection from before the event
-        watches = {name: deployment.watch(proxy, stack) for name, proxy in deployment.proxies.items()}
+        watches = {name: deployment.watch(proxy, stack) for name, proxy in deployment.cluster.proxies.items()}
         deployment.cause(event)
-        root = deployment.as_root(deployment.cluster.members[0])
+        root = deployment.as_root(deployment.cluster.server("leader"))
         for key in (b"app/events", b"ns/app/events"):
-            root("etcdserverpb.KV/Put", key=key, value=event.encode())
+            root.Put(key=key, value=event.encode())
         for name, responses in watches.items():
             assert [change.kv.value.decode() for change in next(responses).events] == [event], name
         for (proxy, user, transport), session in sessions.items():
@@ -370,7 +370,7 @@ def test_every_kind_of_call_replaces_the_expired_token_of_a_certificate_user(
     for proxy in ("proxy", "namespaced-shared"):
         steps = steps_for(transport, PROXIES[proxy])
         expected = deployment.expected(transport, user, steps)
-        with deployment.session(deployment.proxies[proxy], transport, user) as session:
+        with deployment.session(deployment.cluster.proxies[proxy], transport, user) as session:
             for step, result in zip(steps, expected, strict=True):
                 read(session)
                 deployment.expire_tokens()

@@ -14,7 +14,7 @@ import pytest
 
 from tests.interop.clusters.cluster import eventually
 from tests.interop.grpc_client import Client
-from tests.interop.in_front import InFront
+from tests.interop.proxy_process import ProxyProcess
 from tests.interop.servers import DUALMODE, ETCD, ETCDCTL, Server, start_etcd
 
 pytestmark = pytest.mark.interop
@@ -23,7 +23,7 @@ PREFIX = "___grpc_proxy_endpoint"
 HOST = socket.gethostname()
 
 
-class Proxy(InFront):
+class Proxy(ProxyProcess):
     """A `dualmode proxy` or `etcd grpc-proxy` process, configured with the flags that they share."""
 
     def __init__(self, program: str, directory: Path, endpoint: str, *flags: str) -> None:

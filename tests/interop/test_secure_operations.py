@@ -13,8 +13,10 @@ from typing import Any
 import grpc
 import pytest
 
-from tests.interop.clusters.cluster import eventually
-from tests.interop.secure_cluster import Caller, Node, SecureCluster, secure_cluster
+from tests.interop.clusters.cluster import Cluster, eventually
+from tests.interop.grpc_client import Client
+from tests.interop.secure_cluster import secure_cluster
+from tests.interop.servers import Certificates, Server
 from tests.interop.websocket import WebSocketClient
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
@@ -23,7 +25,7 @@ PUT, WATCH = "etcdserverpb.KV/Put", "etcdserverpb.Watch/Watch"
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureCluster]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     directory = tmp_path_factory.mktemp("secure")
     flags = "--enforce-revocation", "--drain-delay=1h"
     with secure_cluster(directory, lambda name: (*flags, f"--audit-log={directory / name}.audit")) as running:
@@ -31,18 +33,18 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureCluster]
 
 
 @pytest.fixture(params=["follower", "proxy"])
-def node(request: pytest.FixtureRequest, cluster: SecureCluster) -> Node:
-    return cluster.nodes[request.param]
+def node(request: pytest.FixtureRequest, cluster: Cluster) -> Server:
+    return cluster.server(request.param)
 
 
-def logged_in(cluster: SecureCluster, node: Node, name: str, pair: tuple[str, str] | None = None) -> Caller:
+def logged_in(cluster: Cluster, node: Server, name: str, tls: Certificates | None = None) -> Client:
     """Return a connection with a token, after a read that makes sure the node has applied all changes so far."""
-    caller = cluster.connect(node, pair).log_in(name, f"{name}-password")
-    caller("etcdserverpb.KV/Range", key=f"{name}/a".encode())
+    caller = cluster.connect(node, tls).log_in(name, f"{name}-password")
+    caller.Range(key=f"{name}/a".encode())
     return caller
 
 
-def watch(caller: Caller, *keys: bytes) -> Any:
+def watch(caller: Client, *keys: bytes) -> Any:
     """Watch `keys` on one stream, with the IDs 1, 2 and so on."""
     requests = [{"create_request": {"key": key, "watch_id": number}} for number, key in enumerate(keys, 1)]
     responses = caller.stream(WATCH, *requests)
@@ -52,14 +54,14 @@ def watch(caller: Caller, *keys: bytes) -> Any:
     return responses
 
 
-def test_a_revoked_permission_cancels_only_its_watch(cluster: SecureCluster, node: Node) -> None:
+def test_a_revoked_permission_cancels_only_its_watch(cluster: Cluster, node: Server) -> None:
     name = f"reader{node.port}"
     kept, lost = f"{name}/a".encode(), f"{name}/b".encode()
     cluster.add_user(name, kept, lost)
     streams = [watch(logged_in(cluster, node, name), kept, lost) for _ in range(2)]
     # A new password invalidates the tokens, but the user keeps its permissions and so its watches.
-    cluster.root("etcdserverpb.Auth/UserChangePassword", name=name, password="new")
-    cluster.root("etcdserverpb.Auth/RoleRevokePermission", role=name, key=lost, range_end=lost + b"\xff")
+    cluster.root.UserChangePassword(name=name, password="new")
+    cluster.root.RoleRevokePermission(role=name, key=lost, range_end=lost + b"\xff")
     for responses in streams:
         canceled = next(responses)
         assert (canceled.watch_id, canceled.canceled) == (2, True)
@@ -70,7 +72,7 @@ def test_a_revoked_permission_cancels_only_its_watch(cluster: SecureCluster, nod
         assert [event.kv.key for event in next(responses).events] == [kept]
 
 
-def test_a_deleted_user_loses_watches_and_election_observers(cluster: SecureCluster, node: Node) -> None:
+def test_a_deleted_user_loses_watches_and_election_observers(cluster: Cluster, node: Server) -> None:
     name = f"leaver{node.port}"
     prefix = f"{name}/a".encode()
     cluster.add_user(name, prefix)
@@ -80,40 +82,42 @@ def test_a_deleted_user_loses_watches_and_election_observers(cluster: SecureClus
     assert next(observer).kv.value == b"first"
     responses = watch(caller, prefix)
     # The status page lists the watch behind the observer as the client's own.
-    url = f"https://127.0.0.1:{cluster.nodes['follower'].port}/status/watches"
+    url = f"https://127.0.0.1:{cluster.server('follower').port}/status/watches"
     assert cluster.http.get(url, headers={"authorization": cluster.root.token}).text.count(f'"{name}"') == 2
 
-    cluster.root("etcdserverpb.Auth/UserDelete", name=name)
+    cluster.root.UserDelete(name=name)
     assert next(responses).canceled
     with pytest.raises(grpc.RpcError, match="permission denied"):
         next(observer)
 
 
 @pytest.mark.parametrize("cause", ["revoked", "expired"])
-def test_an_invalid_certificate_loses_its_connections(cluster: SecureCluster, cause: str) -> None:
+def test_an_invalid_certificate_loses_its_connections(cluster: Cluster, cause: str) -> None:
     key = f"{cause}/a".encode()
     cluster.add_user(cause, key)
-    nodes = [cluster.nodes["follower"], cluster.nodes["proxy"]]
+    nodes = [cluster.server("follower"), cluster.server("proxy")]
     bystanders = [logged_in(cluster, node, cause) for node in nodes]
     kept = [watch(caller, key) for caller in bystanders]
-    pair = cluster.issue(cause, not_after=datetime.now(UTC) + timedelta(seconds=6 if cause == "expired" else 3600))
+    tls = cluster.tls.for_user(
+        cause, not_after=datetime.now(UTC) + timedelta(seconds=6 if cause == "expired" else 3600)
+    )
     lost = []
     for node, bystander in zip(nodes, bystanders, strict=True):
-        caller = cluster.connect(node, pair)
+        caller = cluster.connect(node, tls)
         caller.token = bystander.token
         lost.append(watch(caller, key))
     if cause == "revoked":
-        cluster.revoke(pair[0])
+        tls.write_revocation_list(tls.client_certificate)
     for node, responses in zip(nodes, lost, strict=True):
         with pytest.raises(grpc.RpcError) as raised:
             next(responses)
         assert raised.value.code() is grpc.StatusCode.UNAVAILABLE
-        assert any(line["msg"] == "closed connection" and cause in line["error"] for line in cluster.log_of(node))
+        assert any(line["msg"] == "closed connection" and cause in line["error"] for line in node.process.log_entries())
     cluster.root(PUT, key=key)
     assert all(next(responses).events for responses in kept)
 
 
-def audit_records(cluster: SecureCluster, node: Node, user: str, count: int) -> list[dict[str, Any]]:
+def audit_records(cluster: Cluster, node: Server, user: str, count: int) -> list[dict[str, Any]]:
     """Wait for `count` records of a user, and return them without the fields that all of them share."""
     path = cluster.directory / f"{node.process.name}.audit"
 
@@ -131,20 +135,20 @@ def audit_records(cluster: SecureCluster, node: Node, user: str, count: int) -> 
     return records
 
 
-def test_grpc_calls_are_audited(cluster: SecureCluster, node: Node) -> None:
+def test_grpc_calls_are_audited(cluster: Cluster, node: Server) -> None:
     name = f"audited{node.port}"
     key = f"{name}/a"
     cluster.add_user(name, key.encode())
     caller = cluster.connect(node).log_in(name, f"{name}-password")
     revision = caller(PUT, key=key.encode(), value=b"secret" * 100_000).header.revision
-    caller("etcdserverpb.KV/Range", key=key.encode(), range_end=f"{key}z".encode())
+    caller.Range(key=key.encode(), range_end=f"{key}z".encode())
     with pytest.raises(grpc.RpcError):
-        caller("etcdserverpb.KV/DeleteRange", key=b"\xff")
+        caller.DeleteRange(key=b"\xff")
     compare, put = (
         {"key": key.encode(), "target": "VALUE", "value": b"secret"},
         {"key": key.encode(), "value": b"secret"},
     )
-    caller("etcdserverpb.KV/Txn", compare=[compare], failure=[{"request_txn": {"success": [{"request_put": put}]}}])
+    caller.Txn(compare=[compare], failure=[{"request_txn": {"success": [{"request_put": put}]}}])
     responses = caller.stream(WATCH, {"create_request": {"key": b"other"}}, {"create_request": {"key": key.encode()}})
     assert [next(responses).canceled for _ in range(2)] == [True, False]
 
@@ -164,7 +168,7 @@ def test_grpc_calls_are_audited(cluster: SecureCluster, node: Node) -> None:
     assert [(login["method"], login["result"]) for login in logins] == [("etcdserverpb.Auth/Authenticate", "OK")]
 
 
-def test_json_and_websocket_calls_are_audited(cluster: SecureCluster, node: Node) -> None:
+def test_json_and_websocket_calls_are_audited(cluster: Cluster, node: Server) -> None:
     name = f"browser{node.port}"
     key = f"{name}/a"
     cluster.add_user(name, key.encode())
@@ -175,7 +179,7 @@ def test_json_and_websocket_calls_are_audited(cluster: SecureCluster, node: Node
         return cluster.http.post(f"https://{target}{path}", headers={"authorization": token}, **body)
 
     def over_websocket(path: str, message: Any) -> None:
-        with WebSocketClient(target, path, subprotocols=("Bearer", token), tls=cluster.context()) as socket:
+        with WebSocketClient(target, path, subprotocols=("Bearer", token), tls=cluster.tls.client_context()) as socket:
             socket.ask(message)
             socket.next_json()
 
@@ -196,13 +200,13 @@ def test_json_and_websocket_calls_are_audited(cluster: SecureCluster, node: Node
     ]
 
 
-def test_padded_and_oversized_writes_are_audited_with_their_keys(cluster: SecureCluster, node: Node) -> None:
+def test_padded_and_oversized_writes_are_audited_with_their_keys(cluster: Cluster, node: Server) -> None:
     name = f"padder{node.port}"
     key = f"{name}/a"
     cluster.add_user(name, key.encode())
     caller = logged_in(cluster, node, name)
     padding = [{"request_txn": {"compare": [{"key": key.encode()}] * 60}}] * 60
-    caller("etcdserverpb.KV/Txn", success=[*padding, {"request_put": {"key": key.encode()}}])
+    caller.Txn(success=[*padding, {"request_put": {"key": key.encode()}}])
     with pytest.raises(grpc.RpcError):
         caller(PUT, key=key.encode(), value=bytes(3_000_000))
     _, txn, put = audit_records(cluster, node, name, 3)
@@ -210,17 +214,17 @@ def test_padded_and_oversized_writes_are_audited_with_their_keys(cluster: Secure
     assert (put["key"], put["result"]) == (key, "RESOURCE_EXHAUSTED")
 
 
-def test_a_certificate_user_is_audited(cluster: SecureCluster) -> None:
-    node = cluster.nodes["follower"]
+def test_a_certificate_user_is_audited(cluster: Cluster) -> None:
+    node = cluster.server("follower")
     cluster.add_user("holder", b"holder")
-    caller = cluster.connect(node, cluster.issue("holder"))
+    caller = cluster.connect(node, cluster.tls.for_user("holder"))
     cluster.connect(node).log_in("holder", "holder-password")  # the follower has now applied the new user
     caller(PUT, key=b"holder")
     (record,) = audit_records(cluster, node, "holder", 1)
     assert (record["certificate"], record["result"]) == ("holder", "OK")
 
 
-def test_a_draining_node_fails_readiness_and_keeps_serving(cluster: SecureCluster, node: Node) -> None:
+def test_a_draining_node_fails_readiness_and_keeps_serving(cluster: Cluster, node: Server) -> None:
     name = f"drained{node.port}"
     key = f"{name}/a".encode()
     cluster.add_user(name, key)
@@ -241,4 +245,4 @@ def test_a_draining_node_fails_readiness_and_keeps_serving(cluster: SecureCluste
     finally:
         node.process.kill()
         node.process.start()
-        cluster.nodes["proxy"].process.wait_ready()
+        cluster.server("proxy").process.wait_ready()

@@ -12,8 +12,8 @@ import pytest
 
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.grpc_client import Client
-from tests.interop.in_front import InFront
 from tests.interop.processes import environment, free_port, is_http_ok
+from tests.interop.proxy_process import ProxyProcess
 from tests.interop.servers import DUALMODE, ETCD, ETCDCTL, Certificates, make_certificates, start_etcd
 
 pytestmark = pytest.mark.interop
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.interop
 PROGRAMS = {"dualmode": (*DUALMODE, "proxy", "--mode=tcp"), "etcd": (str(ETCD), "gateway", "start")}
 
 
-class Gateway(InFront):
+class Gateway(ProxyProcess):
     """An etcd or dualmode gateway, configured with their shared flags; ready once a member responds through it."""
 
     def __init__(self, program: str, directory: Path, *flags: str, context: ssl.SSLContext | None = None) -> None:

@@ -14,8 +14,8 @@ from dualmode.api import authpb
 from tests.differential.reset import call_method
 from tests.interop.conftest import ServerPool
 from tests.interop.grpc_client import Client, connect, reset_servers
+from tests.interop.server_under_test import IS_DUALMODE, start_server_under_test
 from tests.interop.servers import Server
-from tests.interop.tested import IS_DUALMODE, start_tested
 from tests.interop.websocket import WebSocketClient
 
 pytestmark = pytest.mark.interop
@@ -104,7 +104,7 @@ def test_other_endpoints_are_not_upgraded(servers: tuple[Server, Server]) -> Non
 
 @pytest.mark.skipif(not IS_DUALMODE, reason="etcd 3.5.1 takes the word Bearer for a part of the token")
 def test_a_user_authenticates_with_a_subprotocol(tmp_path: Path) -> None:
-    with start_tested(tmp_path, flags=("--bcrypt-cost=4",)) as server, Client(server.target) as client:
+    with start_server_under_test(tmp_path, flags=("--bcrypt-cost=4",)) as server, Client(server.target) as client:
         for name, role in (("root", "root"), ("reader", "r")):
             call_method(client, "UserAdd", name=name, password="p")
             if role != "root":
@@ -127,7 +127,7 @@ def test_a_user_authenticates_with_a_subprotocol(tmp_path: Path) -> None:
 
 
 def test_a_stopping_server_closes_its_websockets(tmp_path: Path) -> None:
-    with start_tested(tmp_path) as server:
+    with start_server_under_test(tmp_path) as server:
         socket = WebSocketClient(server.target, "/v3/watch")
         socket.ask({"create_request": {"key": encoded(b"a")}})
         assert socket.next_json()["result"]["created"] is True

@@ -122,5 +122,5 @@ class FaultInjector:
             self._rng.choice(requests)()
 
     def _partition(self, name: str) -> None:
-        with self._cluster.cut_off(name):
+        with self._cluster.partitioned(name):
             time.sleep(self._rng.uniform(0.5, 4.0))

@@ -116,7 +116,7 @@ async def test_self_signed_cert_validity(tmp_path: Path) -> None:
 async def test_peer_crl_file(tmp_path: Path, certs: Certificates) -> None:
     valid, revoked = (issue(certs, tmp_path, "127.0.0.1", name) for name in ("valid", "revoked"))
     crl = tmp_path / "crl.pem"
-    crl.write_bytes(revocation_list(certs, revoked[0]).public_bytes(Encoding.PEM))
+    crl.write_bytes(revocation_list(certs.authority, revoked[0]).public_bytes(Encoding.PEM))
     async with peer_listener(tmp_path, certs, f"--peer-crl-file={crl}") as url:
         assert await is_served(url, context_of(certs, valid))
         assert not await is_served(url, context_of(certs, revoked))

@@ -180,7 +180,7 @@ def test_a_required_client_certificate_is_required(certs: Certificates, tmp_path
 @pytest.mark.parametrize("encoding", [serialization.Encoding.PEM, serialization.Encoding.DER])
 def test_a_revoked_client_is_refused(certs: Certificates, tmp_path: Path, encoding: serialization.Encoding) -> None:
     crl = tmp_path / "crl"
-    crl.write_bytes(certificates.revocation_list(certs, certs.client_cert).public_bytes(encoding))
+    crl.write_bytes(certificates.revocation_list(certs.authority, certs.client_cert).public_bytes(encoding))
     server_tls = ServerTls(server_settings(certs, trusted_ca_file=certs.ca, crl_file=str(crl)), print)
     client = ClientTls(client_settings(certs, cert_file=certs.client_cert, key_file=certs.client_key)).session(
         0.0, "localhost"
@@ -190,7 +190,7 @@ def test_a_revoked_client_is_refused(certs: Certificates, tmp_path: Path, encodi
     exchange(client, server)
     with pytest.raises(PeerError, match="revoked"):
         server_tls.check_client(server, 0.0)
-    crl.write_bytes(certificates.revocation_list(certs, certs.cert).public_bytes(encoding))
+    crl.write_bytes(certificates.revocation_list(certs.authority, certs.cert).public_bytes(encoding))
     server_tls.check_client(server, 5.0)
 
 
@@ -200,7 +200,9 @@ def test_a_crl_also_applies_to_intermediate_cas(certs: Certificates, tmp_path: P
     cert, key, between, crl = (str(tmp_path / name) for name in ("carol.pem", "carol-key.pem", "issuing.pem", "crl"))
     certificates.write_pair(leaf, cert, key)
     issuing.cert_pem.write_to_path(between)
-    Path(crl).write_bytes(certificates.revocation_list(certs, between).public_bytes(serialization.Encoding.PEM))
+    Path(crl).write_bytes(
+        certificates.revocation_list(certs.authority, between).public_bytes(serialization.Encoding.PEM)
+    )
     server_tls = ServerTls(server_settings(certs, trusted_ca_file=certs.ca, crl_file=crl), print)
     client = ClientTls(client_settings(certs, cert_file=cert, key_file=key)).session(0.0, "localhost")
     server = server_tls.session(0.0)
@@ -212,7 +214,7 @@ def test_a_crl_also_applies_to_intermediate_cas(certs: Certificates, tmp_path: P
 
 def test_a_file_may_contain_the_crls_of_several_cas(certs: Certificates, tmp_path: Path) -> None:
     lists = [
-        certificates.revocation_list(certs, file).public_bytes(serialization.Encoding.PEM)
+        certificates.revocation_list(certs.authority, file).public_bytes(serialization.Encoding.PEM)
         for file in (certs.cert, certs.client_cert)
     ]
     assert len(RevocationList(b"first\n" + b"second\n".join(lists))) == 2
@@ -220,7 +222,9 @@ def test_a_file_may_contain_the_crls_of_several_cas(certs: Certificates, tmp_pat
 
 def test_a_crl_alone_does_not_require_a_client_certificate(certs: Certificates, tmp_path: Path) -> None:
     crl = tmp_path / "crl"
-    crl.write_bytes(certificates.revocation_list(certs, certs.client_cert).public_bytes(serialization.Encoding.PEM))
+    crl.write_bytes(
+        certificates.revocation_list(certs.authority, certs.client_cert).public_bytes(serialization.Encoding.PEM)
+    )
     server_tls = ServerTls(server_settings(certs, crl_file=str(crl)), print)
     client, server = ClientTls(client_settings(certs)).session(0.0, "localhost"), server_tls.session(0.0)
     client.start()

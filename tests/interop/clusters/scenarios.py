@@ -173,7 +173,7 @@ def paused_and_cut_off(directory: Path, scale: float, report: Reporter) -> None:
     """Suspend and then partition the leader, and check that the others continue and that it catches up afterwards."""
     with Cluster(directory) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode", "m3": "dualmode"})
-        for how in (cluster.paused, cluster.cut_off):
+        for how in (cluster.paused, cluster.partitioned):
             leader = cluster.wait_for_leader()
             with Writers(cluster) as writers:
                 writers.wait_for(50)

@@ -1,4 +1,4 @@
-"""Runs a proxy or a gateway, from dualmode or etcd, in front of members."""
+"""A proxy or gateway process, dualmode's or etcd's, in front of members."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from typing import Self
 from tests.interop.processes import ServerProcess, free_port, is_http_ok
 
 
-class InFront:
+class ProxyProcess:
     """A process on a free port, which replaces `OWN` in its command. It is ready when it serves `path`."""
 
     def __init__(self, command: list[str], directory: Path, path: str, context: ssl.SSLContext | None = None) -> None:
         port = self.port = free_port()
         self.target = f"127.0.0.1:{port}"
         self.process = ServerProcess(
-            f"in-front-{port}",
+            f"proxy-{port}",
             [part.replace("OWN", self.target) for part in command],
             directory,
             lambda: is_http_ok("127.0.0.1", port, path, context),

@@ -75,7 +75,7 @@ class Backends:
     cluster: Cluster | None = None
 
 
-def start_tested(
+def start_server_under_test(
     directory: Path, tls: Certificates | None = None, flags: tuple[str, ...] = (), name: str = "dualmode"
 ) -> Server:
     """Start the server that `INTEROP_TARGET` selects. `flags` go to the members; `tls` applies to all client ports."""
