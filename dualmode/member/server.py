@@ -319,7 +319,7 @@ class MemberServer:
 
     def _with_jitter(self, interval_seconds: float) -> Callable[[], float]:
         """Return a function that lengthens the interval by up to 10%, so that streams do not all wake together."""
-        rng = self.environment.dice
+        rng = self.environment.rng
         return lambda: interval_seconds * (1 + rng.random() / 10)
 
     def _make_services(self, peer_client: PeerClient | None) -> None:
