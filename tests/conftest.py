@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
+import gc
+import importlib
 import os
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from importlib.util import find_spec
+from pathlib import Path
 
 import pytest
 import structlog
@@ -39,6 +43,43 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 # The suite starts hundreds of members and proxies, and imports are 90% of their start-up time.
 ServerProcess.start_child = staticmethod(forked.start_child)
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Leave `SLOW_DIRECTORIES` unread in a run of the fast tests."""
+    return _is_left_out(collection_path, config) or None
+
+
+def _is_left_out(path: Path, config: pytest.Config) -> bool:
+    slow = (config.rootpath / directory for directory in SLOW_DIRECTORIES)
+    return config.option.markexpr == "not slow" and any(map(path.is_relative_to, slow))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
+    """Keep the garbage collector away from the millions of objects that collection creates for the whole run."""
+    gc.disable()
+    try:
+        _import_share_of_modules(session.config)
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+def _import_share_of_modules(config: pytest.Config) -> None:
+    """Import this worker's share of the test modules first, so that the other workers find their bytecode cached.
+
+    On a fresh clone, all workers would otherwise rewrite the assertions of the same modules at the same time.
+    """
+    worker = getattr(config, "workerinput", None)
+    if worker is None or config.args != ["tests"]:
+        return
+    paths = [path for path in sorted(Path(__file__).parent.rglob("test_*.py")) if not _is_left_out(path, config)]
+    for path in paths[int(worker["workerid"].removeprefix("gw")) :: worker["workercount"]]:
+        # Collection imports the module again, and reports the error or the skip.
+        with contextlib.suppress(Exception, pytest.skip.Exception):
+            importlib.import_module(".".join(path.relative_to(config.rootpath).with_suffix("").parts))
 
 
 @pytest.hookimpl(tryfirst=True)  # Before `-m` selects tests by their markers.
