@@ -40,19 +40,20 @@ from dualmode.storage.mvcc.store import Store
 from tests.member.state.harness import ApplierHarness
 
 RECORD: Final = Path(__file__).with_name("guard.json")
-ROOM: Final = 1.6
+#: How many times its recorded cost a workload may take.
+TOLERANCE: Final = 1.6
 #: A cluster's cost includes the kernel's, which varies more between machines than the calibration loop shows.
-CLUSTER_ROOM: Final = 2.0
+CLUSTER_TOLERANCE: Final = 2.0
 CLUSTER_ROUNDS: Final = 5
 #: The disk's speed is not what is guarded, and a stalled machine must not cause an election.
 CLUSTER_FLAGS: Final = ("--unsafe-no-fsync", "--heartbeat-interval=1000", "--election-timeout=5000")
 REPETITIONS: Final = 7
 #: How often a slow workload is measured again. Hardware threads of one core can slow each other for seconds.
-SECOND_LOOKS: Final = 3
+RETRIES: Final = 3
 CALLS: Final = 2_000
 PUTS: Final = 10_000
-PUTS_OF_A_PASS: Final = 100
-FIELD_KEYS: Final = 5_000
+PUTS_PER_BATCH: Final = 100
+KEYS: Final = 5_000
 RANGES: Final = 1_000
 
 #: A context manager factory that sets up a workload and yields the function to measure.
@@ -70,11 +71,11 @@ REQUEST_HEAD: Final = Fields(
 
 def in_loops(prepare: Prepared) -> float:
     """Return the best time of the work divided by the best time of the calibration loop."""
-    turns = []
+    samples = []
     for _ in range(REPETITIONS):
         with prepare() as work:
-            turns.append((seconds_of(calibration), seconds_of(work)))
-    return min(spent for _, spent in turns) / min(loop for loop, _ in turns)
+            samples.append((seconds_of(calibration), seconds_of(work)))
+    return min(spent for _, spent in samples) / min(loop for loop, _ in samples)
 
 
 def cluster_in_loops(names: Sequence[str]) -> dict[str, float]:
@@ -83,16 +84,19 @@ def cluster_in_loops(names: Sequence[str]) -> dict[str, float]:
     Every client sends one request and all wait for the last response, so batch sizes depend little on timing.
     """
     found = {}
-    with tempfile.TemporaryDirectory() as folder, deployed(["dualmode"] * 3, Path(folder), CLUSTER_FLAGS) as cluster:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        deployed(["dualmode"] * 3, Path(directory), CLUSTER_FLAGS) as cluster,
+    ):
         for name in names:
             with CLUSTER_GUARDED[name].connected(cluster) as run:
-                turns = []
+                samples = []
                 for _ in range(REPETITIONS):
                     loop, before = seconds_of(calibration), cluster.cpu_seconds()
                     for _ in range(CLUSTER_ROUNDS):
                         run(0)
-                    turns.append((loop, cluster.cpu_seconds() - before))
-            found[name] = min(spent for _, spent in turns) / min(loop for loop, _ in turns)
+                    samples.append((loop, cluster.cpu_seconds() - before))
+            found[name] = min(spent for _, spent in samples) / min(loop for loop, _ in samples)
     return found
 
 
@@ -106,19 +110,19 @@ def seconds_of(work: Callable[[], None]) -> float:
 def calibration() -> None:
     """Do the dictionary and byte operations that are typical of dualmode, without calling dualmode."""
     table: dict[bytes, int] = {}
-    pieces: list[bytes] = []
+    chunks: list[bytes] = []
     for number in range(60_000):
         key = number.to_bytes(4, "big")
         table[key] = table.get(key, 0) + 1
-        pieces.append(key[1:] + key[:1])
-        if len(pieces) == 100:
-            b"".join(pieces)
-            pieces.clear()
+        chunks.append(key[1:] + key[:1])
+        if len(chunks) == 100:
+            b"".join(chunks)
+            chunks.clear()
 
 
-def _opened(server: ServerConnection, client: ClientConnection) -> None:
-    for one in (server, client):
-        one.start(0.0)
+def _exchange_settings(server: ServerConnection, client: ClientConnection) -> None:
+    for connection in (server, client):
+        connection.start(0.0)
     for _ in range(3):
         server.receive(client.take_output() or b"\0\0\0\4\1\0\0\0\0", 0.0)
         client.receive(server.take_output() or b"\0\0\0\4\1\0\0\0\0", 0.0)
@@ -129,9 +133,9 @@ def unary_calls() -> Iterator[Callable[[], None]]:
     """Pass 2,000 Puts and their responses through a server's HTTP/2 connection, 10 per read."""
     server = ServerConnection(lambda head: 1 << 20)
     client = ClientConnection(Http2Options())
-    _opened(server, client)
+    _exchange_settings(server, client)
     body = frame(etcdserverpb.PutRequest(key=b"bench-01", value=VALUE).SerializeToString())
-    answer = frame(b"\x0a\x04\x08\x01\x18\x02")
+    response = frame(b"\x0a\x04\x08\x01\x18\x02")
 
     def run() -> None:
         for _ in range(CALLS // 10):
@@ -139,7 +143,7 @@ def unary_calls() -> Iterator[Callable[[], None]]:
                 client.open_stream(REQUEST_HEAD, body, end=True)
             events: Any = server.receive(client.take_output(), 0.0)
             for event in events:
-                server.respond(event.stream_id, HEAD, answer, OK_TRAILERS)
+                server.respond(event.stream_id, HEAD, response, OK_TRAILERS)
             client.receive(server.take_output(), 0.0)
 
     yield run
@@ -148,25 +152,30 @@ def unary_calls() -> Iterator[Callable[[], None]]:
 @contextlib.contextmanager
 def forwarded_calls() -> Iterator[Callable[[], None]]:
     """Pass 2,000 calls through a proxy's two HTTP/2 connections, from the client to a member and back."""
-    near, asking = ServerConnection(lambda head: WHOLE_OR_STREAMED), ClientConnection(Http2Options())
-    member, far = ServerConnection(lambda head: 1 << 20), ClientConnection(Http2Options(gathers_responses=True))
-    _opened(near, asking)
-    _opened(member, far)
-    body, answer = frame(bytes(300)), frame(b"\x0a\x04\x08\x01\x18\x02")
+    proxy_server, client = ServerConnection(lambda head: WHOLE_OR_STREAMED), ClientConnection(Http2Options())
+    member, proxy_client = (
+        ServerConnection(lambda head: 1 << 20),
+        ClientConnection(Http2Options(gathers_responses=True)),
+    )
+    _exchange_settings(proxy_server, client)
+    _exchange_settings(member, proxy_client)
+    body, response = frame(bytes(300)), frame(b"\x0a\x04\x08\x01\x18\x02")
 
     def run() -> None:
         for _ in range(CALLS // 10):
             for _ in range(10):
-                asking.open_stream(REQUEST_HEAD, body, end=True)
-            arrived: Any = near.receive(asking.take_output(), 0.0)
-            streams = {far.open_stream(REQUEST_HEAD, event.body, end=True): event.stream_id for event in arrived}
-            asked: Any = member.receive(far.take_output(), 0.0)
-            for event in asked:
-                member.respond(event.stream_id, HEAD, answer, OK_TRAILERS)
-            answered: Any = far.receive(member.take_output(), 0.0)
-            for event in answered:
-                near.respond(streams[event.stream_id], HEAD, event.data, OK_TRAILERS)
-            asking.receive(near.take_output(), 0.0)
+                client.open_stream(REQUEST_HEAD, body, end=True)
+            arrived: Any = proxy_server.receive(client.take_output(), 0.0)
+            streams = {
+                proxy_client.open_stream(REQUEST_HEAD, event.body, end=True): event.stream_id for event in arrived
+            }
+            received: Any = member.receive(proxy_client.take_output(), 0.0)
+            for event in received:
+                member.respond(event.stream_id, HEAD, response, OK_TRAILERS)
+            responses: Any = proxy_client.receive(member.take_output(), 0.0)
+            for event in responses:
+                proxy_server.respond(streams[event.stream_id], HEAD, event.data, OK_TRAILERS)
+            client.receive(proxy_server.take_output(), 0.0)
 
     yield run
 
@@ -180,9 +189,9 @@ def applied_puts() -> Iterator[Callable[[], None]]:
 
         def run() -> None:
             index = 0
-            for _ in range(PUTS // PUTS_OF_A_PASS):
+            for _ in range(PUTS // PUTS_PER_BATCH):
                 store.begin_batch()
-                for _ in range(PUTS_OF_A_PASS):
+                for _ in range(PUTS_PER_BATCH):
                     index += 1
                     applier.apply(requests.PUT, puts[index % 1000], ANONYMOUS, index)
                 store.end_batch(index, 1)
@@ -201,84 +210,82 @@ def put(store: Store, numbers: Iterable[int]) -> None:
 @contextlib.contextmanager
 def _store() -> Iterator[Store]:
     """Yield an empty temporary store."""
-    with tempfile.TemporaryDirectory() as folder:
-        backend = Backend.open(Path(folder) / "store")
+    with tempfile.TemporaryDirectory() as directory:
+        backend = Backend.open(Path(directory) / "store")
         yield Store(backend)
         backend.close()
 
 
 @contextlib.contextmanager
-def _field(is_past_known: bool = True) -> Iterator[Callable[..., None]]:
+def _range_reader(has_undo_log: bool = True) -> Iterator[Callable[..., None]]:
     """Yield a function that runs ranges over 5,000 keys through the read caches, with a Put before every 20th.
 
-    If `is_past_known` is false, the undo log starts empty, so older revisions must be read from the history.
+    If `has_undo_log` is false, the undo log starts empty, so older revisions must be read from the history.
     """
     with _store() as store:
-        dice = Random(1)
+        rng = Random(1)
         kv = ReadCaches(store)
         store.on_change = kv.on_change
 
-        def ask(make: Callable[[Random, int], Any]) -> None:
+        def read(make_request: Callable[[Random, int], Any]) -> None:
             for number in range(RANGES):
                 if number % 20 == 0:
-                    put(store, [dice.randrange(FIELD_KEYS)])
-                request = make(dice, store.revision)
+                    put(store, [rng.randrange(KEYS)])
+                request = make_request(rng, store.revision)
                 while True:
                     try:
                         ranges.execute(store, request, b"", kv.counts, kv.records)
                         break
                     except ranges.ReadTooLargeError:
                         pass  # the records read so far stay cached, so the next attempt gets further
-                    except CountIncompleteError as long:
-                        while not kv.counts.advance(long):
+                    except CountIncompleteError as incomplete:
+                        while not kv.counts.advance(incomplete):
                             pass
 
-        put(store, range(FIELD_KEYS))
-        put(store, [dice.randrange(FIELD_KEYS) for _ in range(RANGES)])
-        if not is_past_known:
+        put(store, range(KEYS))
+        put(store, [rng.randrange(KEYS) for _ in range(RANGES)])
+        if not has_undo_log:
             kv.past.forget(store.revision)
-        yield ask
+        yield read
 
 
 @contextlib.contextmanager
-def old_pages() -> Iterator[Callable[[], None]]:
+def undo_log_pages() -> Iterator[Callable[[], None]]:
     """Read 100 keys from a random position, at one of the last 1,000 revisions."""
 
-    def make(dice: Random, revision: int) -> Any:
-        then = revision - dice.randrange(RANGES)
-        key = span_key(dice.randrange(FIELD_KEYS - 100))
-        return etcdserverpb.RangeRequest(key=key, range_end=b"\0", limit=100, revision=then)
+    def make_request(rng: Random, revision: int) -> Any:
+        old_revision = revision - rng.randrange(RANGES)
+        key = span_key(rng.randrange(KEYS - 100))
+        return etcdserverpb.RangeRequest(key=key, range_end=b"\0", limit=100, revision=old_revision)
 
-    with _field() as ask:
-        yield lambda: ask(make)
+    with _range_reader() as read:
+        yield lambda: read(make_request)
 
 
 @contextlib.contextmanager
-def far_pages() -> Iterator[Callable[[], None]]:
+def history_pages() -> Iterator[Callable[[], None]]:
     """Read 100 keys from a random position, at a revision that the undo log does not cover."""
 
-    def make(dice: Random, revision: int) -> Any:
-        key = span_key(dice.randrange(FIELD_KEYS - 100))
-        return etcdserverpb.RangeRequest(
-            key=key, range_end=b"\0", limit=100, revision=FIELD_KEYS + dice.randrange(RANGES)
-        )
+    def make_request(rng: Random, revision: int) -> Any:
+        key = span_key(rng.randrange(KEYS - 100))
+        return etcdserverpb.RangeRequest(key=key, range_end=b"\0", limit=100, revision=KEYS + rng.randrange(RANGES))
 
-    with _field(is_past_known=False) as ask:
-        yield lambda: ask(make)
+    with _range_reader(has_undo_log=False) as read:
+        yield lambda: read(make_request)
 
 
 @contextlib.contextmanager
 def transactions_of_puts() -> Iterator[Callable[[], None]]:
     """Apply transactions of 50 random Puts, one per batch, while the read caches are maintained."""
-    dice = Random(1)
+    rng = Random(1)
     with _store() as store:
         store.on_change = ReadCaches(store).on_change
-        put(store, range(FIELD_KEYS))
+        put(store, range(KEYS))
 
         def run() -> None:
             for _ in range(PUTS // 50):
                 store.begin_batch()
-                store.put_all([(span_key(number), VALUE) for number in dice.sample(range(FIELD_KEYS), 50)])
+                store.put_all([(span_key(number), VALUE) for number in rng.sample(range(KEYS), 50)])
                 store.end_batch(store.applied_index + 1, 1)
 
         yield run
@@ -288,12 +295,12 @@ def transactions_of_puts() -> Iterator[Callable[[], None]]:
 def counts() -> Iterator[Callable[[], None]]:
     """Count the keys in random intervals."""
 
-    def make(dice: Random, revision: int) -> Any:
-        low, high = sorted((dice.randrange(FIELD_KEYS), dice.randrange(FIELD_KEYS)))
+    def make_request(rng: Random, revision: int) -> Any:
+        low, high = sorted((rng.randrange(KEYS), rng.randrange(KEYS)))
         return etcdserverpb.RangeRequest(key=span_key(low), range_end=span_key(high + 1), count_only=True)
 
-    with _field() as ask:
-        yield lambda: ask(make)
+    with _range_reader() as read:
+        yield lambda: read(make_request)
 
 
 @contextlib.contextmanager
@@ -301,24 +308,26 @@ def oldest_keys() -> Iterator[Callable[[], None]]:
     """Find the least recently modified key at or after a random key."""
     order = {"sort_target": etcdserverpb.RangeRequest.MOD, "sort_order": etcdserverpb.RangeRequest.ASCEND, "limit": 1}
 
-    def make(dice: Random, revision: int) -> Any:
-        return etcdserverpb.RangeRequest(key=span_key(dice.randrange(FIELD_KEYS)), range_end=b"\0", **order)
+    def make_request(rng: Random, revision: int) -> Any:
+        return etcdserverpb.RangeRequest(key=span_key(rng.randrange(KEYS)), range_end=b"\0", **order)
 
-    with _field() as ask:
-        yield lambda: ask(make)
+    with _range_reader() as read:
+        yield lambda: read(make_request)
 
 
 @contextlib.contextmanager
 def transactions_of_reads() -> Iterator[Callable[[], None]]:
     """Parse, run and serialize transactions that read 50 random keys."""
-    dice, get = Random(1), etcdserverpb.RangeRequest
+    rng, get = Random(1), etcdserverpb.RangeRequest
     with _store() as store:
-        put(store, range(FIELD_KEYS))
+        put(store, range(KEYS))
 
         def run() -> None:
             for _ in range(RANGES):
-                reads = [get(key=span_key(dice.randrange(FIELD_KEYS))) for _ in range(50)]
-                request = etcdserverpb.TxnRequest(success=[etcdserverpb.RequestOp(request_range=one) for one in reads])
+                reads = [get(key=span_key(rng.randrange(KEYS))) for _ in range(50)]
+                request = etcdserverpb.TxnRequest(
+                    success=[etcdserverpb.RequestOp(request_range=read) for read in reads]
+                )
                 keys = fast_path.parse_gets(request.SerializeToString(), 128)
                 assert keys is not None
                 fast_path.gets_response(store.get_all(keys), store.revision, b"")
@@ -330,8 +339,8 @@ def transactions_of_reads() -> Iterator[Callable[[], None]]:
 def compacted_records() -> Iterator[Callable[[], None]]:
     """Compact a store whose keys have each been overwritten once, in random order."""
     with _store() as store:
-        put(store, range(FIELD_KEYS))
-        put(store, Random(1).sample(range(FIELD_KEYS), FIELD_KEYS))
+        put(store, range(KEYS))
+        put(store, Random(1).sample(range(KEYS), KEYS))
 
         def run() -> None:
             store.begin_batch()
@@ -348,8 +357,8 @@ GUARDED: Final[dict[str, Prepared]] = {
     "forwarded calls": forwarded_calls,
     "applied puts": applied_puts,
     "transactions of puts": transactions_of_puts,
-    "pages at an older revision": old_pages,
-    "pages far behind": far_pages,
+    "pages at an older revision": undo_log_pages,
+    "pages far behind": history_pages,
     "counts of any interval": counts,
     "oldest of any interval": oldest_keys,
     "transactions of reads": transactions_of_reads,
@@ -383,8 +392,8 @@ def main(record: bool) -> None:
     if record:
         RECORD.write_text(json.dumps({name: round(ratio, 2) for name, ratio in now.items()}, indent=1) + "\n")
     recorded = json.loads(RECORD.read_text())
-    limit = {name: recorded[name] * (ROOM if name in GUARDED else CLUSTER_ROOM) for name in now}
-    for _ in range(SECOND_LOOKS):
+    limit = {name: recorded[name] * (TOLERANCE if name in GUARDED else CLUSTER_TOLERANCE) for name in now}
+    for _ in range(RETRIES):
         slower = [name for name, ratio in now.items() if ratio > limit[name]]
         if not slower:
             break
@@ -392,10 +401,10 @@ def main(record: bool) -> None:
     is_slower = False
     for name, ratio in now.items():
         allowed = limit[name]
-        verdict = "ok" if ratio <= allowed else "SLOWER"
+        result = "ok" if ratio <= allowed else "SLOWER"
         is_slower |= ratio > allowed
         click.echo(
-            f"{name}: {ratio:.2f} calibration loops, recorded {recorded[name]:.2f}, allowed {allowed:.2f}: {verdict}"
+            f"{name}: {ratio:.2f} calibration loops, recorded {recorded[name]:.2f}, allowed {allowed:.2f}: {result}"
         )
     if is_slower:
         raise SystemExit(1)

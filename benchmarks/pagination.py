@@ -97,18 +97,18 @@ def microseconds_per_page(store: Store, reader: Reader, lists: int, updates: int
     """Run staggered lists until `pages` pages have been read, and return the mean CPU time of one."""
     for page in range(PAGES):
         reader.read(page, store.revision)
-    dice, revisions, times, turn = Random(2), [0] * lists, list[float](), 0
+    rng, revisions, times, step = Random(2), [0] * lists, list[float](), 0
     while len(times) < pages:
-        for number in range(min(lists, turn // 2 + 1)):
-            page = (turn - 2 * number) % PAGES
+        for number in range(min(lists, step // 2 + 1)):
+            page = (step - 2 * number) % PAGES
             if page == 0:
                 revisions[number] = store.revision
             began = time.thread_time()
             response = reader.read(page, revisions[number])
             times.append(time.thread_time() - began)
             assert len(response) > PAGE_KEYS * len(value)
-            _put(store, [dice.randrange(PAGES * PAGE_KEYS) for _ in range(updates)], value)
-        turn += 1
+            _put(store, [rng.randrange(PAGES * PAGE_KEYS) for _ in range(updates)], value)
+        step += 1
     reader.caches.views.close()
     return sum(times) / len(times) * 1e6
 
@@ -126,7 +126,7 @@ def _compact(store: Store) -> None:
 def main(value_bytes: int) -> None:
     """Print the CPU microseconds per page as a Markdown table."""
     value = Random(1).randbytes(value_bytes)
-    click.echo("| Lists at once | Updates per page | " + " | ".join(VARIANTS) + " |")
+    click.echo("| Concurrent lists | Updates per page | " + " | ".join(VARIANTS) + " |")
     click.echo("|" + " ---: |" * (2 + len(VARIANTS)))
     with tempfile.TemporaryDirectory() as directory:
         backend = Backend.open(Path(directory) / "store")
