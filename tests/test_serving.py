@@ -16,7 +16,7 @@ from dualmode.serving import Serving
 from tests.edge.peers import H2Peer, dial
 from tests.edge.toy import Whole
 from tests.interop.processes import free_port
-from tests.proxy.test_start import settings_of
+from tests.proxy.settings import proxy_settings
 
 GRPC = (b"content-type", b"application/grpc")
 
@@ -28,7 +28,7 @@ def answer(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
 async def statuses(directory: Path, *urls: str) -> dict[str, tuple[int, int]]:
     """Return the statuses of a gRPC call and an HTTP request at each client address."""
     mux = MuxBuilder().grpc(b"/a/b", Whole(answer)).path(b"/a/b", Whole(answer)).build()
-    serving = Serving(settings_of(*urls).serving, directory, Flusher())
+    serving = Serving(proxy_settings(*urls).serving, directory, Flusher())
     found = {}
     async with trio.open_nursery() as nursery:
         await nursery.start(serving.run, mux, mux, ())
@@ -51,7 +51,7 @@ async def test_plain_http_is_served_separately_when_it_has_its_own_urls(tmp_path
 async def test_a_drain_fails_readiness_before_goaway(tmp_path: Path, mock_clock: trio.testing.MockClock) -> None:
     client, metrics = (f"127.0.0.1:{free_port()}" for _ in range(2))
     flags = f"--listen-client-urls=http://{client}", f"--listen-metrics-urls=http://{metrics}", "--drain-delay=3s"
-    serving = Serving(settings_of(*flags).serving, tmp_path, Flusher())
+    serving = Serving(proxy_settings(*flags).serving, tmp_path, Flusher())
     mux = MuxBuilder().fallback(Whole(answer)).build()
 
     async def stop() -> None:

@@ -16,7 +16,7 @@ HEAD = ((b"content-type", b"application/grpc"),)
 
 
 @dataclass
-class Asked:
+class ReceivedCall:
     """A call that the member has received."""
 
     head: Fields
@@ -41,7 +41,7 @@ class Asked:
     def end(self, status: int = 0, text: bytes = b"") -> None:
         self.sink.on_end(((b"grpc-status", b"%d" % status), (b"grpc-message", text)))
 
-    def answer(self, message: bytes) -> None:
+    def respond(self, message: bytes) -> None:
         self.send(message)
         self.end()
 
@@ -56,7 +56,7 @@ class Asked:
 
 
 class FakeUpstreams:
-    """Acts as both `Upstreams` and its connection. `asked` holds the received calls, oldest first."""
+    """Acts as both `Upstreams` and its connection. `received` holds the received calls, oldest first."""
 
     scheme = b"http"
     cluster_generation = 0
@@ -66,19 +66,19 @@ class FakeUpstreams:
     target = Url("http", "127.0.0.1", 2379)
 
     def __init__(self) -> None:
-        self.is_there = True
+        self.is_available = True
         self.can_open_stream = True
         self.is_retired_by_server = False
         self.reserved_for: object = None
         self.acknowledged_bytes = 0
         self.leaving = trio.Event()
-        self.asked: list[Asked] = []
+        self.received: list[ReceivedCall] = []
         #: The attempt number of each call that was sent.
-        self.counted: list[int] = []
+        self.attempts: list[int] = []
         #: The paths of the calls for which the policy selected an endpoint.
         self.chosen_for: list[bytes] = []
         self.waiting: list[Callable[[Any], None]] = []
-        self.waiting_for_room: list[Callable[[], None]] = []
+        self.waiting_for_capacity: list[Callable[[], None]] = []
 
     @property
     def is_open(self) -> bool:
@@ -86,26 +86,26 @@ class FakeUpstreams:
 
     @property
     def ready(self) -> FakeUpstreams | None:
-        return self if self.is_there else None
+        return self if self.is_available else None
 
     def for_call(self, path: bytes) -> FakeUpstreams | None:
         self.chosen_for.append(path)
         return self.ready
 
     def count(self, attempt: int) -> None:
-        self.counted.append(attempt)
+        self.attempts.append(attempt)
 
     def when_ready(self, call: Callable[[Any], None]) -> None:
         self.waiting.append(call)
 
-    def tell(self) -> None:
+    def finish_round(self) -> None:
         """End a connection round and notify the waiting calls."""
         waiting, self.waiting = self.waiting, []
         for call in waiting:
             call(self.ready)
 
     def when_capacity(self, full: Any, call: Callable[[], None]) -> None:
-        self.waiting_for_room.append(call)
+        self.waiting_for_capacity.append(call)
 
     def with_capacity(self, full: Any) -> None:
         """Return None; there is no other connection."""
@@ -115,17 +115,17 @@ class FakeUpstreams:
 
     def open_stream(self, head: Fields, sink: Any, body: bytes = b"", end: bool = False) -> int:
         assert self.can_open_stream
-        self.asked.append(Asked(head, sink, body, end))
-        return len(self.asked)
+        self.received.append(ReceivedCall(head, sink, body, end))
+        return len(self.received)
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        self.asked[stream_id - 1].body += data
+        self.received[stream_id - 1].body += data
 
     def end_stream(self, stream_id: int) -> None:
-        self.asked[stream_id - 1].is_ended = True
+        self.received[stream_id - 1].is_ended = True
 
     def reset_stream(self, stream_id: int, error_code: int = 8) -> None:
-        self.asked[stream_id - 1].reset_code = error_code
+        self.received[stream_id - 1].reset_code = error_code
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
         self.acknowledged_bytes += flow_bytes

@@ -30,8 +30,8 @@ _WATCHERS = re.compile(r"^etcd_debugging_mvcc_watcher_total (\d+)$", re.MULTILIN
 
 def watchers_of(url: str) -> int:
     """Return the number of watches at a member."""
-    with urllib.request.urlopen(f"{url}/metrics", timeout=10) as answer:
-        found = _WATCHERS.search(answer.read().decode())
+    with urllib.request.urlopen(f"{url}/metrics", timeout=10) as response:
+        found = _WATCHERS.search(response.read().decode())
     assert found is not None
     return int(found[1])
 
@@ -63,11 +63,11 @@ async def measure(proxy_url: str, member_url: str, pid: int, clients: int, prefi
             for number in range(prefixes):
                 await EtcdClient(channel).put(b"p%d/x" % number, b"v")
         for stream in streams:
-            heard: list[bytes] = []
-            while len(heard) < prefixes:
-                answer = pb.WatchResponse.FromString(await stream.receive() or b"")
-                heard += [event.kv.key for event in answer.events]
-            assert sorted(heard) == sorted(b"p%d/x" % number for number in range(prefixes))
+            keys: list[bytes] = []
+            while len(keys) < prefixes:
+                response = pb.WatchResponse.FromString(await stream.receive() or b"")
+                keys += [event.kv.key for event in response.events]
+            assert sorted(keys) == sorted(b"p%d/x" % number for number in range(prefixes))
     return result
 
 
@@ -76,8 +76,8 @@ async def measure(proxy_url: str, member_url: str, pid: int, clients: int, prefi
 @click.option("--prefixes", default=10)
 def main(clients: int, prefixes: int) -> None:
     """Measure the cost of a proxy's idle clients."""
-    with tempfile.TemporaryDirectory() as folder:
-        directory = Path(folder)
+    with tempfile.TemporaryDirectory() as temporary:
+        directory = Path(temporary)
         with start_dualmode(directory) as member, start_proxy(directory, member.url) as proxy:
             result = trio.run(measure, proxy.url, member.url, proxy.process.pid, clients, prefixes)
     for name, value in result.items():

@@ -32,6 +32,7 @@ NO_TLS = UpstreamTls("", "", "", "", skip_verify=False)
 
 
 def transports(write_timeout_seconds: float = 0.0) -> HttpTransports:
+    """Return HTTP transports without TLS."""
     return HttpTransports(EndpointTls(NO_TLS), 1.0, write_timeout_seconds)
 
 
@@ -40,18 +41,19 @@ def upstreams_to(
     make_http: Callable[[], HttpClientConnection] = ClientConnection,
     timeout_seconds: float = 1.0,
     balancer: LoadBalancer | None = None,
-    **bounds: float,
+    **limits: float,
 ) -> Upstreams:
+    """Return `Upstreams` that connect to `targets` without probing them."""
     flusher = Flusher()
     rounds = SharedRounds(Polling(flusher), flusher)
 
-    async def open_plainly(target: Url, start_task: Callable[..., Any]) -> Opened:
+    async def open_without_probe(target: Url, start_task: Callable[..., Any]) -> Opened:
         connection = await connect(target, None, make_http, flusher, start_task, timeout_seconds)
         connection.rounds = rounds
         start_task(rounds.polling.run)
         return Opened(connection, EndpointInfo())
 
-    return Upstreams(targets, open_plainly, flusher, balancer, **bounds)
+    return Upstreams(targets, open_without_probe, flusher, balancer, **limits)
 
 
 @asynccontextmanager

@@ -25,10 +25,10 @@ pytestmark = pytest.mark.interop
 def ctl(server: Server, *arguments: str, stdin: str = "", check: bool = True) -> str:
     """Run etcdctl and return its output."""
     command = [str(ETCDCTL), f"--endpoints={server.url}", *_tls_flags(server.tls), *arguments]
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=30, check=False)
-    if check and done.returncode:
-        raise AssertionError(f"{arguments}: {done.stderr}\n{server.process.log_tail()}")
-    return done.stdout + ("" if check else done.stderr)
+    result = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=30, check=False)
+    if check and result.returncode:
+        raise AssertionError(f"{arguments}: {result.stderr}\n{server.process.log_tail()}")
+    return result.stdout + ("" if check else result.stderr)
 
 
 def _tls_flags(tls: Certificates | None) -> list[str]:
@@ -127,16 +127,16 @@ def test_member_certificates_must_match_the_configured_name(
     )
     with start_proxy(tmp_path, tls_etcd.url, name="right", flags=(*flags, "--tls-server-name=localhost")) as right:
         assert ctl(right, "put", "name", "1") == "OK\n"
-        assert call(f"{right.url}/v3/kv/range", {"key": "bmFtZQ=="})[2]["kvs"][0]["value"] == "MQ=="
+        assert http_json(f"{right.url}/v3/kv/range", {"key": "bmFtZQ=="})[2]["kvs"][0]["value"] == "MQ=="
     wrong_name = (*flags, "--tls-server-name=other.example")
     with start_proxy(tmp_path, tls_etcd.url, name="wrong", flags=wrong_name, probe="/proxy/metrics") as wrong:
         assert (
             "other.example" in ctl(wrong, "--command-timeout=1s", "get", "name", check=False) + wrong.process.log_tail()
         )
-        assert call(f"{wrong.url}/v3/kv/range", {"key": "bmFtZQ=="})[0] == 503
+        assert http_json(f"{wrong.url}/v3/kv/range", {"key": "bmFtZQ=="})[0] == 503
 
 
-def call(url: str, body: dict[str, Any] | None = None) -> tuple[int, Any, Any]:
+def http_json(url: str, body: dict[str, Any] | None = None) -> tuple[int, Any, Any]:
     """Send an HTTP request and return the status, headers and JSON body."""
     request = urllib.request.Request(url, json.dumps(body).encode() if body is not None else None)
     try:
@@ -162,15 +162,15 @@ def test_json_over_tls_does_not_break_grpc(tls_etcd: Server, tls_proxy: Server) 
 
 def test_json_and_status_pages(proxy: Server) -> None:
     key = base64.b64encode(b"json").decode()
-    status, headers, _ = call(f"{proxy.url}/v3/kv/put", {"key": key, "value": key})
+    status, headers, _ = http_json(f"{proxy.url}/v3/kv/put", {"key": key, "value": key})
     assert status == 200
     assert headers.get_all("Access-Control-Allow-Origin") == ["*"]
-    _, _, found = call(f"{proxy.url}/v3/kv/range", {"key": key})
+    _, _, found = http_json(f"{proxy.url}/v3/kv/range", {"key": key})
     assert found["kvs"][0]["value"] == key
-    status, _, error = call(f"{proxy.url}/v3/kv/put", {"value": key})
+    status, _, error = http_json(f"{proxy.url}/v3/kv/put", {"value": key})
     assert (status, error["code"]) == (400, 3)
-    assert call(f"{proxy.url}/version")[2]["etcdserver"] == "3.5.1"
-    assert call(f"{proxy.url}/health")[2]["health"] == "true"
+    assert http_json(f"{proxy.url}/version")[2]["etcdserver"] == "3.5.1"
+    assert http_json(f"{proxy.url}/health")[2]["health"] == "true"
 
 
 def test_a_json_watch_streams(proxy: Server) -> None:
@@ -180,7 +180,7 @@ def test_a_json_watch_streams(proxy: Server) -> None:
         assert json.loads(response.readline())["result"]["created"] is True
         for value in (b"1", b"2"):
             encoded = base64.b64encode(value).decode()
-            call(f"{proxy.url}/v3/kv/put", {"key": key, "value": encoded})
+            http_json(f"{proxy.url}/v3/kv/put", {"key": key, "value": encoded})
             assert json.loads(response.readline())["result"]["events"][0]["kv"]["value"] == encoded
 
 
@@ -191,16 +191,16 @@ def test_calls_fail_over_until_no_endpoint_is_left(cluster: list[Server], tmp_pa
         used = re.findall(r'"endpoint":"([^"]+)"', proxy.process.log_tail())[-1]
         (first,) = [server for server in cluster if server.url == used]
         first.process.kill()
-        done = time.monotonic() + 15
+        deadline = time.monotonic() + 15
         while "OK" not in ctl(proxy, "put", "a", "1", check=False):
-            assert time.monotonic() < done, proxy.process.log_tail()
+            assert time.monotonic() < deadline, proxy.process.log_tail()
         assert ctl(proxy, "get", "a") == "a\n1\n"
-        assert call(f"{proxy.url}/health")[2]["health"] == "true"
+        assert http_json(f"{proxy.url}/health")[2]["health"] == "true"
         for server in cluster:
             if server is not first:
                 server.process.kill()
         assert "no endpoint is available" in ctl(proxy, "--command-timeout=3s", "get", "a", check=False)
-        status, _, error = call(f"{proxy.url}/v3/kv/range", {"key": "YQ=="})
+        status, _, error = http_json(f"{proxy.url}/v3/kv/range", {"key": "YQ=="})
         assert (status, error["code"]) == (503, 14)
         assert "no endpoint is available" in error["message"]
         assert proxy.process.stop() == 0

@@ -62,24 +62,24 @@ async def proxied() -> AsyncIterator[tuple[Channel, str]]:
 async def test_every_call_fails_eventually(autojump_clock: MockClock) -> None:
     autojump_clock.autojump_threshold = 0.02  # allows for data in flight in the kernel
     codes: dict[str, Code] = {}
-    answers: dict[str, bytes] = {}
+    status_lines: dict[str, bytes] = {}
 
     async def call(channel: Channel, path: str) -> None:
         with pytest.raises(CallError) as raised:
             await channel.unary(path, b"")
         codes[path] = raised.value.code
 
-    async def ask(address: str, path: str) -> None:
-        answers[path] = (await get(await dial(address), path, b"{}")).partition(b"\r\n")[0]
+    async def post(address: str, path: str) -> None:
+        status_lines[path] = (await get(await dial(address), path, b"{}")).partition(b"\r\n")[0]
 
     async with proxied() as (channel, address), trio.open_nursery() as nursery:
         for path in ("/etcdserverpb.KV/Range", "/etcdserverpb.KV/Put", "/unknown.Service/Method"):
             nursery.start_soon(call, channel, path)
         for path in ("/v3/kv/range", "/v3/kv/put", "/health"):
-            nursery.start_soon(ask, address, path)
+            nursery.start_soon(post, address, path)
     assert set(codes.values()) == {Code.UNAVAILABLE}
     assert len(codes) == 3
-    assert answers == {
+    assert status_lines == {
         "/v3/kv/range": b"HTTP/1.1 503 Service Unavailable",  # retryable, but no endpoint was left
         "/v3/kv/put": b"HTTP/1.1 502 Bad Gateway",
         "/health": b"HTTP/1.1 502 Bad Gateway",

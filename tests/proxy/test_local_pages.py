@@ -36,7 +36,7 @@ def test_the_status_page_lists_the_endpoints(tmp_path: Path, etcd: Server) -> No
         assert 'data-mode="proxy"' in page.text
         assert httpx.get(proxy.url).status_code == httpx.get(etcd.url).status_code == 404
         endpoints = httpx.get(f"{proxy.url}/proxy/endpoints").json()["endpoints"]
-        assert {it["endpoint"]: it["up"] for it in endpoints} == {etcd.url: True, "http://127.0.0.1:1": False}
+        assert {entry["endpoint"]: entry["up"] for entry in endpoints} == {etcd.url: True, "http://127.0.0.1:1": False}
         assert endpoints[1]["reason"]
 
 

@@ -22,13 +22,13 @@ from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
 from tests.proxy.fake_upstreams import FakeUpstreams
 from tests.proxy.mock_members import transports
-from tests.proxy.test_start import settings_of
+from tests.proxy.settings import proxy_settings
 
 PEER = PeerIdentity("192.0.2.1:1", is_tls=False)
 
 
-def muxes_of(*flags: str) -> tuple[Mux, Mux]:
-    settings, upstreams = settings_of("--endpoints=127.0.0.1:2379", *flags), FakeUpstreams()
+def make_muxes(*flags: str) -> tuple[Mux, Mux]:
+    settings, upstreams = proxy_settings("--endpoints=127.0.0.1:2379", *flags), FakeUpstreams()
     members: Any = upstreams
     registration = RegistrationService(settings, members) if settings.advertise_client_urls else None
     users = TokenUsers(members)
@@ -67,26 +67,26 @@ def route(mux: Mux, path: str, *, is_grpc: bool = False) -> Any:
         "/x/../v3/kv/put",
     ],
 )
-@pytest.mark.parametrize("more", [(), ("--namespace=a/",), ("--advertise-client-url=127.0.0.1:23790",)])
-def test_json_is_not_forwarded_when_the_gateway_is_disabled(path: str, more: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("flags", [(), ("--namespace=a/",), ("--advertise-client-url=127.0.0.1:23790",)])
+def test_json_is_not_forwarded_when_the_gateway_is_disabled(path: str, flags: tuple[str, ...]) -> None:
     """Otherwise the members' own gateway would respond."""
-    clients, _ = muxes_of("--enable-grpc-gateway=false", *more)
+    clients, _ = make_muxes("--enable-grpc-gateway=false", *flags)
     assert route(clients, path) is NOT_FOUND
     assert route(clients, "/v3/cluster/member/list") is NOT_FOUND
     assert route(clients, "/etcdserverpb.KV/Put", is_grpc=True) is not NOT_FOUND
     assert isinstance(route(clients, "/health"), HttpForwardRoute)
-    with_gateway, _ = muxes_of(*more)
+    with_gateway, _ = make_muxes(*flags)
     assert route(with_gateway, "/v3/kv/put") is not NOT_FOUND
 
 
 def test_a_disabled_status_page_is_not_forwarded_to_a_member() -> None:
-    assert route(muxes_of("--enable-status-page=false")[0], "/") is NOT_FOUND
-    assert route(muxes_of()[0], "/") is not NOT_FOUND
+    assert route(make_muxes("--enable-status-page=false")[0], "/") is NOT_FOUND
+    assert route(make_muxes()[0], "/") is not NOT_FOUND
 
 
 def test_paths_under_a_prefix_are_found_in_any_spelling() -> None:
-    clients, _ = muxes_of("--namespace=a/")
-    for path, is_there in {
+    clients, _ = make_muxes("--namespace=a/")
+    for path, is_served in {
         "/livez/ping": True,
         "/livez%2Fping": True,
         "/livez//ping": True,
@@ -95,12 +95,12 @@ def test_paths_under_a_prefix_are_found_in_any_spelling() -> None:
     }.items():
         found: Any = clients.resolve(RequestHead(b"GET", b"http", b"h", path.encode(), ()), PEER)
         assert isinstance(found._route, PlainNamesRoute)
-        assert found._route.has(path.encode()) is is_there, path
+        assert found._route.has(path.encode()) is is_served, path
 
 
 def test_a_metrics_listener_serves_only_monitoring_endpoints() -> None:
     """This listener applies no certificate, read-only or host checks, so any client can use it."""
-    _, monitoring = muxes_of("--proxy=readonly")
+    _, monitoring = make_muxes("--proxy=readonly")
     for path in ("/metrics", "/health", "/livez", "/readyz/ping", "/proxy/metrics", "/proxy/health"):
         assert route(monitoring, path) is not NOT_FOUND
     for path in ("/v3/kv/put", "/v3/kv/range", "/", "/v2/keys", "/version"):

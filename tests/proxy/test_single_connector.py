@@ -8,9 +8,9 @@ from pathlib import Path
 
 import dualmode.proxy
 
-FOLDER = Path(dualmode.proxy.__file__).parent
-CONNECTOR = FOLDER / "endpoints" / "connecting.py"
-OPENING = {
+DIRECTORY = Path(dualmode.proxy.__file__).parent
+CONNECTOR = DIRECTORY / "endpoints" / "connecting.py"
+CONNECTING_NAMES = {
     "open_tcp_stream",
     "open_unix_socket",
     "open_ssl_over_tcp_stream",
@@ -27,14 +27,14 @@ OPENING = {
 }
 
 
-def opened_in(file: Path) -> Iterator[str]:
+def connecting_calls(file: Path) -> Iterator[str]:
     """Yield the names of the connecting functions that a file calls or imports."""
     for node in ast.walk(ast.parse(file.read_text())):
         if isinstance(node, ast.Call):
             called = node.func
             name = called.attr if isinstance(called, ast.Attribute) else getattr(called, "id", "")
-            if name in OPENING and not _is_local(file, name):
-                yield f"{file.relative_to(FOLDER)}:{node.lineno} {name}"
+            if name in CONNECTING_NAMES and not _is_local(file, name):
+                yield f"{file.relative_to(DIRECTORY)}:{node.lineno} {name}"
 
 
 def _is_local(file: Path, name: str) -> bool:
@@ -48,5 +48,5 @@ def _is_local(file: Path, name: str) -> bool:
 
 
 def test_only_the_connector_opens_connections() -> None:
-    assert list(opened_in(CONNECTOR))
-    assert [found for file in FOLDER.rglob("*.py") if file != CONNECTOR for found in opened_in(file)] == []
+    assert list(connecting_calls(CONNECTOR))
+    assert [found for file in DIRECTORY.rglob("*.py") if file != CONNECTOR for found in connecting_calls(file)] == []

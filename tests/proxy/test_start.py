@@ -6,19 +6,11 @@ import socket
 
 import pytest
 
-from dualmode.config.load import load
-from dualmode.config.option import Mode
-from dualmode.config.settings import ProxySettings
 from dualmode.errors import StartError
 from dualmode.proxy.endpoints.same_address import refuse_loops
 from dualmode.proxy.start import run
 from dualmode.urls import parse_url
-
-
-def settings_of(*flags: str) -> ProxySettings:
-    settings = load(Mode.PROXY, list(flags), {}).settings(Mode.PROXY)
-    assert isinstance(settings, ProxySettings)
-    return settings
+from tests.proxy.settings import proxy_settings
 
 
 @pytest.mark.parametrize(
@@ -55,6 +47,6 @@ async def test_an_endpoint_that_is_the_proxy_itself_is_refused(endpoint: str, li
 
 
 async def test_a_loop_is_refused_before_anything_is_bound() -> None:
-    settings = settings_of("--listen-client-urls=http://127.0.0.1:23790", "--endpoints=http://localhost:23790")
+    settings = proxy_settings("--listen-client-urls=http://127.0.0.1:23790", "--endpoints=http://localhost:23790")
     with pytest.raises(StartError, match="endpoint http://localhost:23790 is this proxy's own listen address"):
         await run(settings, ready=lambda: None)

@@ -10,33 +10,34 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.proxy.cache.ranges import PROXY_CACHED_RESPONSE_BYTES, CacheEntry, RangeCache, is_cacheable, watch_of
 
 
-def cache_of(size: int = 10_000) -> tuple[RangeCache, list[int]]:
+def make_cache(size: int = 10_000) -> tuple[RangeCache, list[int]]:
+    """Return a cache, and the list to which it appends the watch ID of each dropped entry."""
     dropped: list[int] = []
-    return RangeCache(size, lambda kept: dropped.append(kept.watch_id)), dropped
+    return RangeCache(size, lambda entry: dropped.append(entry.watch_id)), dropped
 
 
 def put(
-    cache: RangeCache, request: bytes, answer: bytes = b"answer", identity: str = "a", now: float = 0.0
+    cache: RangeCache, request: bytes, response: bytes = b"answer", identity: str = "a", now: float = 0.0
 ) -> CacheEntry:
-    kept = cache.put(identity, request, answer, now, 10.0)
-    assert kept is not None
-    return kept
+    entry = cache.put(identity, request, response, now, 10.0)
+    assert entry is not None
+    return entry
 
 
 def test_a_response_is_cached_per_identity_until_it_is_invalidated() -> None:
-    cache, dropped = cache_of()
-    kept = put(cache, b"r")
+    cache, dropped = make_cache()
+    entry = put(cache, b"r")
     assert (cache.get("a", b"r", 1.0), cache.get("b", b"r", 1.0), cache.get("a", b"s", 1.0)) == (b"answer", None, None)
-    cache.end("b", kept.watch_id)
+    cache.end("b", entry.watch_id)
     assert cache.get("a", b"r", 1.0) == b"answer"
-    cache.end("a", kept.watch_id)
-    assert (cache.get("a", b"r", 1.0), dropped) == (None, [kept.watch_id])
-    cache.end("a", kept.watch_id)  # a duplicate invalidation
+    cache.end("a", entry.watch_id)
+    assert (cache.get("a", b"r", 1.0), dropped) == (None, [entry.watch_id])
+    cache.end("a", entry.watch_id)  # a duplicate invalidation
     assert (cache.hits, cache.misses, len(cache), cache.size_bytes) == (2, 3, 0, 0)
 
 
 def test_a_cached_response_expires() -> None:
-    cache, dropped = cache_of()
+    cache, dropped = make_cache()
     put(cache, b"r")
     assert cache.get("a", b"r", 9.9) == b"answer"
     assert cache.get("a", b"r", 10.0) is None
@@ -44,7 +45,7 @@ def test_a_cached_response_expires() -> None:
 
 
 def test_a_newer_response_replaces_the_older_one() -> None:
-    cache, dropped = cache_of()
+    cache, dropped = make_cache()
     put(cache, b"r", b"old")
     newer = put(cache, b"r", b"new")
     assert dropped == [1]
@@ -54,7 +55,7 @@ def test_a_newer_response_replaces_the_older_one() -> None:
 
 
 def test_the_least_recently_used_entry_is_evicted_first() -> None:
-    cache, dropped = cache_of(size=30)
+    cache, dropped = make_cache(size=30)
     for request in (b"r1", b"r2", b"r3"):
         put(cache, request, b"12345678")
     cache.get("a", b"r1", 0.0)
@@ -64,14 +65,14 @@ def test_the_least_recently_used_entry_is_evicted_first() -> None:
 
 
 def test_an_oversized_response_is_not_cached() -> None:
-    cache, _ = cache_of(size=5)
+    cache, _ = make_cache(size=5)
     assert cache.put("a", b"r", b"12345", 0.0, 1.0) is None
-    large, _ = cache_of(size=1 << 30)
+    large, _ = make_cache(size=1 << 30)
     assert large.put("a", b"r", bytes(PROXY_CACHED_RESPONSE_BYTES), 0.0, 1.0) is None
 
 
 def test_all_entries_of_an_identity_are_dropped_together() -> None:
-    cache, dropped = cache_of()
+    cache, dropped = make_cache()
     for identity in ("a", "b", "a"):
         put(cache, b"r%d" % len(cache), identity=identity)
     cache.end_all("a")
@@ -86,20 +87,20 @@ def test_all_entries_of_an_identity_are_dropped_together() -> None:
 )
 def test_the_cache_stays_within_its_size_and_reports_each_drop_once(steps: list[tuple[str, int, str, int]]) -> None:
     """The invariants hold for any sequence of operations."""
-    ended: list[int] = []
-    made: list[int] = []
-    cache = RangeCache(40, lambda kept: ended.append(kept.watch_id))
+    dropped: list[int] = []
+    added: list[int] = []
+    cache = RangeCache(40, lambda entry: dropped.append(entry.watch_id))
     for kind, number, identity, size in steps:
         if kind == "p":
-            kept = cache.put(identity, b"%d" % number, bytes(size), 0.0, 1.0)
-            made += [kept.watch_id] if kept else []
+            entry = cache.put(identity, b"%d" % number, bytes(size), 0.0, 1.0)
+            added += [entry.watch_id] if entry else []
         elif kind == "g":
             cache.get(identity, b"%d" % number, 0.5)
         else:
             cache.end(identity, size)
         assert cache.size_bytes <= 40
-        assert len(set(ended)) == len(ended)
-        assert len(cache) == len(made) - len(ended)
+        assert len(set(dropped)) == len(dropped)
+        assert len(cache) == len(added) - len(dropped)
 
 
 @pytest.mark.parametrize(
@@ -116,6 +117,6 @@ def test_which_requests_are_cacheable(request_: pb.RangeRequest, expected: bool)
 
 def test_the_invalidation_watch_starts_after_the_cached_revision() -> None:
     request = pb.RangeRequest(key=b"a", range_end=b"c", serializable=True, limit=4)
-    answer = pb.RangeResponse(header=pb.ResponseHeader(revision=7))
+    response = pb.RangeResponse(header=pb.ResponseHeader(revision=7))
     expected = pb.WatchCreateRequest(key=b"a", range_end=b"c", watch_id=3, start_revision=8)
-    assert watch_of(request, answer, 3) == expected
+    assert watch_of(request, response, 3) == expected

@@ -22,37 +22,37 @@ from tests.proxy.fake_upstreams import FakeUpstreams
 from tests.rpc.fake_link import FakeLink, grpc_head
 
 HEAD = Fields((b":status", b"200"), (b"content-type", b"application/grpc"))
-FINE, FAILED = Fields((b"grpc-status", b"0")), Fields((b"grpc-status", b"5"))
+OK_TRAILERS, ERROR_TRAILERS = Fields((b"grpc-status", b"0")), Fields((b"grpc-status", b"5"))
 REQUEST = frame(pb.RangeRequest(key=b"a", serializable=True).SerializeToString())
-ANSWER = frame(pb.RangeResponse(header=pb.ResponseHeader(revision=7), count=1).SerializeToString())
+RESPONSE = frame(pb.RangeResponse(header=pb.ResponseHeader(revision=7), count=1).SerializeToString())
 
 
-class Member:
+class FakeMember:
     """A member that responds with the given chunks and then `trailers`. None leaves the response unfinished."""
 
-    def __init__(self, chunks: list[bytes], trailers: Fields | None = FINE) -> None:
+    def __init__(self, chunks: list[bytes], trailers: Fields | None = OK_TRAILERS) -> None:
         self.chunks, self.trailers = chunks, trailers
         self.calls = 0
 
-    def answer(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+    def respond(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         self.calls += 1
         link.start_response(stream_id, HEAD)
-        for piece in self.chunks:
-            link.send_data(stream_id, piece)
+        for chunk in self.chunks:
+            link.send_data(stream_id, chunk)
         if self.trailers is None:
             link.reset_stream(stream_id, 2)
         else:
             link.end_stream(stream_id, self.trailers)
 
 
-async def asked_twice(member: Member, request: bytes = REQUEST) -> FakeLink:
+async def request_twice(member: FakeMember, request: bytes = REQUEST) -> FakeLink:
     """Send the same request on streams 1 and 3, and return the client's link."""
     upstreams: Any = FakeUpstreams()
     watches = SharedWatchService(upstreams, TokenUsers(upstreams))
     link = FakeLink()
     async with trio.open_nursery() as nursery:
         await nursery.start(watches.run)
-        route = CachedRangeRoute(Whole(member.answer), watches, 10 * limits.MIB)
+        route = CachedRangeRoute(Whole(member.respond), watches, 10 * limits.MIB)
         for stream_id in (1, 3):
             route.serve(link, stream_id, grpc_head(RANGE), request)
         nursery.cancel_scope.cancel()
@@ -64,11 +64,11 @@ async def test_a_cached_response_expires_within_seconds_for_every_caller(
     autojump_clock: MockClock, fields: tuple[tuple[bytes, bytes], ...]
 ) -> None:
     """No watch event reports a change of permissions or that authentication was enabled."""
-    member, upstreams = Member([ANSWER]), cast(Any, FakeUpstreams())
+    member, upstreams = FakeMember([RESPONSE]), cast(Any, FakeUpstreams())
     watches = SharedWatchService(upstreams, TokenUsers(upstreams))
     async with trio.open_nursery() as nursery:
         await nursery.start(watches.run)
-        route = CachedRangeRoute(Whole(member.answer), watches, 10 * limits.MIB)
+        route = CachedRangeRoute(Whole(member.respond), watches, 10 * limits.MIB)
         for stream_id, pause_seconds in ((1, 4), (3, 2), (5, 0)):
             route.serve(FakeLink(), stream_id, grpc_head(RANGE, *fields), REQUEST)
             await trio.sleep(pause_seconds)
@@ -78,50 +78,50 @@ async def test_a_cached_response_expires_within_seconds_for_every_caller(
 
 async def test_a_response_is_dropped_when_its_invalidation_watch_fails() -> None:
     """The member refuses the watch or is lost."""
-    member, upstreams = Member([ANSWER]), cast(Any, FakeUpstreams())
+    member, upstreams = FakeMember([RESPONSE]), cast(Any, FakeUpstreams())
     watches = SharedWatchService(upstreams, TokenUsers(upstreams))
     refusal = pb.WatchResponse(watch_id=-1, created=True, canceled=True, cancel_reason="no")
     async with trio.open_nursery() as nursery:
         await nursery.start(watches.run)
-        route = CachedRangeRoute(Whole(member.answer), watches, 10 * limits.MIB)
+        route = CachedRangeRoute(Whole(member.respond), watches, 10 * limits.MIB)
         route.serve(FakeLink(), 1, grpc_head(RANGE), REQUEST)
         await wait_all_tasks_blocked()
         assert len(route.cache) == 1
-        upstreams.asked[0].send(refusal.SerializeToString())
+        upstreams.received[0].send(refusal.SerializeToString())
         await wait_all_tasks_blocked()
         assert len(route.cache) == 0
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("cut", range(len(ANSWER) + 1))
-async def test_a_chunked_response_is_cached(cut: int) -> None:
-    member = Member([ANSWER[:cut], ANSWER[cut:]])
-    link = await asked_twice(member)
+@pytest.mark.parametrize("split_at", range(len(RESPONSE) + 1))
+async def test_a_chunked_response_is_cached(split_at: int) -> None:
+    member = FakeMember([RESPONSE[:split_at], RESPONSE[split_at:]])
+    link = await request_twice(member)
     assert member.calls == 1
-    assert link.answer(1).body == link.answer(3).body == ANSWER
+    assert link.answer(1).body == link.answer(3).body == RESPONSE
     assert link.answer(3).grpc_status == (0, "")
 
 
 @pytest.mark.parametrize(
     "member",
     [
-        Member([ANSWER], FAILED),
-        Member([ANSWER], None),
-        Member([ANSWER[:-1]]),
-        Member([ANSWER, ANSWER]),
-        Member([]),
-        Member([b"\1" + ANSWER[1:]]),
-        Member([frame(bytes(PROXY_CACHED_RESPONSE_BYTES // 2))] * 3),
+        FakeMember([RESPONSE], ERROR_TRAILERS),
+        FakeMember([RESPONSE], None),
+        FakeMember([RESPONSE[:-1]]),
+        FakeMember([RESPONSE, RESPONSE]),
+        FakeMember([]),
+        FakeMember([b"\1" + RESPONSE[1:]]),
+        FakeMember([frame(bytes(PROXY_CACHED_RESPONSE_BYTES // 2))] * 3),
     ],
     ids=["an error", "reset", "too short", "two messages", "none", "compressed", "too large"],
 )
-async def test_a_failed_or_invalid_response_is_not_cached(member: Member) -> None:
-    link = await asked_twice(member)
+async def test_a_failed_or_invalid_response_is_not_cached(member: FakeMember) -> None:
+    link = await request_twice(member)
     assert member.calls == 2
     assert link.answer(1).body == link.answer(3).body == b"".join(member.chunks)
 
 
 async def test_a_large_request_is_not_cached_because_its_watch_could_end_the_shared_stream() -> None:
-    member = Member([ANSWER])
-    await asked_twice(member, frame(pb.RangeRequest(key=bytes(100_000), serializable=True).SerializeToString()))
+    member = FakeMember([RESPONSE])
+    await request_twice(member, frame(pb.RangeRequest(key=bytes(100_000), serializable=True).SerializeToString()))
     assert member.calls == 2

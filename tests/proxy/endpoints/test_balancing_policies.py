@@ -16,22 +16,23 @@ class Endpoint:
         self.open_streams = open_streams
 
 
-def picks(policy: str, count: int, calls: int, path: bytes = PUT, leader: int | None = None) -> list[int]:
+def selected_indexes(policy: str, count: int, calls: int, path: bytes = PUT, leader: int | None = None) -> list[int]:
+    """Return the index of the endpoint that `policy` selects for each of `calls` calls."""
     choice = Choice()
     endpoints = [Endpoint() for _ in range(count)]
     return [POLICIES[policy](choice, path, endpoints, leader) for _ in range(calls)]
 
 
 def test_stay_selects_the_active_endpoint() -> None:
-    assert picks("stay", 3, 4, leader=2) == [0] * 4
+    assert selected_indexes("stay", 3, 4, leader=2) == [0] * 4
 
 
-def test_round_robin_takes_each_in_turn() -> None:
-    assert sorted(picks("round-robin", 3, 6)) == [0, 0, 1, 1, 2, 2]
+def test_round_robin_selects_each_endpoint_equally_often() -> None:
+    assert sorted(selected_indexes("round-robin", 3, 6)) == [0, 0, 1, 1, 2, 2]
 
 
 @given(st.lists(st.integers(0, 5), min_size=1, max_size=5))
-def test_least_in_flight_takes_one_of_the_fewest(open_streams: list[int]) -> None:
+def test_least_in_flight_selects_an_endpoint_with_the_fewest_open_streams(open_streams: list[int]) -> None:
     endpoints = [Endpoint(number) for number in open_streams]
     choice = Choice()
     policy = POLICIES["least-in-flight"]
@@ -40,9 +41,9 @@ def test_least_in_flight_takes_one_of_the_fewest(open_streams: list[int]) -> Non
 
 
 def test_leader_first_sends_possible_writes_to_the_leader() -> None:
-    assert picks("leader-first", 3, 2, PUT, leader=2) == [2, 2]
-    assert picks("leader-first", 3, 2, RANGE, leader=2) == [0, 0]
-    assert picks("leader-first", 3, 2, PUT) == [0, 0]
+    assert selected_indexes("leader-first", 3, 2, PUT, leader=2) == [2, 2]
+    assert selected_indexes("leader-first", 3, 2, RANGE, leader=2) == [0, 0]
+    assert selected_indexes("leader-first", 3, 2, PUT) == [0, 0]
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ A, B, C = (parse_url(f"http://{name}:1") for name in "abc")
 REFUSED = "refused"
 
 
-class Connection:
+class FakeConnection:
     """A fake connection to an endpoint, which the test closes."""
 
     reason = "lost"
@@ -32,7 +32,7 @@ class Connection:
         self.target = target
         self.received_at = trio.current_time()
         self.leaving = self.ended = trio.Event()
-        self.is_cut = False
+        self.is_aborted = False
         self.can_open_stream = True
         self.waiting: list[Callable[[], None]] = []
 
@@ -45,181 +45,182 @@ class Connection:
 
     def abort(self, reason: str = "") -> None:
         self.reason = reason
-        self.is_cut = True
+        self.is_aborted = True
         self.leaving.set()
 
     def when_capacity(self, call: Callable[[], None]) -> None:
         self.waiting.append(call)
 
 
-class World:
+class FakeCluster:
     """Fake endpoints and their problems. Connections to `REFUSED` endpoints fail."""
 
     def __init__(self, **problems: str) -> None:
         self.problems = problems
-        self.made: list[Connection] = []
+        self.connections: list[FakeConnection] = []
         self.upstreams = Upstreams([A, B, C], self.open, Flusher(), failure_wait_seconds=5.0)  # type: ignore[arg-type]
 
     async def open(self, target: Url, start_task: Any) -> Opened:
         await trio.lowlevel.checkpoint()
         if self.problems.get(target.host) == REFUSED:
             raise PeerError(f"{target}: refused")
-        self.made.append(Connection(target))
-        return Opened(self.made[-1], EndpointInfo(1, self.problems.get(target.host, "")))  # type: ignore[arg-type]
+        self.connections.append(FakeConnection(target))
+        return Opened(self.connections[-1], EndpointInfo(1, self.problems.get(target.host, "")))  # type: ignore[arg-type]
 
     @property
-    def used(self) -> Any:
+    def active(self) -> Any:
         return self.upstreams.ready
 
-    async def look(self, info: EndpointInfo) -> None:
+    async def check_health(self, info: EndpointInfo) -> None:
         """Run a health check on the active endpoint."""
 
-        async def ask(connection: Any) -> EndpointInfo:
+        async def probe(connection: Any) -> EndpointInfo:
             return info
 
-        await HealthChecker(self.upstreams, ask)._check(self.used)
+        await HealthChecker(self.upstreams, probe)._check(self.active)
         await wait_all_tasks_blocked()
 
 
 @asynccontextmanager
-async def running(**problems: str) -> AsyncIterator[World]:
+async def running(**problems: str) -> AsyncIterator[FakeCluster]:
+    """Run `Upstreams` over the fake endpoints a, b and c, which have the given problems."""
     async with trio.open_nursery() as nursery:
-        world = World(**problems)
-        nursery.start_soon(world.upstreams.run)
+        cluster = FakeCluster(**problems)
+        nursery.start_soon(cluster.upstreams.run)
         await wait_all_tasks_blocked()
-        yield world
+        yield cluster
         nursery.cancel_scope.cancel()
 
 
 async def test_a_healthy_endpoint_is_preferred_to_an_unhealthy_one() -> None:
-    async with running(a="it has no leader") as world:
-        assert world.used.target == B
-        assert not world.made[0].is_open
+    async with running(a="it has no leader") as cluster:
+        assert cluster.active.target == B
+        assert not cluster.connections[0].is_open
 
 
 async def test_an_unhealthy_endpoint_is_used_if_none_is_healthy() -> None:
-    async with running(a=REFUSED, b="it is a learner", c="it has no leader") as world:
-        assert world.used.target == B
-        assert [one.target for one in world.made if one.is_open] == [B]
+    async with running(a=REFUSED, b="it is a learner", c="it has no leader") as cluster:
+        assert cluster.active.target == B
+        assert [connection.target for connection in cluster.connections if connection.is_open] == [B]
 
 
 async def test_a_silent_endpoint_is_disconnected_if_another_is_available() -> None:
-    async with running() as world:
-        left = world.used
-        await world.look(EndpointInfo(problem="no answer", is_silent=True))
-        assert (left.is_cut, world.used.target) == (True, B)
+    async with running() as cluster:
+        previous = cluster.active
+        await cluster.check_health(EndpointInfo(problem="no answer", is_silent=True))
+        assert (previous.is_aborted, cluster.active.target) == (True, B)
 
 
-@pytest.mark.parametrize(("passed_seconds", "used"), [(4.0, C), (6.0, B)])
+@pytest.mark.parametrize(("elapsed_seconds", "expected"), [(4.0, C), (6.0, B)])
 async def test_a_recently_failed_endpoint_is_tried_last(
-    passed_seconds: float, used: Url, autojump_clock: MockClock
+    elapsed_seconds: float, expected: Url, autojump_clock: MockClock
 ) -> None:
-    async with running(b=REFUSED, c="it has no leader") as world:
-        await world.look(EndpointInfo(1, "it has no leader"))  # the proxy finds no alternative
-        assert world.used.target == A
-        world.problems = {}
-        await trio.sleep(passed_seconds)
-        world.used.abort()
+    async with running(b=REFUSED, c="it has no leader") as cluster:
+        await cluster.check_health(EndpointInfo(1, "it has no leader"))  # the proxy finds no alternative
+        assert cluster.active.target == A
+        cluster.problems = {}
+        await trio.sleep(elapsed_seconds)
+        cluster.active.abort()
         await wait_all_tasks_blocked()
-        assert world.used.target == used
+        assert cluster.active.target == expected
 
 
 @pytest.mark.parametrize(("quiet_seconds", "is_aborted"), [(0.5, False), (2.9, True)])
 async def test_a_probe_that_times_out_aborts_no_calls_while_data_arrives(
     quiet_seconds: float, is_aborted: bool, autojump_clock: MockClock
 ) -> None:
-    async with running() as world:
-        left = world.used
+    async with running() as cluster:
+        previous = cluster.active
 
         async def time_out(connection: Any) -> EndpointInfo:
             await trio.sleep(3)
             connection.received_at = trio.current_time() - quiet_seconds
             return EndpointInfo(problem="no response", is_silent=True)
 
-        await HealthChecker(world.upstreams, time_out)._check(left)
+        await HealthChecker(cluster.upstreams, time_out)._check(previous)
         await wait_all_tasks_blocked()
-        assert (left.is_cut, world.used.target) == (is_aborted, B)
+        assert (previous.is_aborted, cluster.active.target) == (is_aborted, B)
 
 
 async def test_an_endpoint_without_a_leader_is_drained() -> None:
-    async with running() as world:
-        left = world.used
-        await world.look(EndpointInfo(1, "it has no leader"))
-        assert (left.is_open, left.is_cut, world.used.target) == (False, False, B)
+    async with running() as cluster:
+        previous = cluster.active
+        await cluster.check_health(EndpointInfo(1, "it has no leader"))
+        assert (previous.is_open, previous.is_aborted, cluster.active.target) == (False, False, B)
 
 
 async def test_the_only_endpoint_is_kept_through_a_short_pause() -> None:
-    async with running(b=REFUSED, c="it has no leader") as world:
-        left = world.used
-        world.problems["a"] = REFUSED  # new connections fail too
+    async with running(b=REFUSED, c="it has no leader") as cluster:
+        previous = cluster.active
+        cluster.problems["a"] = REFUSED  # new connections fail too
         for info in (EndpointInfo(problem="no answer", is_silent=True), EndpointInfo(1, "it has no leader")):
-            await world.look(info)
-            assert world.used is left
+            await cluster.check_health(info)
+            assert cluster.active is previous
 
 
 async def test_the_only_endpoint_is_disconnected_after_a_long_silence(autojump_clock: MockClock) -> None:
     """The calls that wait on it must fail eventually."""
-    async with running(b=REFUSED, c=REFUSED) as world:
-        left = world.used
-        world.problems["a"] = REFUSED
+    async with running(b=REFUSED, c=REFUSED) as cluster:
+        previous = cluster.active
+        cluster.problems["a"] = REFUSED
         await trio.sleep(SILENCE_SECONDS + 1)
-        await world.look(EndpointInfo(1, "it has no leader"))
-        assert world.used is left, "it speaks"
-        await world.look(EndpointInfo(problem="no answer", is_silent=True))
-        assert (left.is_cut, left.reason) == (True, "it has not responded for 11 s")
-        assert world.used is None
-        world.problems = {}
+        await cluster.check_health(EndpointInfo(1, "it has no leader"))
+        assert cluster.active is previous, "an endpoint that responds is kept"
+        await cluster.check_health(EndpointInfo(problem="no answer", is_silent=True))
+        assert (previous.is_aborted, previous.reason) == (True, "it has not responded for 11 s")
+        assert cluster.active is None
+        cluster.problems = {}
         await trio.sleep(3)
-        assert world.used is not None
+        assert cluster.active is not None
 
 
 async def test_a_silent_endpoint_is_redialled_if_no_other_is_available() -> None:
-    async with running(b=REFUSED, c=REFUSED) as world:
-        left = world.used
-        await world.look(EndpointInfo(problem="no answer", is_silent=True))
-        assert left.is_cut
-        assert (world.used.target, world.used is left) == (A, False)
+    async with running(b=REFUSED, c=REFUSED) as cluster:
+        previous = cluster.active
+        await cluster.check_health(EndpointInfo(problem="no answer", is_silent=True))
+        assert previous.is_aborted
+        assert (cluster.active.target, cluster.active is previous) == (A, False)
 
 
 async def test_a_member_at_its_stream_limit_gets_another_connection() -> None:
-    async with running() as world:
-        full, told = world.used, list[str]()
+    async with running() as cluster:
+        full, notified = cluster.active, list[str]()
         full.can_open_stream = False
-        assert world.upstreams.with_capacity(full) is None
+        assert cluster.upstreams.with_capacity(full) is None
         for number in range(3):
-            world.upstreams.when_capacity(full, lambda number=number: told.append(f"{number}"))
+            cluster.upstreams.when_capacity(full, lambda number=number: notified.append(f"{number}"))
         await wait_all_tasks_blocked()
-        assert told == ["0", "1", "2"]
-        assert [one.target for one in world.made] == [A, A]
-        assert world.upstreams.with_capacity(full) is world.made[1]
-        world.upstreams.leave(full, is_silent=True)
-        assert world.made[1].is_cut
+        assert notified == ["0", "1", "2"]
+        assert [connection.target for connection in cluster.connections] == [A, A]
+        assert cluster.upstreams.with_capacity(full) is cluster.connections[1]
+        cluster.upstreams.leave(full, is_silent=True)
+        assert cluster.connections[1].is_aborted
 
 
 async def test_an_endpoint_at_its_stream_limit_is_still_health_checked() -> None:
-    async with running() as world:
-        full = world.used
+    async with running() as cluster:
+        full = cluster.active
         full.can_open_stream = False
 
-        async def ask(connection: Any) -> EndpointInfo:
-            raise AssertionError("there is no room")
+        async def probe(connection: Any) -> EndpointInfo:
+            raise AssertionError("the connection has no free stream")
 
-        watch = HealthChecker(world.upstreams, ask)
-        await watch._check(full)
-        assert (world.upstreams.degradation, world.used) == ("", full)
-        world.problems["a"] = REFUSED
-        await watch._check(full)
+        checker = HealthChecker(cluster.upstreams, probe)
+        await checker._check(full)
+        assert (cluster.upstreams.degradation, cluster.active) == ("", full)
+        cluster.problems["a"] = REFUSED
+        await checker._check(full)
         await wait_all_tasks_blocked()
-        assert (full.is_cut, world.used.target) == (True, B)
+        assert (full.is_aborted, cluster.active.target) == (True, B)
 
 
 async def test_calls_wait_for_a_free_stream_if_no_other_connection_can_be_opened() -> None:
-    async with running() as world:
-        full, told = world.used, list[str]()
+    async with running() as cluster:
+        full, notified = cluster.active, list[str]()
         full.can_open_stream = False
-        world.problems["a"] = REFUSED
-        world.upstreams.when_capacity(full, lambda: told.append("room"))
+        cluster.problems["a"] = REFUSED
+        cluster.upstreams.when_capacity(full, lambda: notified.append("room"))
         await wait_all_tasks_blocked()
-        assert (told, len(full.waiting)) == ([], 1)
+        assert (notified, len(full.waiting)) == ([], 1)
         full.waiting[0]()
-        assert told == ["room"]
+        assert notified == ["room"]

@@ -15,7 +15,7 @@ from dualmode.proxy.endpoints.internal_calls import EndpointCalls, ready_connect
 
 
 class FakeConnection:
-    """A connection that has no free stream until `make_room` is called."""
+    """A connection that has no free stream until `free_stream` is called."""
 
     def __init__(self) -> None:
         self.can_open_stream = False
@@ -24,14 +24,14 @@ class FakeConnection:
     def when_capacity(self, call: Callable[[], None]) -> None:
         self._waiting.append(call)
 
-    def make_room(self) -> None:
+    def free_stream(self) -> None:
         self.can_open_stream = True
         for call in self._waiting:
             call()
 
 
 class FakeUpstreams:
-    """Upstreams that have no endpoint until `find` is called."""
+    """Upstreams that have no endpoint until `finish_round` is called."""
 
     problem = "nobody is there"
 
@@ -48,12 +48,12 @@ class FakeUpstreams:
     def when_capacity(self, full: Any, call: Callable[[], None]) -> None:
         full.when_capacity(call)
 
-    def find(self, told: Any, ready: Any) -> None:
-        """Report `told` as the result of the round. `ready` is the connection that the waiter then finds."""
+    def finish_round(self, result: Any, ready: Any) -> None:
+        """Report `result` as the result of the round. `ready` is the connection that the waiter then finds."""
         self.ready = ready
         waiting, self._waiting = self._waiting, []
         for call in waiting:
-            call(told)
+            call(result)
 
 
 async def test_a_call_waits_for_an_endpoint_and_then_for_a_free_stream() -> None:
@@ -65,12 +65,12 @@ async def test_a_call_waits_for_an_endpoint_and_then_for_a_free_stream() -> None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(wait)
         await trio.testing.wait_all_tasks_blocked()
-        upstreams.find(FakeConnection(), None)  # connected, then lost before the waiter ran
+        upstreams.finish_round(FakeConnection(), None)  # connected, then lost before the waiter ran
         await trio.testing.wait_all_tasks_blocked()
-        upstreams.find(connection, connection)
+        upstreams.finish_round(connection, connection)
         await trio.testing.wait_all_tasks_blocked()
         assert found == []
-        connection.make_room()
+        connection.free_stream()
     assert found == [connection]
 
 
@@ -79,7 +79,7 @@ async def test_a_call_is_unavailable_after_a_failed_round_of_connection_attempts
 
     async def end_round() -> None:
         await trio.testing.wait_all_tasks_blocked()
-        upstreams.find(None, None)
+        upstreams.finish_round(None, None)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(end_round)

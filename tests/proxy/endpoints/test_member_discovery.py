@@ -12,39 +12,31 @@ import trio
 from trio.testing import MockClock
 
 from dualmode.client.srv import SrvRecord
-from dualmode.config.load import load
-from dualmode.config.option import Mode
-from dualmode.config.settings import ProxySettings
 from dualmode.errors import PeerError, StartError
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.proxy.endpoints.cluster_file import ClusterFile, KnownCluster
 from dualmode.proxy.endpoints.member_discovery import MemberDiscovery
 from dualmode.urls import Url, parse_url
+from tests.proxy.settings import proxy_settings
 
 
-def settings_of(*flags: str) -> ProxySettings:
-    settings = load(Mode.PROXY, list(flags), {}).settings(Mode.PROXY)
-    assert isinstance(settings, ProxySettings)
-    return settings
-
-
-class Peers(PeerClient):
+class FakePeers(PeerClient):
     """The reachable members, by peer URL."""
 
-    def __init__(self, answers: dict[str, list[Member]]) -> None:
+    def __init__(self, members_by_url: dict[str, list[Member]]) -> None:
         super().__init__(None)
-        self.answers = answers
-        self.asked: list[str] = []
+        self.members_by_url = members_by_url
+        self.queried: list[str] = []
 
     async def members(self, url: str) -> tuple[int, list[Member]]:
-        self.asked.append(url)
-        if url not in self.answers:
+        self.queried.append(url)
+        if url not in self.members_by_url:
             raise PeerError(f"{url}: nobody is there")
-        return 1, self.answers[url]
+        return 1, self.members_by_url[url]
 
 
-class Targets:
+class UnreachableUpstreams:
     """A stand-in for `Upstreams` whose endpoints are all unreachable."""
 
     ready = None
@@ -54,7 +46,7 @@ class Targets:
         self.targets = targets
 
 
-async def no_registry(url: str) -> list[Url]:
+async def unreachable_registry(url: str) -> list[Url]:
     raise PeerError("nobody is there")
 
 
@@ -64,31 +56,37 @@ TWO = Member(2, ("http://b:2380",), "two", ("https://b:2379",))
 LISTED = [parse_url("http://a:2379"), parse_url("https://b:2379")]
 
 
-async def find(
-    directory: Path, *flags: str, peers: Peers | None = None, records: dict[str, list[SrvRecord]] | None = None
+async def discover(
+    directory: Path, *flags: str, peers: FakePeers | None = None, records: dict[str, list[SrvRecord]] | None = None
 ) -> list[Url]:
+    """Start member discovery with the given flags, and return the endpoints in sorted order."""
+
     async def lookup(name: str) -> list[SrvRecord]:
         if records is None or name not in records:
             raise PeerError(f"error querying DNS SRV records for {name}: none")
         return records[name]
 
     discovery = MemberDiscovery(
-        settings_of(*flags), ClusterFile(directory), peers or Peers({}), lookup, query_registry=no_registry
+        proxy_settings(*flags),
+        ClusterFile(directory),
+        peers or FakePeers({}),
+        lookup,
+        query_registry=unreachable_registry,
     )
     return sorted(await discovery.start())
 
 
 async def test_configured_endpoints_need_no_discovery(tmp_path: Path) -> None:
-    assert await find(tmp_path, "--endpoints=http://x:1,https://y:2") == [
+    assert await discover(tmp_path, "--endpoints=http://x:1,https://y:2") == [
         parse_url("http://x:1"),
         parse_url("https://y:2"),
     ]
 
 
 async def test_endpoints_are_discovered_from_peers_and_saved(tmp_path: Path) -> None:
-    peers = Peers({"http://b:2380": [ONE, TWO]})
-    assert await find(tmp_path, "--initial-cluster=one=http://a:2380,two=http://b:2380", peers=peers) == LISTED
-    assert peers.asked == ["http://a:2380", "http://b:2380"]
+    peers = FakePeers({"http://b:2380": [ONE, TWO]})
+    assert await discover(tmp_path, "--initial-cluster=one=http://a:2380,two=http://b:2380", peers=peers) == LISTED
+    assert peers.queried == ["http://a:2380", "http://b:2380"]
     assert json.loads((tmp_path / "cluster").read_text()) == {
         "PeerURLs": ["http://a:2380", "http://b:2380"],
         "ClientURLs": ["http://a:2379", "https://b:2379"],
@@ -97,25 +95,25 @@ async def test_endpoints_are_discovered_from_peers_and_saved(tmp_path: Path) -> 
     }
     assert (tmp_path / "cluster").stat().st_mode & 0o777 == 0o600
     # The next start uses the saved members, even if no peer responds.
-    later = Peers({})
-    assert await find(tmp_path, "--initial-cluster=old=http://old:2380", peers=later) == LISTED
-    assert later.asked == ["http://a:2380", "http://b:2380", "http://old:2380"]
+    later = FakePeers({})
+    assert await discover(tmp_path, "--initial-cluster=old=http://old:2380", peers=later) == LISTED
+    assert later.queried == ["http://a:2380", "http://b:2380", "http://old:2380"]
 
 
 async def test_unreachable_peers_yield_no_endpoints(tmp_path: Path) -> None:
-    assert await find(tmp_path, "--initial-cluster=one=http://a:2380") == []
+    assert await discover(tmp_path, "--initial-cluster=one=http://a:2380") == []
 
 
 async def test_a_cluster_file_written_by_etcd_is_read(tmp_path: Path) -> None:
     (tmp_path / "cluster").write_text('{"PeerURLs":["http://a:2380"]}')
-    assert await find(tmp_path, "--proxy=on", peers=Peers({"http://a:2380": [ONE]})) == LISTED[:1]
+    assert await discover(tmp_path, "--proxy=on", peers=FakePeers({"http://a:2380": [ONE]})) == LISTED[:1]
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{", '{"PeerURLs":["ftp://a"]}', '{"PeerURLs":[1]}', "[" * 10_000])
 async def test_a_corrupt_cluster_file_stops_the_start(tmp_path: Path, text: str) -> None:
     (tmp_path / "cluster").write_text(text)
     with pytest.raises(StartError, match="remove it"):
-        await find(tmp_path, "--proxy=on")
+        await discover(tmp_path, "--proxy=on")
 
 
 def test_the_cluster_file_is_written_only_on_changes(tmp_path: Path) -> None:
@@ -135,19 +133,19 @@ PLAIN = "_etcd-client._tcp.example"
 
 async def test_endpoints_are_discovered_from_srv_records(tmp_path: Path) -> None:
     records = {SECURE: [SrvRecord("a", 1, 0, 0)], PLAIN: [SrvRecord("b", 2, 0, 0)]}
-    assert await find(tmp_path, "--discovery-srv=example", records=records) == [parse_url("https://a:1")]
-    both = await find(tmp_path, "--discovery-srv=example", "--insecure-discovery", records=records)
+    assert await discover(tmp_path, "--discovery-srv=example", records=records) == [parse_url("https://a:1")]
+    both = await discover(tmp_path, "--discovery-srv=example", "--insecure-discovery", records=records)
     assert both == [parse_url("http://b:2"), parse_url("https://a:1")]
     with pytest.raises(StartError, match="--insecure-discovery also accepts records for plain HTTP"):
-        await find(tmp_path, "--discovery-srv=example", records={PLAIN: [SrvRecord("b", 2, 0, 0)]})
+        await discover(tmp_path, "--discovery-srv=example", records={PLAIN: [SrvRecord("b", 2, 0, 0)]})
 
 
 async def test_srv_records_are_queried_at_each_start_with_the_file_as_fallback(tmp_path: Path) -> None:
-    remembered = KnownCluster((), (parse_url("https://old:1"),), 7, ("srv::example",))
-    ClusterFile(tmp_path).write(remembered)
+    saved = KnownCluster((), (parse_url("https://old:1"),), 7, ("srv::example",))
+    ClusterFile(tmp_path).write(saved)
     records = {SECURE: [SrvRecord("new", 2, 0, 0)]}
-    assert await find(tmp_path, "--discovery-srv=example", records=records) == [parse_url("https://new:2")]
-    assert await find(tmp_path, "--discovery-srv=example") == [parse_url("https://old:1")]
+    assert await discover(tmp_path, "--discovery-srv=example", records=records) == [parse_url("https://new:2")]
+    assert await discover(tmp_path, "--discovery-srv=example") == [parse_url("https://old:1")]
 
 
 async def test_srv_records_are_queried_again_when_no_endpoint_is_reachable(
@@ -158,10 +156,10 @@ async def test_srv_records_are_queried_again_when_no_endpoint_is_reachable(
     async def lookup(name: str) -> list[SrvRecord]:
         return list(records)
 
-    discovery = MemberDiscovery(settings_of("--discovery-srv=example"), ClusterFile(tmp_path), Peers({}), lookup)
+    discovery = MemberDiscovery(proxy_settings("--discovery-srv=example"), ClusterFile(tmp_path), FakePeers({}), lookup)
     assert await discovery.start() == [parse_url("https://old:1")]
     records[:] = [SrvRecord("new", 1, 0, 0)]
-    upstreams: Any = Targets()
+    upstreams: Any = UnreachableUpstreams()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(discovery.run, upstreams, NO_IDENTITY)
         discovery.refresh_now()  # a round has failed
@@ -176,18 +174,20 @@ URL = "http://registry/T"
 async def test_a_discovery_url_is_queried_at_start_and_when_all_endpoints_fail(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
-    registered, asked = ["http://a:2380"], list[str]()
+    registered, queried = ["http://a:2380"], list[str]()
 
-    async def ask(url: str) -> list[Url]:
-        asked.append(url)
-        return [parse_url(one) for one in registered]
+    async def query_registry(url: str) -> list[Url]:
+        queried.append(url)
+        return [parse_url(peer_url) for peer_url in registered]
 
-    peers = Peers({"http://a:2380": [ONE]})
-    discovery = MemberDiscovery(settings_of(f"--discovery={URL}"), ClusterFile(tmp_path), peers, query_registry=ask)
-    assert (await discovery.start(), asked) == (LISTED[:1], [URL])
+    peers = FakePeers({"http://a:2380": [ONE]})
+    discovery = MemberDiscovery(
+        proxy_settings(f"--discovery={URL}"), ClusterFile(tmp_path), peers, query_registry=query_registry
+    )
+    assert (await discovery.start(), queried) == (LISTED[:1], [URL])
     registered[:] = ["http://b:2380"]  # the cluster has moved
-    peers.answers = {"http://b:2380": [TWO]}
-    upstreams: Any = Targets()
+    peers.members_by_url = {"http://b:2380": [TWO]}
+    upstreams: Any = UnreachableUpstreams()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(discovery.run, upstreams, NO_IDENTITY)
         for _ in range(60):
@@ -195,27 +195,27 @@ async def test_a_discovery_url_is_queried_at_start_and_when_all_endpoints_fail(
             await trio.sleep(0.1)
         nursery.cancel_scope.cancel()
     assert upstreams.targets == LISTED[1:]
-    assert asked == [URL] * 2  # a third-party service must not be queried on every round
+    assert queried == [URL] * 2  # a third-party service must not be queried on every round
     # The saved members replace an unreachable registry, but not the registry of another cluster.
     flags = f"--discovery={URL}", "--data-dir=x"
-    assert await find(tmp_path, *flags, peers=peers) == LISTED[1:]
+    assert await discover(tmp_path, *flags, peers=peers) == LISTED[1:]
     with pytest.raises(StartError, match="http://registry/U: nobody is there"):
-        await find(tmp_path, "--discovery=http://registry/U")
+        await discover(tmp_path, "--discovery=http://registry/U")
 
 
 async def test_srv_records_are_ordered_by_priority(tmp_path: Path) -> None:
     async def lookup(name: str) -> list[SrvRecord]:
         return [SrvRecord("spare", 1, 5, 100), SrvRecord("first", 1, 0, 1), SrvRecord("last", 1, 9, 0)]
 
-    discovery = MemberDiscovery(settings_of("--discovery-srv=example"), ClusterFile(tmp_path), Peers({}), lookup)
+    discovery = MemberDiscovery(proxy_settings("--discovery-srv=example"), ClusterFile(tmp_path), FakePeers({}), lookup)
     assert [url.host for url in await discovery.start()] == ["first", "spare", "last"]
 
 
 async def test_proxies_start_with_different_endpoints(tmp_path: Path) -> None:
     members = [Member(number, (f"http://p{number}:1",), f"m{number}", (f"http://c{number}:1",)) for number in range(8)]
-    peers, first = Peers({"http://p0:1": members}), set[Url]()
+    peers, first = FakePeers({"http://p0:1": members}), set[Url]()
     while len(first) < 3:
-        discovery = MemberDiscovery(settings_of("--initial-cluster=m0=http://p0:1"), ClusterFile(tmp_path), peers)
+        discovery = MemberDiscovery(proxy_settings("--initial-cluster=m0=http://p0:1"), ClusterFile(tmp_path), peers)
         first.add((await discovery.start())[0])
     assert first <= {parse_url(f"http://c{number}:1") for number in range(8)}
 
@@ -223,11 +223,13 @@ async def test_proxies_start_with_different_endpoints(tmp_path: Path) -> None:
 async def test_the_saved_cluster_id_is_discarded_when_the_endpoints_change(tmp_path: Path) -> None:
     ClusterFile(tmp_path).write(KnownCluster((), (), 7, ("http://a:1",)))
     for name, cluster_id in (("a", 7), ("b", 0)):
-        discovery = MemberDiscovery(settings_of(f"--endpoints=http://{name}:1"), ClusterFile(tmp_path), Peers({}))
+        discovery = MemberDiscovery(
+            proxy_settings(f"--endpoints=http://{name}:1"), ClusterFile(tmp_path), FakePeers({})
+        )
         assert await discovery.start() == [parse_url(f"http://{name}:1")]
         assert discovery.rule.cluster_id == cluster_id
 
 
 async def test_a_peer_of_another_cluster_is_ignored(tmp_path: Path) -> None:
     ClusterFile(tmp_path).write(KnownCluster((parse_url("http://a:2380"),), (), 99))
-    assert await find(tmp_path, "--proxy=on", peers=Peers({"http://a:2380": [ONE]})) == []
+    assert await discover(tmp_path, "--proxy=on", peers=FakePeers({"http://a:2380": [ONE]})) == []

@@ -16,30 +16,31 @@ from dualmode.proxy.endpoints.internal_calls import EndpointCalls
 from dualmode.proxy.endpoints.member_list import MemberList
 from dualmode.proxy.endpoints.probing import MARK, probe_endpoint
 from dualmode.proxy.identity.proxy_user import ProxyUser
-from tests.proxy.fake_upstreams import HEAD, Asked, FakeUpstreams
+from tests.proxy.fake_upstreams import HEAD, FakeUpstreams, ReceivedCall
 
 HEADER = {"cluster_id": 7, "member_id": 1}
 
 
-async def asked(*answers: Callable[[Asked], None]) -> EndpointInfo:
+async def probe(*handlers: Callable[[ReceivedCall], None]) -> EndpointInfo:
+    """Probe a fake member whose calls are served by `handlers`, in order, and return the result."""
     member, found = FakeUpstreams(), list[EndpointInfo]()
 
-    async def ask() -> None:
+    async def run_probe() -> None:
         found.append(await probe_endpoint(member, b"me"))  # type: ignore[arg-type]
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ask)
-        for number, answer in enumerate(answers):
+        nursery.start_soon(run_probe)
+        for number, respond in enumerate(handlers):
             await wait_all_tasks_blocked()
-            assert len(member.asked) == number + 1
-            answer(member.asked[-1])
-    assert member.asked[0].head.get(MARK) == b"me"
-    assert all(one.head.get(b"token") is None for one in member.asked)
+            assert len(member.received) == number + 1
+            respond(member.received[-1])
+    assert member.received[0].head.get(MARK) == b"me"
+    assert all(call.head.get(b"token") is None for call in member.received)
     return found[0]
 
 
-def status(**fields: Any) -> Callable[[Asked], None]:
-    return lambda call: call.answer(pb.StatusResponse(header=HEADER, **fields).SerializeToString())
+def status(**fields: Any) -> Callable[[ReceivedCall], None]:
+    return lambda call: call.respond(pb.StatusResponse(header=HEADER, **fields).SerializeToString())
 
 
 @pytest.mark.parametrize(
@@ -52,56 +53,56 @@ def status(**fields: Any) -> Callable[[Asked], None]:
     ],
 )
 async def test_a_status_response_is_interpreted(fields: dict[str, Any], expected: EndpointInfo) -> None:
-    assert await asked(status(**fields)) == expected
+    assert await probe(status(**fields)) == expected
 
 
-def no_token(call: Asked) -> None:
+def no_token(call: ReceivedCall) -> None:
     call.fail(3, b"etcdserver: user name is empty")
 
 
-def refused_watch(call: Asked) -> None:
-    answer = pb.WatchResponse(header=HEADER, watch_id=-1, created=True, canceled=True, cancel_reason="no token")
-    call.send(answer.SerializeToString())
+def refused_watch(call: ReceivedCall) -> None:
+    response = pb.WatchResponse(header=HEADER, watch_id=-1, created=True, canceled=True, cancel_reason="no token")
+    call.send(response.SerializeToString())
 
 
-def no_leader(call: Asked) -> None:
+def no_leader(call: ReceivedCall) -> None:
     assert call.head.get(b"hasleader") == b"true"
     call.fail(14, b"etcdserver: no leader")
 
 
 async def test_a_watch_serves_as_the_probe_when_authentication_is_enabled() -> None:
-    assert await asked(no_token, refused_watch) == EndpointInfo(7)
-    assert await asked(no_token, no_leader, refused_watch) == EndpointInfo(7, NO_LEADER)
-    learner = await asked(no_token, lambda call: call.fail(9, b"etcdserver: rpc not supported for learner"))
+    assert await probe(no_token, refused_watch) == EndpointInfo(7)
+    assert await probe(no_token, no_leader, refused_watch) == EndpointInfo(7, NO_LEADER)
+    learner = await probe(no_token, lambda call: call.fail(9, b"etcdserver: rpc not supported for learner"))
     assert learner == EndpointInfo(problem=A_LEARNER)
 
 
 async def test_an_unresponsive_endpoint_is_reported_as_silent(autojump_clock: MockClock) -> None:
-    silent = await asked(lambda call: None)
+    silent = await probe(lambda call: None)
     assert (silent.is_silent, silent.problem) == (True, "no response within 3 s")
-    lost = await asked(lambda call: call.lose(may_have_left=True))
+    lost = await probe(lambda call: call.lose(may_have_left=True))
     assert (lost.is_silent, lost.problem) == (True, "connection reset")
 
 
 async def test_proxies_and_loops_are_detected() -> None:
-    def behind(mark: bytes) -> Callable[[Asked], None]:
-        def answer(call: Asked) -> None:
+    def via_proxy(mark: bytes) -> Callable[[ReceivedCall], None]:
+        def respond(call: ReceivedCall) -> None:
             call.sink.on_head(200, (*HEAD, (MARK, mark)))
             status(leader=1)(call)
 
-        return answer
+        return respond
 
-    assert (await asked(behind(b"other"))).is_proxy
+    assert (await probe(via_proxy(b"other"))).is_proxy
 
-    def loop(call: Asked) -> None:
+    def loop(call: ReceivedCall) -> None:
         call.sink.on_head(200, (*HEAD, (MARK, b"me"), (b"grpc-status", b"9")))
         call.sink.on_end(())
 
-    assert (await asked(loop)).is_loop
+    assert (await probe(loop)).is_loop
 
 
 @pytest.mark.parametrize(
-    ("advertised", "fields", "learned"),
+    ("advertised", "fields", "is_trusted"),
     [
         (["http://127.0.0.1:2379"], (), True),
         (["http://localhost:2379"], (), True),
@@ -111,19 +112,19 @@ async def test_proxies_and_loops_are_detected() -> None:
     ],
 )
 async def test_a_member_list_is_trusted_only_from_a_member_at_its_own_address(
-    advertised: list[str], fields: Any, learned: bool
+    advertised: list[str], fields: Any, is_trusted: bool
 ) -> None:
     upstreams: Any = FakeUpstreams()
     listed: list[Member] = []
 
-    async def ask() -> None:
+    async def run_probe() -> None:
         listed.extend(await MemberList(b"me").fetch(upstreams, ProxyUser(EndpointCalls(upstreams))))
 
     members = [pb.Member(ID=1, clientURLs=advertised), pb.Member(ID=2, clientURLs=["http://new:2379"])]
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ask)
+        nursery.start_soon(run_probe)
         await wait_all_tasks_blocked()
-        (call,) = upstreams.asked
+        (call,) = upstreams.received
         call.sink.on_head(200, (*HEAD, *fields))
-        call.answer(pb.MemberListResponse(header=HEADER, members=members).SerializeToString())
-    assert [one.id for one in listed] == ([1, 2] if learned else [])
+        call.respond(pb.MemberListResponse(header=HEADER, members=members).SerializeToString())
+    assert [member.id for member in listed] == ([1, 2] if is_trusted else [])

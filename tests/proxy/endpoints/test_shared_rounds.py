@@ -22,9 +22,11 @@ TARGET = Url("http", "127.0.0.1", 1)
 class Case:
     """A connection in a read round, and the member's end of its socket."""
 
-    def __init__(self, ours: socket.socket, member: socket.socket) -> None:
+    def __init__(self, proxy_socket: socket.socket, member: socket.socket) -> None:
         self.flusher, self.member = Flusher(), member
-        self.connection = UpstreamConnection(SocketStream(ours, print, print), ClientConnection(), TARGET, self.flusher)
+        self.connection = UpstreamConnection(
+            SocketStream(proxy_socket, print, print), ClientConnection(), TARGET, self.flusher
+        )
         self.connection.rounds = SharedRounds(Polling(self.flusher), self.flusher)
         self.may_have_left: list[bool] = []
         member.setblocking(False)
@@ -47,9 +49,9 @@ class Case:
 
 @pytest.fixture
 async def case() -> AsyncIterator[Case]:
-    ours, member = socket.socketpair()
-    with ours, member:
-        yield Case(ours, member)
+    proxy_socket, member = socket.socketpair()
+    with proxy_socket, member:
+        yield Case(proxy_socket, member)
 
 
 async def test_the_requests_of_a_round_are_written_together_at_its_end(case: Case) -> None:

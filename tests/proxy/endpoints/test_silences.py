@@ -46,7 +46,7 @@ async def test_when_an_endpoint_counts_as_silent(state: str, seconds: float, aut
         async with trio.open_nursery() as nursery:
             for number in range(3):
                 nursery.start_soon(wait, number)
-    assert all(seconds <= at <= seconds + SILENCE_SECONDS for at in lost_at), lost_at
+    assert all(seconds <= when <= seconds + SILENCE_SECONDS for when in lost_at), lost_at
     assert len(dialled_at) <= trio.current_time() / PROXY_HEALTH_SECONDS
 
 

@@ -15,11 +15,11 @@ from dualmode.proxy.endpoints.probing import request_head
 from dualmode.urls import Url
 
 #: A sample of a connection: the time, the unsent bytes, and when the member last sent data.
-Look = tuple[float, int, float]
+Sample = tuple[float, int, float]
 
 
 @pytest.mark.parametrize(
-    ("looks", "lasts_seconds"),
+    ("samples", "lasts_seconds"),
     [
         ([(100.0, 0, 10.0)], 0),  # idle for a long time
         ([(100.0, 0, 10.0), (101.0, 5, 10.0)], 1),  # the stall began after the previous sample
@@ -29,9 +29,9 @@ Look = tuple[float, int, float]
         ([(100.0, 5, 10.0), (104.0, 0, 10.0), (105.0, 5, 10.0)], 1),
     ],
 )
-def test_the_duration_of_a_write_stall_is_measured(looks: list[Look], lasts_seconds: float) -> None:
+def test_the_duration_of_a_write_stall_is_measured(samples: list[Sample], lasts_seconds: float) -> None:
     stall = Stall()
-    assert [stall.lasts_seconds(*look) for look in looks][-1] == lasts_seconds
+    assert [stall.lasts_seconds(*sample) for sample in samples][-1] == lasts_seconds
 
 
 async def test_a_call_to_a_frozen_member_fails() -> None:

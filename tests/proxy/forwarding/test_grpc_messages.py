@@ -27,7 +27,7 @@ class Outcome:
     value: Any = None
     error: RpcError | None = None
 
-    async def of(self, call: Callable[..., Awaitable[Any]], *args: Any) -> None:
+    async def capture(self, call: Callable[..., Awaitable[Any]], *args: Any) -> None:
         try:
             self.value = await call(*args)
         except RpcError as error:
@@ -35,13 +35,13 @@ class Outcome:
 
 
 @asynccontextmanager
-async def asking(upstreams: FakeUpstreams, path: bytes) -> AsyncIterator[Outcome]:
+async def unary_call(upstreams: FakeUpstreams, path: bytes) -> AsyncIterator[Outcome]:
     """Start a unary call, which is finished when the block exits."""
     outcome = Outcome()
     forward = MessageForward(upstreams)  # type: ignore[arg-type]
     with trio.fail_after(5):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(outcome.of, forward.unary, path, METADATA, b"question")
+            nursery.start_soon(outcome.capture, forward.unary, path, METADATA, b"question")
             await wait_all_tasks_blocked()
             yield outcome
             await wait_all_tasks_blocked()
@@ -49,15 +49,15 @@ async def asking(upstreams: FakeUpstreams, path: bytes) -> AsyncIterator[Outcome
 
 async def test_metadata_is_forwarded_and_the_response_is_returned() -> None:
     upstreams = FakeUpstreams()
-    async with asking(upstreams, PUT) as outcome:
-        (asked,) = upstreams.asked
-        assert (asked.messages, asked.is_ended) == ([b"question"], True)
-        assert asked.head.get(b":path") == PUT
-        assert asked.head.get(b"token") == b"t"
-        assert asked.head.get(b"grpc-timeout") == b"5S"
-        assert asked.head.get(b"grpc-encoding") is None
-        assert upstreams.chosen_for == [PUT], "--endpoint-policy holds here, too"
-        asked.answer(b"answer")
+    async with unary_call(upstreams, PUT) as outcome:
+        (received,) = upstreams.received
+        assert (received.messages, received.is_ended) == ([b"question"], True)
+        assert received.head.get(b":path") == PUT
+        assert received.head.get(b"token") == b"t"
+        assert received.head.get(b"grpc-timeout") == b"5S"
+        assert received.head.get(b"grpc-encoding") is None
+        assert upstreams.chosen_for == [PUT], "--endpoint-policy must apply to this call"
+        received.respond(b"answer")
     assert outcome.value == b"answer"
 
 
@@ -65,73 +65,73 @@ async def test_metadata_is_forwarded_and_the_response_is_returned() -> None:
 async def test_a_members_error_is_passed_on(path: bytes) -> None:
     """Even UNAVAILABLE is not retried if the member itself returned it."""
     upstreams = FakeUpstreams()
-    async with asking(upstreams, path) as outcome:
-        upstreams.asked[0].fail(14, b"etcdserver: no leader")
+    async with unary_call(upstreams, path) as outcome:
+        upstreams.received[0].fail(14, b"etcdserver: no leader")
     assert outcome.error == RpcError(Code.UNAVAILABLE, "etcdserver: no leader")
-    assert len(upstreams.asked) == 1
+    assert len(upstreams.received) == 1
 
 
 @pytest.mark.parametrize(("path", "may_have_left"), [(RANGE, True), (RANGE, False), (PUT, False)])
 async def test_a_retryable_call_goes_to_the_next_endpoint(path: bytes, may_have_left: bool) -> None:
     upstreams = FakeUpstreams()
-    async with asking(upstreams, path) as outcome:
-        upstreams.is_there = False
-        upstreams.asked[0].lose(may_have_left)
+    async with unary_call(upstreams, path) as outcome:
+        upstreams.is_available = False
+        upstreams.received[0].lose(may_have_left)
         await wait_all_tasks_blocked()
-        assert len(upstreams.asked) == 1
-        upstreams.is_there = True
-        upstreams.tell()
+        assert len(upstreams.received) == 1
+        upstreams.is_available = True
+        upstreams.finish_round()
         await wait_all_tasks_blocked()
-        assert upstreams.asked[1].messages == [b"question"]
-        assert upstreams.counted == [1, 2]
-        upstreams.asked[1].answer(b"answer")
+        assert upstreams.received[1].messages == [b"question"]
+        assert upstreams.attempts == [1, 2]
+        upstreams.received[1].respond(b"answer")
     assert outcome.value == b"answer"
 
 
 async def test_a_write_that_may_have_been_sent_is_not_retried() -> None:
     upstreams = FakeUpstreams()
-    async with asking(upstreams, PUT) as outcome:
-        upstreams.asked[0].lose(may_have_left=True)
+    async with unary_call(upstreams, PUT) as outcome:
+        upstreams.received[0].lose(may_have_left=True)
     assert outcome.error == RpcError(Code.UNAVAILABLE, "the endpoint was lost: connection reset")
-    assert len(upstreams.asked) == 1
+    assert len(upstreams.received) == 1
 
 
 async def test_a_call_is_not_retried_once_its_response_has_started() -> None:
     upstreams = FakeUpstreams()
-    async with asking(upstreams, RANGE) as outcome:
-        upstreams.asked[0].sink.on_head(200, ())
-        upstreams.asked[0].lose(may_have_left=True)
+    async with unary_call(upstreams, RANGE) as outcome:
+        upstreams.received[0].sink.on_head(200, ())
+        upstreams.received[0].lose(may_have_left=True)
     assert outcome.error is not None
-    assert len(upstreams.asked) == 1
+    assert len(upstreams.received) == 1
 
 
 async def test_retries_of_a_read_are_limited() -> None:
     upstreams = FakeUpstreams()
-    async with asking(upstreams, RANGE) as outcome:
+    async with unary_call(upstreams, RANGE) as outcome:
         while outcome.error is None:
-            upstreams.asked[-1].lose(may_have_left=True)
+            upstreams.received[-1].lose(may_have_left=True)
             await wait_all_tasks_blocked()
-    assert len(upstreams.asked) == ATTEMPTS
+    assert len(upstreams.received) == ATTEMPTS
 
 
 async def test_a_call_without_an_endpoint_is_unavailable() -> None:
     upstreams = FakeUpstreams()
-    upstreams.is_there = False
-    async with asking(upstreams, RANGE) as outcome:
-        upstreams.tell()
+    upstreams.is_available = False
+    async with unary_call(upstreams, RANGE) as outcome:
+        upstreams.finish_round()
     assert outcome.error == RpcError(Code.UNAVAILABLE, "no endpoint is available: nobody is there")
 
 
 async def test_a_call_waits_for_a_free_stream() -> None:
     upstreams = FakeUpstreams()
     upstreams.can_open_stream = False
-    async with asking(upstreams, PUT) as outcome:
-        assert upstreams.asked == []
+    async with unary_call(upstreams, PUT) as outcome:
+        assert upstreams.received == []
         upstreams.can_open_stream = True
-        for call in upstreams.waiting_for_room:
+        for call in upstreams.waiting_for_capacity:
             call()
         await wait_all_tasks_blocked()
-        upstreams.asked[0].answer(b"answer")
+        upstreams.received[0].respond(b"answer")
     assert outcome.value == b"answer"
 
 
@@ -142,16 +142,16 @@ async def test_an_abandoned_call_is_cancelled_at_the_member() -> None:
         nursery.start_soon(forward.unary, PUT, METADATA, b"")
         await wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
-    assert upstreams.asked[0].reset_code == ErrorCode.CANCEL
+    assert upstreams.received[0].reset_code == ErrorCode.CANCEL
 
 
 async def test_a_stream_is_opened_with_metadata() -> None:
     upstreams = FakeUpstreams()
     with await MessageForward(upstreams).stream(b"/s/m", METADATA) as call:  # type: ignore[arg-type]
         await call.send(b"one")
-        asked = upstreams.asked[0]
-        assert (asked.messages, asked.is_ended) == ([b"one"], False)
-        assert asked.head.get(b"token") == b"t"
-        asked.send(b"first")
+        received = upstreams.received[0]
+        assert (received.messages, received.is_ended) == ([b"one"], False)
+        assert received.head.get(b"token") == b"t"
+        received.send(b"first")
         assert await call.receive() == b"first"
-    assert asked.reset_code == ErrorCode.CANCEL
+    assert received.reset_code == ErrorCode.CANCEL

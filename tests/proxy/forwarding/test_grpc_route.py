@@ -14,7 +14,7 @@ from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.server import Server
 from dualmode.errors import Code
-from dualmode.http.interface import ErrorCode, Fields, RequestHead
+from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.http.native import ClientConnection, Http2Options, ServerConnection
 from dualmode.http.options import HTTP2_STREAM_WINDOW_BYTES
 from dualmode.http.routing import Link, Sink
@@ -23,71 +23,17 @@ from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.retry_rule import ATTEMPTS
 from dualmode.proxy.limits import UNSENT_BYTES
-from dualmode.proxy.start import PROXY_CONNECTION_WINDOW_BYTES, PROXY_STREAM_WINDOW_BYTES
+from dualmode.proxy.start import PROXY_STREAM_WINDOW_BYTES
 from dualmode.rpc.grpc.framing import frame
 from dualmode.urls import parse_address
 from tests.edge.peers import H2Peer, dial, serving, until
-from tests.edge.toy import Echo, Notes, Streamed, Whole
+from tests.edge.toy import Notes, Streamed
+from tests.proxy.grpc_member import OK_TRAILERS, PROXY_OPTIONS, PUT, RANGE, RESPONSE_HEAD, Member
 from tests.proxy.mock_members import forwarding_to, upstreams_to
-
-HEAD = Fields((b":status", b"200"), (b"content-type", b"application/grpc"), (b"x-member", b"yes"))
-DONE = Fields((b"grpc-status", b"0"), (b"x-end", b"bye"))
-OPTIONS = Http2Options(
-    stream_window_bytes=PROXY_STREAM_WINDOW_BYTES,
-    connection_window_bytes=PROXY_CONNECTION_WINDOW_BYTES,
-)
-RANGE, PUT = "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Put"
-
-
-class Member:
-    """A server behind the proxy. `asked` records its requests, and `behave` handles each complete call."""
-
-    def __init__(self, name: bytes) -> None:
-        self.name = name
-        self.asked: list[RequestHead] = []
-        self.parked: list[Notes] = []
-        self.streams: list[Notes] = []
-        self.behaviour: Any = self.answer
-        self.server: Server
-        self.url = ""
-
-    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Any:
-        self.asked.append(head)
-        return self.behaviour(link, stream_id, head, body)
-
-    def answer(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        link.respond(stream_id, HEAD, body + frame(self.name), DONE)
-
-    def park(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        self.parked.append(Notes(link, stream_id))
-        return self.parked[-1]
-
-    def refuse(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        link.reset_stream(stream_id, ErrorCode.REFUSED_STREAM)
-
-    def fail(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        link.respond(stream_id, HEAD.plus((b"grpc-status", b"9"), (b"grpc-message", b"no%20way")), b"")
-
-    def die(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        for connection in list(self.server.connections):
-            connection.abort()
-
-    def stream(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        class GrpcEcho(Echo):
-            def on_end(self, trailers: Any) -> None:
-                link.end_stream(stream_id, DONE)
-
-        self.asked.append(head)
-        link.start_response(stream_id, HEAD)
-        self.streams.append(GrpcEcho(link, stream_id))
-        return self.streams[-1]
-
-    def mux(self) -> Any:
-        return MuxBuilder().grpc(b"/any/Stream", Streamed(self.stream)).grpc_fallback(Whole(self.serve)).build()
 
 
 @asynccontextmanager
-async def proxied(count: int = 1, **bounds: float) -> AsyncIterator[tuple[Channel, list[Member], Upstreams, Server]]:
+async def proxied(count: int = 1, **limits: float) -> AsyncIterator[tuple[Channel, list[Member], Upstreams, Server]]:
     """Yield a channel to a proxy in front of members."""
     members = [Member(b"m%d" % number) for number in range(count)]
     async with AsyncExitStack() as stack:
@@ -95,7 +41,7 @@ async def proxied(count: int = 1, **bounds: float) -> AsyncIterator[tuple[Channe
             member.server, address = await stack.enter_async_context(serving(member.mux()))
             member.url = f"http://{address}"
         targets = [parse_address(member.url) for member in members]
-        upstreams = upstreams_to(targets, lambda: ClientConnection(OPTIONS), 1.0, **bounds)
+        upstreams = upstreams_to(targets, lambda: ClientConnection(PROXY_OPTIONS), 1.0, **limits)
         channel, proxy = await stack.enter_async_context(forwarding_to(upstreams))
         yield channel, members, upstreams, proxy
 
@@ -108,7 +54,7 @@ async def test_unary_calls_pass_with_metadata_and_trailers() -> None:
         assert [message async for message in stream] == [b"hello", b"m0"]
         assert stream.fields == ((b"content-type", b"application/grpc"), (b"x-member", b"yes"))
         assert stream.trailers == ((b"grpc-status", b"0"), (b"x-end", b"bye"))
-        (head,) = member.asked
+        (head,) = member.requests
         assert head.path == b"/any/Thing"
         assert dict(head.fields) == {
             b"te": b"trailers",
@@ -137,26 +83,26 @@ async def test_streams_pass_both_ways_with_large_messages() -> None:
             for number in range(50):
                 await stream.send(b"%d" % number)
                 assert await stream.receive() == b"%d" % number
-            big = bytes(range(256)) * 20_000
-            await stream.send(big)
-            assert await stream.receive() == big
+            large = bytes(range(256)) * 20_000
+            await stream.send(large)
+            assert await stream.receive() == large
             await stream.close_send()
             assert await stream.receive() is None
 
 
 async def test_the_concurrent_streams_of_a_client_share_one_upstream_connection() -> None:
     async with proxied() as (channel, (member,), _, _):
-        answers: list[bytes] = []
+        responses: list[bytes] = []
 
         async def call(number: int) -> None:
             with await channel.stream("/any/Stream") as stream:
                 await stream.send(b"%d" % number)
-                answers.append(await stream.receive() or b"")
+                responses.append(await stream.receive() or b"")
 
         async with trio.open_nursery() as nursery:
             for number in range(300):
                 nursery.start_soon(call, number)
-        assert sorted(answers) == sorted(b"%d" % number for number in range(300))
+        assert sorted(responses) == sorted(b"%d" % number for number in range(300))
         assert member.server.accepted == 2  # the first connection takes no unfinished requests
 
 
@@ -193,24 +139,24 @@ async def test_a_slow_client_applies_backpressure_without_blocking_other_calls()
             # The data that was sent is in the client's window, the proxy's buffer and the upstream window.
             passed = 200 * 100_005 - held
             assert passed <= (HTTP2_STREAM_WINDOW_BYTES + UNSENT_BYTES + PROXY_STREAM_WINDOW_BYTES + 20_000)
-            assert await _who(channel) == b"m0"
+            assert await responder_name(channel) == b"m0"
             for _ in range(200):
                 assert await slow.receive() == b"y" * 100_000
 
 
 async def test_a_slow_member_applies_backpressure_to_the_client() -> None:
-    class Lazy(Notes):
+    class StalledSink(Notes):
         def on_data(self, data: bytes, flow_bytes: int) -> None:
             self.heard.append(flow_bytes)
 
-    lazy: list[Lazy] = []
+    stalled_sinks: list[StalledSink] = []
 
     def serve(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        lazy.append(Lazy(link, stream_id))
-        return lazy[-1]
+        stalled_sinks.append(StalledSink(link, stream_id))
+        return stalled_sinks[-1]
 
     async with serving(MuxBuilder().grpc(b"/any/Lazy", Streamed(serve)).build()) as (_, address):
-        upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(OPTIONS), 1.0)
+        upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(PROXY_OPTIONS), 1.0)
         async with forwarding_to(upstreams) as (channel, _):
             with await channel.stream("/any/Lazy") as stream:
                 sent = 0
@@ -218,22 +164,22 @@ async def test_a_slow_member_applies_backpressure_to_the_client() -> None:
                     while True:
                         await stream.send(b"x" * 100_000)
                         sent += 100_000
-                between = HTTP2_STREAM_WINDOW_BYTES + UNSENT_BYTES + CLIENT_UNSENT_BYTES
-                assert sent <= HTTP2_STREAM_WINDOW_BYTES + between + 300_000
-                await until(lambda: bool(lazy))
-                lazy[0].link.acknowledge(lazy[0].stream_id, sum(lazy[0].heard))
+                proxy_bytes = HTTP2_STREAM_WINDOW_BYTES + UNSENT_BYTES + CLIENT_UNSENT_BYTES
+                assert sent <= HTTP2_STREAM_WINDOW_BYTES + proxy_bytes + 300_000
+                await until(lambda: bool(stalled_sinks))
+                stalled_sinks[0].link.acknowledge(stalled_sinks[0].stream_id, sum(stalled_sinks[0].heard))
                 await stream.send(b"more")
 
 
 async def test_another_endpoint_takes_over() -> None:
     async with proxied(2) as (channel, members, _, _):
-        assert await _who(channel) == b"m0"
+        assert await responder_name(channel) == b"m0"
         await members[0].server.close(0)
-        assert await _who(channel) == b"m1"
-        assert await _who(channel) == b"m1"
+        assert await responder_name(channel) == b"m1"
+        assert await responder_name(channel) == b"m1"
 
 
-async def _who(channel: Channel) -> bytes:
+async def responder_name(channel: Channel) -> bytes:
     """Return the name of the member that responds."""
     with await channel.stream(RANGE) as stream:
         await stream.close_send()
@@ -244,8 +190,8 @@ async def _who(channel: Channel) -> bytes:
 async def test_a_lost_read_is_retried_at_another_member() -> None:
     async with proxied(2) as (channel, members, _, _):
         members[0].behaviour = members[0].die
-        assert await _who(channel) == b"m1"
-        assert [len(member.asked) for member in members] == [1, 1]
+        assert await responder_name(channel) == b"m1"
+        assert [len(member.requests) for member in members] == [1, 1]
 
 
 async def test_a_write_that_may_have_arrived_is_not_sent_again() -> None:
@@ -254,7 +200,7 @@ async def test_a_write_that_may_have_arrived_is_not_sent_again() -> None:
         with pytest.raises(CallError, match="the endpoint was lost") as raised:
             await channel.unary(PUT, b"precious")
         assert raised.value.code is Code.UNAVAILABLE
-        assert [len(member.asked) for member in members] == [1, 0]
+        assert [len(member.requests) for member in members] == [1, 0]
 
 
 async def test_a_write_on_a_refused_stream_is_retried() -> None:
@@ -264,7 +210,7 @@ async def test_a_write_on_a_refused_stream_is_retried() -> None:
         def behave(*args: Any) -> None:
             nonlocal refusals
             refusals -= 1
-            (member.refuse if refusals >= 0 else member.answer)(*args)
+            (member.refuse if refusals >= 0 else member.respond)(*args)
 
         member.behaviour = behave
         with await channel.stream(PUT) as stream:
@@ -275,7 +221,7 @@ async def test_a_write_on_a_refused_stream_is_retried() -> None:
         with pytest.raises(CallError) as raised:
             await channel.unary(PUT, b"precious")
         assert raised.value.code is Code.UNAVAILABLE
-        assert len(member.asked) == 3 + ATTEMPTS
+        assert len(member.requests) == 3 + ATTEMPTS
 
 
 async def test_a_stream_whose_member_is_lost_ends_with_a_status() -> None:
@@ -297,7 +243,7 @@ async def test_a_member_that_shuts_down_gracefully_finishes_its_calls() -> None:
             assert await stream.receive() == b"a"
             nursery.start_soon(members[0].server.close, 5)
             await until(lambda: bool(members[1].server.accepted))
-            assert await _who(channel) == b"m1"
+            assert await responder_name(channel) == b"m1"
             await stream.send(b"still")
             assert await stream.receive() == b"still"
             await stream.close_send()
@@ -306,7 +252,7 @@ async def test_a_member_that_shuts_down_gracefully_finishes_its_calls() -> None:
 
 async def test_calls_fail_clearly_without_an_endpoint_and_succeed_once_one_is_up() -> None:
     async with proxied(round_pause_seconds=0.01) as (channel, (member,), upstreams, _):
-        assert await _who(channel) == b"m0"
+        assert await responder_name(channel) == b"m0"
         await member.server.close(0)
         await until(lambda: upstreams.ready is None)
         with pytest.raises(CallError, match=f"no endpoint is available: {member.url}: ") as raised:
@@ -315,23 +261,23 @@ async def test_calls_fail_clearly_without_an_endpoint_and_succeed_once_one_is_up
         with pytest.raises(CallError, match="no endpoint is available"):
             await channel.unary(PUT, b"")
         assert upstreams.ready is None
-        again = Member(b"again")
-        async with serving(again.mux(), member.url) as (again.server, _):
+        restarted = Member(b"again")
+        async with serving(restarted.mux(), member.url) as (restarted.server, _):
             for _ in range(100):
                 try:
-                    assert await _who(channel) == b"again"
+                    assert await responder_name(channel) == b"again"
                     break
                 except CallError as error:
                     assert error.code is Code.UNAVAILABLE  # noqa: PT017 - it may take a round
                     await trio.sleep(0.02)
             else:
-                raise AssertionError("the member that came back was not found")
+                raise AssertionError("the proxy did not reconnect to the restarted member")
 
 
 async def test_a_call_abandoned_while_waiting_is_removed() -> None:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = f"127.0.0.1:{listeners[0].socket.getsockname()[1]}"
-    upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(OPTIONS), 0.3)
+    upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(PROXY_OPTIONS), 0.3)
     async with forwarding_to(upstreams) as (channel, proxy):
         with pytest.raises(CallError) as raised:
             await channel.unary(PUT, b"", timeout=0.05)
@@ -348,23 +294,23 @@ async def test_calls_beyond_the_members_stream_limit_get_another_connection() ->
     member.behaviour = member.park
     small = ServerOptions(http2=lambda classify: ServerConnection(classify, Http2Options(concurrent_streams=2)))
     async with serving(member.mux(), options=small) as (server, address):
-        upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(OPTIONS), 1.0)
+        upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(PROXY_OPTIONS), 1.0)
         async with forwarding_to(upstreams) as (channel, _), trio.open_nursery() as calls:
             for _ in range(6):
                 calls.start_soon(channel.unary, PUT, b"x")
             await until(lambda: len(member.parked) == 6)
             assert len(server.connections) == 3
             for parked in member.parked:
-                parked.link.respond(parked.stream_id, HEAD, frame(b""), DONE)
+                parked.link.respond(parked.stream_id, RESPONSE_HEAD, frame(b""), OK_TRAILERS)
 
 
 @asynccontextmanager
-async def neighbours(member: Member, options: Http2Options) -> AsyncIterator[tuple[Channel, str, Upstreams]]:
+async def shared_proxy(member: Member, options: Http2Options) -> AsyncIterator[tuple[Channel, str, Upstreams]]:
     """Yield a channel to a proxy, and the proxy's address for more clients. `options` are the member's limits."""
     async with serving(member.mux(), http2=options) as (member.server, address):
-        upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(OPTIONS), 1.0)
+        upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(PROXY_OPTIONS), 1.0)
         async with forwarding_to(upstreams) as (channel, proxy):
-            assert await _who(channel) == member.name
+            assert await responder_name(channel) == member.name
             yield channel, proxy._listeners[0].address, upstreams
 
 
@@ -380,7 +326,7 @@ async def start_uploads(address: str, count: int) -> H2Peer:
 
 async def test_unfinished_requests_do_not_use_up_the_members_limit_for_other_clients() -> None:
     member = Member(b"m")
-    async with neighbours(member, Http2Options(gathered_bytes=65_000)) as (channel, address, upstreams):
+    async with shared_proxy(member, Http2Options(gathered_bytes=65_000)) as (channel, address, upstreams):
         uploader = await start_uploads(address, 4)
         await until(lambda: upstreams.calls == 5)
         with await channel.stream(PUT) as call:
@@ -393,7 +339,7 @@ async def test_unfinished_requests_do_not_use_up_the_members_limit_for_other_cli
 async def test_clients_share_reserved_connections_beyond_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(extra_connections, "PROXY_RESERVED_CONNECTIONS", 2)
     member = Member(b"m")
-    async with neighbours(member, Http2Options()) as (_, address, upstreams):
+    async with shared_proxy(member, Http2Options()) as (_, address, upstreams):
         peers = [await start_uploads(address, 2) for _ in range(4)]
         await until(lambda: upstreams.calls == 1 + 2 * len(peers))
         assert upstreams.ready is not None
@@ -402,8 +348,10 @@ async def test_clients_share_reserved_connections_beyond_the_limit(monkeypatch: 
 
 async def test_unread_responses_do_not_use_up_the_members_limit_for_other_clients() -> None:
     member, large = Member(b"m"), bytes(3 * PROXY_STREAM_WINDOW_BYTES)
-    async with neighbours(member, Http2Options(queued_bytes=100_000)) as (channel, address, upstreams):
-        member.behaviour = lambda link, stream_id, head, body: link.respond(stream_id, HEAD, frame(large), DONE)
+    async with shared_proxy(member, Http2Options(queued_bytes=100_000)) as (channel, address, upstreams):
+        member.behaviour = lambda link, stream_id, head, body: link.respond(
+            stream_id, RESPONSE_HEAD, frame(large), OK_TRAILERS
+        )
         first, peer = upstreams.ready, H2Peer(await dial(address))
         assert first is not None
         peer.h2.send_data(
@@ -419,15 +367,15 @@ async def test_unread_responses_do_not_use_up_the_members_limit_for_other_client
 @pytest.mark.plain
 async def test_a_bug_in_one_call_does_not_fail_the_others_on_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     member = Member(b"m")
-    async with neighbours(member, Http2Options()) as (channel, address, _), trio.open_nursery() as nursery:
+    async with shared_proxy(member, Http2Options()) as (channel, address, _), trio.open_nursery() as nursery:
         member.behaviour = member.park
         nursery.start_soon(channel.unary, PUT, b"waits")
         await until(lambda: bool(member.parked))
-        member.behaviour = member.answer
+        member.behaviour = member.respond
         with monkeypatch.context() as patch:
             patch.setattr(headers, "grpc_trailers", lambda trailers: 1 / 0)
             async with open_channel(f"http://{address}") as other:
                 with pytest.raises(CallError) as raised:
                     await other.unary(PUT, b"fails")
         assert raised.value.code is Code.INTERNAL
-        member.parked[0].link.respond(member.parked[0].stream_id, HEAD, frame(b""), DONE)
+        member.parked[0].link.respond(member.parked[0].stream_id, RESPONSE_HEAD, frame(b""), OK_TRAILERS)

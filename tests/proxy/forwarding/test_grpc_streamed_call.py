@@ -14,9 +14,9 @@ from dualmode.rpc.timeouts import Deadlines
 from tests.rpc.fake_link import FakeLink
 
 HEAD = RequestHead(b"POST", b"http", b"here", b"/any/Thing", ((b"content-type", b"application/grpc"),))
-ANSWER = ((b"content-type", b"application/grpc"),)
-DONE = ((b"grpc-status", b"0"),)
-LATE = (14, TIMEOUT.message)
+RESPONSE_FIELDS = ((b"content-type", b"application/grpc"),)
+OK_TRAILERS = ((b"grpc-status", b"0"),)
+TIMEOUT_STATUS = (14, TIMEOUT.message)
 
 #: Compiled code rejects `FakeMember` as a connection.
 pytestmark = pytest.mark.plain
@@ -35,7 +35,7 @@ class FakeMember:
         self.sink: Any = None
         #: (body, end) of each stream that was opened, then what followed.
         self.opened: list[tuple[bytes, bool]] = []
-        self.followed: list[bytes] = []
+        self.sent_later: list[bytes] = []
         self.resets: list[int] = []
         self.attempts: list[int] = []
         self.acknowledged_bytes = 0
@@ -72,7 +72,7 @@ class FakeMember:
     def when_ready(self, call: Callable[[Any], None]) -> None:
         self._calls.append(lambda: call(self.ready))
 
-    def turn(self) -> None:
+    def run_callbacks(self) -> None:
         """Run the pending callbacks, as after a read, a flush or any other awaited event."""
         calls, self._calls = self._calls, []
         for call in calls:
@@ -84,10 +84,10 @@ class FakeMember:
         return 2 * len(self.opened) - 1
 
     def send_data(self, stream_id: int, data: bytes) -> None:
-        self.followed.append(data)
+        self.sent_later.append(data)
 
     def end_stream(self, stream_id: int) -> None:
-        self.followed.append(b"end")
+        self.sent_later.append(b"end")
 
     def reset_stream(self, stream_id: int, error_code: int) -> None:
         self.resets.append(error_code)
@@ -110,79 +110,79 @@ class Case:
         route = GrpcForwardRoute(self.member, self.deadlines)  # type: ignore[arg-type]
         self.client: Any = route.serve(self.link, 1, head, body)
 
-    def ask(self) -> None:
+    def send_request(self) -> None:
         """Send the complete request."""
         self.client.on_data(b"question", 8)
         self.client.on_end(())
-        self.member.turn()
+        self.member.run_callbacks()
 
 
 def test_a_request_received_in_one_read_is_forwarded_in_one_step() -> None:
     case = Case()
     assert case.member.opened == []
-    case.ask()
-    assert (case.member.opened, case.member.followed) == ([(b"question", True)], [])
+    case.send_request()
+    assert (case.member.opened, case.member.sent_later) == ([(b"question", True)], [])
     assert case.link.acknowledged_bytes == 8
 
 
 def test_a_slow_request_is_forwarded_as_it_arrives() -> None:
     case = Case()
-    case.member.turn()
+    case.member.run_callbacks()
     case.client.on_data(b"late", 4)
     case.client.on_end(())
-    assert (case.member.opened, case.member.followed) == ([(b"", False)], [b"late", b"end"])
+    assert (case.member.opened, case.member.sent_later) == ([(b"", False)], [b"late", b"end"])
     assert case.link.acknowledged_bytes == 4
 
 
 def test_a_call_cancelled_before_forwarding_is_never_sent() -> None:
     case = Case()
     case.client.on_reset(ErrorCode.CANCEL)
-    case.member.turn()
+    case.member.run_callbacks()
     assert (case.member.opened, case.member.resets) == ([], [])
 
 
 def test_a_call_waits_for_a_free_stream_and_for_a_member() -> None:
     case = Case()
     case.member.has_capacity = False
-    case.ask()
+    case.send_request()
     case.member.ready = None
-    case.member.turn()  # capacity is reported, but the member is gone before the call is sent
+    case.member.run_callbacks()  # capacity is reported, but the member is gone before the call is sent
     case.member.ready, case.member.has_capacity = case.member, True
     for _ in range(2):
-        case.member.turn()
+        case.member.run_callbacks()
     assert case.member.opened == [(b"question", True)]
 
 
 def test_a_call_is_unavailable_if_no_member_is_left_before_it_is_sent() -> None:
     case = Case()
     case.member.ready = None
-    case.ask()
-    case.member.turn()
+    case.send_request()
+    case.member.run_callbacks()
     assert case.link.answer().grpc_status == (14, "no endpoint is available: nobody is there")
 
 
 def test_a_response_received_in_one_read_is_forwarded_in_one_step() -> None:
     case = Case()
-    case.ask()
-    case.member.sink.on_head(200, ANSWER)
-    for piece in (b"ans", b"wer"):
-        case.member.sink.on_data(piece, 3)
+    case.send_request()
+    case.member.sink.on_head(200, RESPONSE_FIELDS)
+    for chunk in (b"ans", b"wer"):
+        case.member.sink.on_data(chunk, 3)
     assert case.link.answer().head is None
-    case.member.sink.on_end(DONE)
-    case.member.turn()
-    answer = case.link.answer()
-    assert (answer.body, answer.grpc_status, answer.is_ended) == (b"answer", (0, ""), True)
+    case.member.sink.on_end(OK_TRAILERS)
+    case.member.run_callbacks()
+    response = case.link.answer()
+    assert (response.body, response.grpc_status, response.is_ended) == (b"answer", (0, ""), True)
 
 
 def test_an_incomplete_response_is_forwarded_as_it_arrives() -> None:
     case = Case()
-    case.ask()
-    case.member.sink.on_head(200, ANSWER)
-    case.member.turn()
+    case.send_request()
+    case.member.sink.on_head(200, RESPONSE_FIELDS)
+    case.member.run_callbacks()
     assert case.link.answer().head is not None
     case.member.sink.on_data(b"one", 3)
     assert case.link.answer().body == b"one"
-    case.member.sink.on_end(DONE)
+    case.member.sink.on_end(OK_TRAILERS)
     assert case.link.answer().grpc_status == (0, "")
     assert case.member.acknowledged_bytes == 3
 
@@ -190,73 +190,73 @@ def test_an_incomplete_response_is_forwarded_as_it_arrives() -> None:
 def test_data_received_before_the_member_was_lost_is_forwarded() -> None:
     for is_lost, reason in ((True, "it died"), (False, "")):
         case = Case()
-        case.ask()
-        case.member.sink.on_head(200, ANSWER)
+        case.send_request()
+        case.member.sink.on_head(200, RESPONSE_FIELDS)
         case.member.sink.on_data(b"one", 3)
         case.member.sink.on_reset(ErrorCode.INTERNAL_ERROR, True, reason)
-        case.member.turn()
-        answer = case.link.answer()
-        assert answer.body == b"one"
+        case.member.run_callbacks()
+        response = case.link.answer()
+        assert response.body == b"one"
         if is_lost:
-            assert answer.grpc_status == (14, "the endpoint was lost: it died")
+            assert response.grpc_status == (14, "the endpoint was lost: it died")
         else:
-            assert answer.reset_code == ErrorCode.INTERNAL_ERROR
+            assert response.reset_code == ErrorCode.INTERNAL_ERROR
 
 
-def patient(body: bytes) -> Case:
+def call_with_deadline(body: bytes) -> Case:
     """Return a call with a five-second timeout, whose request arrives in one read or in chunks."""
     fields = ((b"content-type", b"application/grpc"), (b"grpc-timeout", b"5S"))
     case = Case(RequestHead(b"POST", b"http", b"here", b"/any/Thing", fields), body)
     if not body:
-        case.ask()
+        case.send_request()
     case.deadlines.tick(1000.0)
     return case
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
 def test_a_call_fails_at_its_deadline_in_every_state(body: bytes) -> None:
-    case = patient(body)
+    case = call_with_deadline(body)
     case.deadlines.tick(1004.9)
     assert case.link.answer().head is None
     case.deadlines.tick(1006.0)
-    assert case.link.answer().grpc_status == LATE
+    assert case.link.answer().grpc_status == TIMEOUT_STATUS
     assert case.member.resets == [ErrorCode.CANCEL]
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
 def test_a_retry_gets_only_the_remaining_time(body: bytes) -> None:
-    case = patient(body)
+    case = call_with_deadline(body)
     case.deadlines.tick(1004.0)
     case.member.ready = None
     case.member.sink.on_reset(ErrorCode.CANCEL, False, "it died")
     case.deadlines.tick(1006.0)
-    assert case.link.answer().grpc_status == LATE
+    assert case.link.answer().grpc_status == TIMEOUT_STATUS
     case.member.ready = case.member
-    case.member.turn()
+    case.member.run_callbacks()
     assert len(case.member.opened) == 1
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
 def test_the_deadline_also_applies_to_a_chunked_response(body: bytes) -> None:
-    case = patient(body)
-    case.member.sink.on_head(200, ANSWER)
-    case.member.turn()
+    case = call_with_deadline(body)
+    case.member.sink.on_head(200, RESPONSE_FIELDS)
+    case.member.run_callbacks()
     case.member.sink.on_data(b"one", 3)
     case.deadlines.tick(1006.0)
-    answer = case.link.answer()
-    assert (answer.body, answer.grpc_status) == (b"one", LATE)
+    response = case.link.answer()
+    assert (response.body, response.grpc_status) == (b"one", TIMEOUT_STATUS)
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
 def test_a_finished_call_releases_its_deadline(body: bytes) -> None:
-    ends: list[Callable[[Case], None]] = [
-        lambda case: case.member.sink.on_response(200, ANSWER, b"answer", DONE),
+    endings: list[Callable[[Case], None]] = [
+        lambda case: case.member.sink.on_response(200, RESPONSE_FIELDS, b"answer", OK_TRAILERS),
         lambda case: case.member.sink.on_reset(ErrorCode.CANCEL, True, "it died"),
         lambda case: case.member.sink.on_reset(ErrorCode.CANCEL, True, ""),
         lambda case: case.client.on_reset(ErrorCode.CANCEL),
     ]
-    for end in ends:
-        case = patient(body)
+    for end in endings:
+        case = call_with_deadline(body)
         assert len(case.deadlines) == 1
         end(case)
         assert len(case.deadlines) == 0

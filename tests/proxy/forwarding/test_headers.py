@@ -90,9 +90,9 @@ def test_http_requests_get_x_forwarded_headers(
 ) -> None:
     fields = tuple((b"x-forwarded-" + name, value) for name, value in sent)
     more = ((b"host", b"proxy:2379"), (b"expect", b"100-continue"), (b"authorization", b"t"), (b"connection", b"close"))
-    made = http_request(head(fields + more), PeerIdentity(address, is_tls))
-    assert made[0] == (b"authorization", b"t")
-    assert dict(made[1:]) == {b"x-forwarded-" + name: value for name, value in expected.items()}
+    forwarded = http_request(head(fields + more), PeerIdentity(address, is_tls))
+    assert forwarded[0] == (b"authorization", b"t")
+    assert dict(forwarded[1:]) == {b"x-forwarded-" + name: value for name, value in expected.items()}
 
 
 def test_cors_headers_are_removed_from_http_responses() -> None:

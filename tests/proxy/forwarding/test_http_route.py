@@ -37,36 +37,36 @@ class Member:
 
     def __init__(self, name: bytes) -> None:
         self.name = name
-        self.asked: list[RequestHead] = []
+        self.requests: list[RequestHead] = []
         self.sinks: list[Notes] = []
         self.server: Server
         self.url = ""
         self.behaviour: Any = None
 
-    def whole(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+    def respond(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         if self.behaviour is not None:
             self.behaviour(link, stream_id, head, body)
             return
-        self.asked.append(head)
+        self.requests.append(head)
         length = (b"content-length", b"%d" % (len(self.name) + len(body)))
         fields = Fields((b":status", b"203"), length, (b"set-cookie", b"a"), (b"set-cookie", b"b"))
         link.respond(stream_id, fields, self.name + body)
 
     def park(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        self.asked.append(head)
+        self.requests.append(head)
         self.sinks.append(Notes(link, stream_id))
         return self.sinks[-1]
 
-    def lazy(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        class Lazy(Notes):
+    def stall(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
+        class StalledSink(Notes):
             def on_data(self, data: bytes, flow_bytes: int) -> None:
                 self.heard.append(flow_bytes)
 
-        self.sinks.append(Lazy(link, stream_id))
+        self.sinks.append(StalledSink(link, stream_id))
         return self.sinks[-1]
 
     def die(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        self.asked.append(head)
+        self.requests.append(head)
         for connection in list(self.server.connections):
             connection.abort()
 
@@ -79,15 +79,16 @@ class Member:
     def mux(self) -> Any:
         builder = MuxBuilder().path(b"/park", Streamed(self.park)).path(b"/echo", Streamed(echo))
         builder.path(b"/die", Whole(self.die)).path(b"/short", Whole(self.cut_short)).path(
-            b"/lazy", Streamed(self.lazy)
+            b"/lazy", Streamed(self.stall)
         )
-        return builder.fallback(Whole(self.whole, 1 << 30)).build()
+        return builder.fallback(Whole(self.respond, 1 << 30)).build()
 
 
 @asynccontextmanager
 async def proxied(
     count: int = 1, write_timeout_seconds: float = 0.0
 ) -> AsyncIterator[tuple[str, list[Member], Upstreams]]:
+    """Yield the address of a proxy in front of `count` members, the members, and the proxy's `Upstreams`."""
     members = [Member(b"m%d" % number) for number in range(count)]
     async with AsyncExitStack() as stack:
         for member in members:
@@ -105,9 +106,9 @@ async def proxied(
         nursery.cancel_scope.cancel()
 
 
-def parts(answer: bytes) -> tuple[int, dict[str, list[str]], bytes]:
+def parse_response(response: bytes) -> tuple[int, dict[str, list[str]], bytes]:
     """Return the status, fields and body of an HTTP/1.1 response that is not chunked."""
-    head, _, body = answer.partition(b"\r\n\r\n")
+    head, _, body = response.partition(b"\r\n\r\n")
     first, *lines = head.decode().split("\r\n")
     fields: dict[str, list[str]] = {}
     for line in lines:
@@ -118,11 +119,13 @@ def parts(answer: bytes) -> tuple[int, dict[str, list[str]], bytes]:
 
 async def test_a_request_and_its_response_are_forwarded_unchanged() -> None:
     async with proxied() as (address, (member,), _):
-        answer = await get(await dial(address), "/v3/x?y=%20z", b"body", "x-thing: 1\r\nx-hop: 2\r\nkeep-alive: 5\r\n")
-        status, fields, body = parts(answer)
+        response = await get(
+            await dial(address), "/v3/x?y=%20z", b"body", "x-thing: 1\r\nx-hop: 2\r\nkeep-alive: 5\r\n"
+        )
+        status, fields, body = parse_response(response)
         assert (status, body) == (203, b"m0body")
         assert fields["set-cookie"] == ["a", "b"]
-        (head,) = member.asked
+        (head,) = member.requests
         assert (head.method, head.path) == (b"POST", b"/v3/x?y=%20z")
         sent = dict(head.fields)
         assert sent[b"x-thing"] == b"1"
@@ -141,8 +144,8 @@ async def test_the_member_receives_the_path_that_the_guards_checked(path: str) -
     async with proxied() as (address, (member,), _):
         stream = await dial(address)
         await stream.send_all(f"OPTIONS {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n".encode())
-        assert parts(await read_all(stream))[0] == 203
-        assert member.asked[0].path == path.encode()
+        assert parse_response(await read_all(stream))[0] == 203
+        assert member.requests[0].path == path.encode()
 
 
 async def test_an_http2_request_is_forwarded_as_http1() -> None:
@@ -151,8 +154,8 @@ async def test_an_http2_request_is_forwarded_as_http1() -> None:
         assert await peer.request(b"/a", b"body") == (203, b"m0body")
         assert await peer.request(b"/b", b"more", (b"content-length", b"4")) == (203, b"m0more")
         assert await peer.request(b"/c") == (203, b"m0")
-        assert [head.version for head in member.asked] == [b"1.1"] * 3
-        assert [head.get(b"content-length") for head in member.asked] == [None, b"4", b"0"]
+        assert [head.version for head in member.requests] == [b"1.1"] * 3
+        assert [head.get(b"content-length") for head in member.requests] == [None, b"4", b"0"]
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD", "PUT", "DELETE", "OPTIONS", "get", "Post"])
@@ -160,10 +163,10 @@ async def test_methods_without_a_body(method: str) -> None:
     async with proxied() as (address, (member,), _):
         stream = await dial(address)
         await stream.send_all(f"{method} /x HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n".encode())
-        status, fields, body = parts(await read_all(stream))
+        status, fields, body = parse_response(await read_all(stream))
         assert (status, fields["content-length"]) == (203, ["2"])
         assert body == (b"" if method == "HEAD" else b"m0")
-        assert member.asked[0].method == method.encode()
+        assert member.requests[0].method == method.encode()
 
 
 async def test_bodies_stream_both_ways() -> None:
@@ -223,7 +226,7 @@ async def test_a_request_is_cancelled_when_its_client_disconnects() -> None:
         await stream.send_all(b"GET /park HTTP/1.1\r\nhost: a\r\n\r\n")
         await until(lambda: bool(member.sinks))
         await stream.aclose()
-        await until(lambda: any(isinstance(note, tuple) for note in member.sinks[0].heard))
+        await until(lambda: any(isinstance(event, tuple) for event in member.sinks[0].heard))
 
 
 @pytest.mark.parametrize("path", ["/v3/lock/lock", "/v3beta/election/campaign?x", "/v3/lock%2Flock"])
@@ -239,41 +242,43 @@ async def test_a_lock_request_is_cancelled_as_soon_as_its_client_disconnects(pat
         with trio.fail_after(HALF_CLOSED_SECONDS / 2):
             await stream.send_eof()
             await until(lambda: not links[0].is_awaited(1))
-            assert parts(await read_all(stream))[0] == 499
+            assert parse_response(await read_all(stream))[0] == 499
 
 
 async def test_a_write_is_not_forwarded_after_its_client_disconnects(monkeypatch: pytest.MonkeyPatch) -> None:
     """The request may have waited several seconds for an endpoint."""
     async with proxied() as (address, (member,), _):
         monkeypatch.setattr(Exchange, "is_awaited", lambda exchange: False)
-        status, _, body = parts(await get(await dial(address), "/v3/kv/put", b"x"))
-        assert (status, json.loads(body)["code"], member.asked) == (499, 1, [])
-        assert parts(await get(await dial(address), "/v3/kv/range", b"x"))[0] == 203
+        status, _, body = parse_response(await get(await dial(address), "/v3/kv/put", b"x"))
+        assert (status, json.loads(body)["code"], member.requests) == (499, 1, [])
+        assert parse_response(await get(await dial(address), "/v3/kv/range", b"x"))[0] == 203
 
 
 async def test_a_read_is_retried_at_another_member_but_a_write_is_not() -> None:
     async with proxied(2) as (address, members, _):
         stream = await dial(address)
         await stream.send_all(b"GET /die HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")
-        status, _, body = parts(await read_all(stream))
+        status, _, body = parse_response(await read_all(stream))
         assert (status, json.loads(body)["code"]) == (503, 14)  # both members failed on it
-        assert all(member.asked for member in members)
-        assert sum(len(member.asked) for member in members) == ATTEMPTS
-        status, _, body = parts(await get(await dial(address), "/die", b"precious"))
+        assert all(member.requests for member in members)
+        assert sum(len(member.requests) for member in members) == ATTEMPTS
+        status, _, body = parse_response(await get(await dial(address), "/die", b"precious"))
         assert status == 502
         assert "unable to get response" in json.loads(body)["message"]
-        assert sum(len(member.asked) for member in members) == ATTEMPTS + 1
+        assert sum(len(member.requests) for member in members) == ATTEMPTS + 1
 
 
 async def test_a_gateway_read_is_retried_with_its_body() -> None:
     async with proxied(2) as (address, members, upstreams):
         await until(lambda: upstreams.ready is not None)
-        first = next(one for one in members if upstreams.ready and parse_address(one.url) == upstreams.ready.target)
+        first = next(
+            member for member in members if upstreams.ready and parse_address(member.url) == upstreams.ready.target
+        )
         first.behaviour = first.die
-        answer = await get(await dial(address), "/v3/kv/range", b"question", "x: 1\r\n")
-        (other,) = (one for one in members if one is not first)
-        assert parts(answer)[::2] == (203, other.name + b"question")
-        assert (len(first.asked), len(other.asked)) == (1, 1)
+        response = await get(await dial(address), "/v3/kv/range", b"question", "x: 1\r\n")
+        (other,) = (member for member in members if member is not first)
+        assert parse_response(response)[::2] == (203, other.name + b"question")
+        assert (len(first.requests), len(other.requests)) == (1, 1)
 
 
 async def test_a_chunked_body_is_forwarded() -> None:
@@ -283,8 +288,8 @@ async def test_a_chunked_body_is_forwarded() -> None:
             head = f"{method} /x HTTP/1.1\r\nhost: a\r\nconnection: close, x-hop\r\nx-hop: 1\r\n"
             await stream.send_all(head.encode() + b"transfer-encoding: chunked\r\n\r\n4\r\nbody\r\n")
             await stream.send_all(b"5;a=b\r\n more\r\n0\r\n\r\n")
-            assert parts(await read_all(stream))[::2] == (203, b"m0body more")
-            assert member.asked[-1].get(b"x-hop") is None
+            assert parse_response(await read_all(stream))[::2] == (203, b"m0body more")
+            assert member.requests[-1].get(b"x-hop") is None
 
 
 async def test_a_request_fails_when_its_endpoint_is_lost() -> None:
@@ -294,7 +299,7 @@ async def test_a_request_fails_when_its_endpoint_is_lost() -> None:
         await until(lambda: bool(member.sinks))
         assert upstreams.ready is not None
         upstreams.ready.abort()  # as the health checker does with a silent endpoint
-        status, _, body = parts(await read_all(stream))
+        status, _, body = parse_response(await read_all(stream))
         assert status == 502
         assert "the endpoint was lost" in json.loads(body)["message"]
 
@@ -302,10 +307,10 @@ async def test_a_request_fails_when_its_endpoint_is_lost() -> None:
 @pytest.mark.slow
 async def test_a_request_fails_at_its_deadline() -> None:
     async with proxied() as (address, (member,), _):
-        answer = await get(await dial(address), "/park", extra="grpc-timeout: 50m\r\n")
-        status, _, body = parts(answer)
+        response = await get(await dial(address), "/park", extra="grpc-timeout: 50m\r\n")
+        status, _, body = parse_response(response)
         assert (status, json.loads(body)["code"]) == (504, 4)
-        await until(lambda: any(isinstance(note, tuple) for note in member.sinks[0].heard))  # the member sees a reset
+        await until(lambda: any(isinstance(event, tuple) for event in member.sinks[0].heard))  # the member sees a reset
 
 
 async def test_a_request_fails_if_the_member_does_not_read_its_body() -> None:
@@ -328,16 +333,16 @@ async def test_a_request_fails_if_the_member_does_not_read_its_body() -> None:
 async def test_an_endpoint_that_is_down_is_skipped() -> None:
     async with proxied(2) as (address, members, _):
         await members[0].server.close(0)
-        assert parts(await get(await dial(address), "/x", b"precious"))[::2] == (203, b"m1precious")
+        assert parse_response(await get(await dial(address), "/x", b"precious"))[::2] == (203, b"m1precious")
         await members[1].server.close(0)
-        status, fields, body = parts(await get(await dial(address), "/x", b"precious"))
+        status, fields, body = parse_response(await get(await dial(address), "/x", b"precious"))
         assert (status, fields["content-type"]) == (503, ["application/json"])
         assert "no endpoint is available" in json.loads(body)["message"]
-        health = json.loads(parts(await get(await dial(address), "/health"))[2])
+        health = json.loads(parse_response(await get(await dial(address), "/health"))[2])
         assert (health["health"], "no endpoint is available" in health["reason"]) == ("false", True)
         stream = await dial(address)
         await stream.send_all(b"HEAD /x HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")
-        assert parts(await read_all(stream))[::2] == (503, b"")
+        assert parse_response(await read_all(stream))[::2] == (503, b"")
 
 
 async def test_a_truncated_response_is_not_presented_as_complete() -> None:
@@ -345,22 +350,22 @@ async def test_a_truncated_response_is_not_presented_as_complete() -> None:
         peer = H2Peer(await dial(address))
         status, _ = await peer.request(b"/short", b"x")
         assert status == -1
-        answer = await get(await dial(address), "/short", b"x")
-        assert answer.startswith(b"HTTP/1.1 200")
-        assert not answer.endswith(b"0\r\n\r\n")
+        response = await get(await dial(address), "/short", b"x")
+        assert response.startswith(b"HTTP/1.1 200")
+        assert not response.endswith(b"0\r\n\r\n")
 
 
 async def test_upstream_connections_are_reopened_when_certificates_change() -> None:
     tls: Any = SimpleNamespace(settings=SimpleNamespace(server_name=""), context=lambda now: context)
     target = parse_address("https://127.0.0.1:1")
-    async with HttpTransports(tls, 1.0, 0.0) as to_members:
+    async with HttpTransports(tls, 1.0, 0.0) as pool:
         context = ssl.create_default_context()
-        async with to_members.to(target) as first:
+        async with pool.to(target) as first:
             pass
-        async with to_members.to(target) as second:
+        async with pool.to(target) as second:
             assert first is second
         context = ssl.create_default_context()
-        async with to_members.to(target) as third:
+        async with pool.to(target) as third:
             assert third is not first
 
 
@@ -418,4 +423,4 @@ async def test_a_request_outlives_the_retirement_of_the_grpc_connection(mock_clo
             mock_clock.jump(1)
         await wait_all_tasks_blocked()
         member.sinks[0].link.respond(member.sinks[0].stream_id, OK, b"late")
-        assert parts(await read_all(stream))[0] == 200
+        assert parse_response(await read_all(stream))[0] == 200

@@ -21,7 +21,7 @@ JSON = RequestHead(b"POST", b"http", b"x", b"/v3/kv/put", ())
 GRPC = grpc_head(b"/etcdserverpb.KV/Put")
 
 
-class Parked:
+class ParkingRoute:
     """A route whose requests the test answers."""
 
     def __init__(self, body_limit: int) -> None:
@@ -40,7 +40,7 @@ class Parked:
 async def test_a_request_without_a_timely_response_fails(
     head: RequestHead, body_limit: int, autojump_clock: MockClock
 ) -> None:
-    parked, link = Parked(body_limit), FakeLink()
+    parked, link = ParkingRoute(body_limit), FakeLink()
     timeouts = ReadTimeouts(5.0)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(timeouts.run)
@@ -53,20 +53,20 @@ async def test_a_request_without_a_timely_response_fails(
         await trio.sleep(4)
         assert link.answer().head is None
         await trio.sleep(2)
-        answer = link.answer()
-        assert answer.field(b":status") == (b"200" if head is GRPC else b"504")
+        response = link.answer()
+        assert response.field(b":status") == (b"200" if head is GRPC else b"504")
         if head is GRPC:
-            assert answer.grpc_status[0] == Code.UNAVAILABLE  # clients would retry a write after DEADLINE_EXCEEDED
-        assert "did not respond within 5 s" in f"{answer.head and answer.head.pairs}{answer.body!r}"
-        assert any(isinstance(note, tuple) for note in parked.sinks[0].heard)  # the member sees a reset
+            assert response.grpc_status[0] == Code.UNAVAILABLE  # clients would retry a write after DEADLINE_EXCEEDED
+        assert "did not respond within 5 s" in f"{response.head and response.head.pairs}{response.body!r}"
+        assert any(isinstance(event, tuple) for event in parked.sinks[0].heard)  # the member sees a reset
         parked.sinks[0].link.respond(1, HEAD, b"late", OK_TRAILERS)
-        assert answer.body != b"late"
+        assert response.body != b"late"
         assert not timeouts.waiting
         nursery.cancel_scope.cancel()
 
 
 async def test_the_timeout_does_not_apply_once_the_response_has_started(autojump_clock: MockClock) -> None:
-    parked, link = Parked(STREAMED), FakeLink()
+    parked, link = ParkingRoute(STREAMED), FakeLink()
     timeouts = ReadTimeouts(5.0)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(timeouts.run)

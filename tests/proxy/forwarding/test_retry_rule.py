@@ -9,7 +9,7 @@ from dualmode.proxy.forwarding.retry_rule import ATTEMPTS, call_reads, may_send_
 
 
 @pytest.mark.parametrize(
-    ("reads", "attempts", "may_have_left", "may"),
+    ("reads", "attempts", "may_have_left", "expected"),
     [
         (True, 1, True, True),
         (True, ATTEMPTS, True, False),
@@ -18,8 +18,8 @@ from dualmode.proxy.forwarding.retry_rule import ATTEMPTS, call_reads, may_send_
         (False, ATTEMPTS, False, False),
     ],
 )
-def test_when_a_request_may_be_retried(reads: bool, attempts: int, may_have_left: bool, may: bool) -> None:
-    assert may_send_again(reads=reads, attempts=attempts, may_have_left=may_have_left) == may
+def test_when_a_request_may_be_retried(reads: bool, attempts: int, may_have_left: bool, expected: bool) -> None:
+    assert may_send_again(reads=reads, attempts=attempts, may_have_left=may_have_left) == expected
 
 
 def test_which_requests_are_reads() -> None:

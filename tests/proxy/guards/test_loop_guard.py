@@ -24,12 +24,12 @@ def test_client_calls_pass_unchanged() -> None:
 
 
 def test_the_response_lists_the_proxies_that_it_passed_through() -> None:
-    link, question = FakeLink(), head((MARK, b"asker"))
-    inner = LoopGuard(b"inner")(question, PEER, ROUTE)
-    LoopGuard(b"outer")(question, PEER, inner).serve(link, 1, question, b"")
-    answer = link.answer().head
-    assert answer is not None
-    assert marks(answer.pairs) == {b"inner", b"outer"}
+    link, request = FakeLink(), head((MARK, b"asker"))
+    inner = LoopGuard(b"inner")(request, PEER, ROUTE)
+    LoopGuard(b"outer")(request, PEER, inner).serve(link, 1, request, b"")
+    response = link.answer().head
+    assert response is not None
+    assert marks(response.pairs) == {b"inner", b"outer"}
 
 
 def test_a_streamed_response_is_marked() -> None:
@@ -48,9 +48,9 @@ def test_a_streamed_response_is_marked() -> None:
 
 
 def test_a_proxy_refuses_its_own_request() -> None:
-    link, question = FakeLink(), head((MARK, b"me"))
-    LoopGuard(b"me")(question, PEER, ROUTE).serve(link, 1, question, b"")
-    answer = link.answer()
-    assert answer.grpc_status == (LOOP_ERROR.code, LOOP_ERROR.message)
-    assert answer.head is not None
-    assert marks(answer.head.pairs) == {b"me"}
+    link, request = FakeLink(), head((MARK, b"me"))
+    LoopGuard(b"me")(request, PEER, ROUTE).serve(link, 1, request, b"")
+    response = link.answer()
+    assert response.grpc_status == (LOOP_ERROR.code, LOOP_ERROR.message)
+    assert response.head is not None
+    assert marks(response.head.pairs) == {b"me"}

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.errors import Code
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import PeerIdentity
 from dualmode.proxy.guards.read_only import ReadOnlyGuard, RefusingRoute
@@ -19,7 +20,7 @@ from tests.rpc.fake_link import Answer, FakeLink
 PEER = PeerIdentity("client", is_tls=False)
 
 
-class Forward:
+class RecordingRoute:
     """The route behind the guard, which records what it receives."""
 
     body_limit = -1
@@ -28,7 +29,7 @@ class Forward:
         self.data = b""
         self.is_ended = False
 
-    def serve(self, link: Any, stream_id: int, head: RequestHead, body: bytes) -> Forward:
+    def serve(self, link: Any, stream_id: int, head: RequestHead, body: bytes) -> RecordingRoute:
         self.head = head
         return self
 
@@ -52,8 +53,9 @@ def http(method: str, path: str) -> RequestHead:
 
 
 def passes(head: RequestHead) -> bool:
-    forward = Forward()
-    return ReadOnlyGuard()(head, PEER, forward) is forward
+    """Return whether the guard forwards the request without inspecting its body."""
+    inner = RecordingRoute()
+    return ReadOnlyGuard()(head, PEER, inner) is inner
 
 
 @pytest.mark.parametrize(
@@ -74,14 +76,14 @@ def test_calls_that_only_read_pass(path: str) -> None:
 @pytest.mark.parametrize("service", ["KV", "Lease", "Auth", "Cluster", "Maintenance"])
 def test_every_mutating_call_is_refused(service: str) -> None:
     """Covers every etcd method except those known to be harmless."""
-    changing = {
+    mutating = {
         "KV": ["Put", "DeleteRange", "Compact"],
         "Lease": ["LeaseGrant", "LeaseRevoke", "LeaseKeepAlive"],
         "Auth": ["AuthEnable", "AuthDisable", "Authenticate", "UserAdd", "UserDelete", "RoleGrantPermission"],
         "Cluster": ["MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"],
         "Maintenance": ["Alarm", "Defragment", "MoveLeader", "Downgrade"],
     }
-    for method in changing[service]:
+    for method in mutating[service]:
         assert passes(grpc(f"/etcdserverpb.{service}/{method}")) is (method == "Authenticate"), method
     assert not passes(grpc(f"/etcdserverpb.{service}/SomethingNew"))
     assert not passes(grpc("/v3lockpb.Lock/Lock"))
@@ -152,32 +154,32 @@ def nested(*operations: Any) -> Any:
 )
 def test_only_read_only_transactions_are_forwarded(txn: Any, expected: bool) -> None:
     body = frame(txn.SerializeToString())
-    forward, link = Forward(), FakeLink()
-    route = ReadOnlyGuard()(grpc("/etcdserverpb.KV/Txn"), PEER, forward)
+    inner, link = RecordingRoute(), FakeLink()
+    route = ReadOnlyGuard()(grpc("/etcdserverpb.KV/Txn"), PEER, inner)
     route.serve(link, 1, grpc("/etcdserverpb.KV/Txn"), body)
-    assert (forward.data, forward.is_ended) == ((body, True) if expected else (b"", False))
+    assert (inner.data, inner.is_ended) == ((body, True) if expected else (b"", False))
 
 
-class Whole(Forward):
+class BufferingRoute(RecordingRoute):
     """A route that buffers complete requests, as a namespace's route does."""
 
     body_limit = 1 << 20
 
-    def serve(self, link: Any, stream_id: int, head: RequestHead, body: bytes) -> Forward:
+    def serve(self, link: Any, stream_id: int, head: RequestHead, body: bytes) -> RecordingRoute:
         self.data, self.is_ended = body, True
         return self
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        raise AssertionError("it has taken all")
+        raise AssertionError("the complete body has already been delivered")
 
 
 @pytest.mark.parametrize(("operation", "is_read"), [(RANGE, True), (PUT, False)])
 def test_only_read_only_transactions_reach_a_buffering_route(operation: Any, is_read: bool) -> None:
     body = frame(pb.TxnRequest(success=[operation]).SerializeToString())
-    forward = Whole()
+    inner = BufferingRoute()
     head = grpc("/etcdserverpb.KV/Txn")
-    ReadOnlyGuard()(head, PEER, forward).serve(FakeLink(), 1, head, body)
-    assert (forward.data, forward.is_ended) == ((body, True) if is_read else (b"", False))
+    ReadOnlyGuard()(head, PEER, inner).serve(FakeLink(), 1, head, body)
+    assert (inner.data, inner.is_ended) == ((body, True) if is_read else (b"", False))
 
 
 READING = b'{"success": [{"request_range": {"key": "YQ=="}}, {"requestTxn": {"failure": [{"requestRange": {}}]}}]}'
@@ -202,16 +204,16 @@ JSON_TXNS = {
 @pytest.mark.parametrize(("body", "status"), JSON_TXNS.items())
 def test_json_transactions_are_forwarded_only_as_inspected(path: str, body: bytes, status: int) -> None:
     """The member receives the inspected transaction, not the original text, which it might parse differently."""
-    forward, link = Forward(), FakeLink()
+    inner, link = RecordingRoute(), FakeLink()
     head = RequestHead(b"POST", b"http", b"here", path.encode(), ((b"content-length", b"%d" % len(body)),), b"1.1")
-    ReadOnlyGuard()(head, PEER, forward).serve(link, 1, head, body)
-    assert forward.is_ended is not bool(status)
+    ReadOnlyGuard()(head, PEER, inner).serve(link, 1, head, body)
+    assert inner.is_ended is not bool(status)
     if status:
-        assert (forward.data, link.answer().field(b":status")) == (b"", b"%d" % status)
+        assert (inner.data, link.answer().field(b":status")) == (b"", b"%d" % status)
     else:
-        sent = decode(pb.TxnRequest, forward.data)
+        sent = decode(pb.TxnRequest, inner.data)
         assert sent == decode(pb.TxnRequest, body)
-        assert forward.head.get(b"content-length") == b"%d" % len(forward.data)
+        assert inner.head.get(b"content-length") == b"%d" % len(inner.data)
 
 
 @pytest.mark.parametrize("body", [b"", b"\0\0\0\0", frame(b"") + b"x", b"\1" + frame(b"")[1:], frame(b"\xff")])
@@ -221,10 +223,10 @@ def test_an_unparsable_transaction_is_refused(body: bytes) -> None:
 
 def inspected(head: RequestHead, body: bytes) -> tuple[bytes, Answer]:
     """Return the body that the guard forwards, and its own response."""
-    forward, link = Forward(), FakeLink()
-    ReadOnlyGuard()(head, PEER, forward).serve(link, 1, head, body)
-    assert forward.is_ended != link.answer().is_ended
-    return forward.data, link.answer()
+    inner, link = RecordingRoute(), FakeLink()
+    ReadOnlyGuard()(head, PEER, inner).serve(link, 1, head, body)
+    assert inner.is_ended != link.answer().is_ended
+    return inner.data, link.answer()
 
 
 @pytest.mark.parametrize("action", ["GET", "ACTIVATE", "DEACTIVATE", 7])
@@ -241,9 +243,9 @@ def test_alarms_can_be_listed_but_not_changed(action: str | int) -> None:
 @pytest.mark.parametrize(("count", "is_forwarded"), [(8192, True), (8193, False)])
 def test_the_operations_of_nested_transactions_are_limited_together(count: int, is_forwarded: bool) -> None:
     body = frame(pb.TxnRequest(success=[nested(RANGE)] * count).SerializeToString())
-    forwarded, answer = inspected(grpc("/etcdserverpb.KV/Txn"), body)
+    forwarded, response = inspected(grpc("/etcdserverpb.KV/Txn"), body)
     assert bool(forwarded) is is_forwarded
-    assert is_forwarded or answer.grpc_status == (3, "etcdserver: too many operations in txn request")
+    assert is_forwarded or response.grpc_status == (3, "etcdserver: too many operations in txn request")
 
 
 @pytest.mark.parametrize("path", ["/v3/kv/txn", "/v3/maintenance/alarm"])
@@ -253,11 +255,12 @@ def test_json_with_too_many_values_is_refused_before_it_is_parsed(path: str, val
     assert b"too many" in inspected(http("POST", path), truncated)[1].body
 
 
-def test_refusal_responses() -> None:
+def test_a_refusal_is_an_error_in_the_protocol_of_the_request() -> None:
     link = FakeLink()
     RefusingRoute(is_grpc=True).serve(link, 1, grpc("/etcdserverpb.KV/Put"), b"")
     RefusingRoute(is_grpc=False).serve(link, 3, http("POST", "/v3/kv/put"), b"")
-    assert link is not None
+    assert link.answer(1).grpc_status[0] == Code.PERMISSION_DENIED
+    assert link.answer(3).field(b":status") == b"501"
 
 
 def upgrade(path: str) -> RequestHead:

@@ -24,12 +24,12 @@ from tests.edge.toy import Whole
 from tests.rpc.fake_link import FakeLink
 
 GRPC = ((b"content-type", b"application/grpc"),)
-INVALID = RpcError(Code.UNAUTHENTICATED, "etcdserver: invalid auth token")
-OLD = RpcError(Code.INVALID_ARGUMENT, "etcdserver: revision of auth store is old")
+INVALID_TOKEN = RpcError(Code.UNAUTHENTICATED, "etcdserver: invalid auth token")
+OLD_REVISION = RpcError(Code.INVALID_ARGUMENT, "etcdserver: revision of auth store is old")
 
 
 class FakeLogins:
-    """Logins for the user alice. They complete on `settle`, or immediately if a token is cached."""
+    """Logins for the user alice. They complete on `complete`, or immediately if a token is cached."""
 
     def __init__(self) -> None:
         self.token = ""
@@ -50,14 +50,14 @@ class FakeLogins:
         if token == self.token:
             self.token = ""
 
-    def settle(self, login: Login) -> None:
+    def complete(self, login: Login) -> None:
         self.token = login.token
         waiting, self.waiting = self.waiting, []
         for call in waiting:
             call(login)
 
 
-class Behind:
+class InnerRoute:
     """The route behind the guard. It records requests, and the test responds."""
 
     def __init__(self, body_limit: int = STREAMED) -> None:
@@ -93,7 +93,7 @@ class Behind:
     def tokens(self) -> list[bytes | None]:
         return [head.get(b"token") for head in self.heads]
 
-    def answer(self, error: RpcError | None = None) -> None:
+    def respond(self, error: RpcError | None = None) -> None:
         link, stream_id = self.calls[-1]
         if error is None:
             link.respond(stream_id, HEAD, b"fine", OK_TRAILERS)
@@ -108,13 +108,13 @@ def head_of(*fields: tuple[bytes, bytes], path: bytes = b"/etcdserverpb.KV/Put")
 class Case:
     """A call of a client whose certificate names a user."""
 
-    def __init__(self, behind: Behind | None = None, head: RequestHead | None = None, body: bytes = b"") -> None:
+    def __init__(self, inner: InnerRoute | None = None, head: RequestHead | None = None, body: bytes = b"") -> None:
         self.logins = FakeLogins()
-        self.behind = behind or Behind()
+        self.inner = inner or InnerRoute()
         self.link = FakeLink()
         head = head or head_of()
         guard = IdentityGuard(self.logins, lets_unknown_pass=False)  # type: ignore[arg-type]
-        self.route = guard(head, peer("alice"), self.behind)
+        self.route = guard(head, peer("alice"), self.inner)
         sink = self.route.serve(self.link, 1, head, body)
         assert sink is not None
         self.client = sink
@@ -129,100 +129,100 @@ def test_a_call_waits_for_its_token_and_is_forwarded_with_it() -> None:
     case.client.on_data(b"que", 3)
     case.client.on_data(b"ry", 2)
     case.client.on_end(())
-    assert (case.behind.heads, case.link.acknowledged_bytes) == ([], 0)
-    case.logins.settle(Login("t1"))
-    assert (case.behind.tokens, case.behind.bodies, case.behind.ends) == ([b"t1"], [b"query"], 1)
-    assert case.behind.flow_bytes == 5
-    case.behind.answer()
+    assert (case.inner.heads, case.link.acknowledged_bytes) == ([], 0)
+    case.logins.complete(Login("t1"))
+    assert (case.inner.tokens, case.inner.bodies, case.inner.ends) == ([b"t1"], [b"query"], 1)
+    assert case.inner.flow_bytes == 5
+    case.inner.respond()
     assert case.link.answer().body == b"fine"
 
 
 def test_the_endpoint_is_exposed_to_the_access_log() -> None:
-    class AtAMember(Behind):
+    class RouteWithEndpoint(InnerRoute):
         endpoint = "http://192.0.2.2:2379"
 
-    case = Case(AtAMember())
+    case = Case(RouteWithEndpoint())
     assert getattr(case.client, "endpoint", "unknown") is None
-    case.logins.settle(Login("t1"))
-    assert getattr(case.client, "endpoint", "unknown") == AtAMember.endpoint
+    case.logins.complete(Login("t1"))
+    assert getattr(case.client, "endpoint", "unknown") == RouteWithEndpoint.endpoint
 
 
 def test_later_stream_events_are_forwarded_directly() -> None:
     case = Case()
-    case.logins.settle(Login("t1"))
+    case.logins.complete(Login("t1"))
     case.client.on_data(b"a", 1)
-    case.behind.answer()
+    case.inner.respond()
     case.client.on_data(b"b", 1)
     case.client.on_end(())
     case.client.on_drained()
     case.client.on_reset(8)
-    assert case.behind.bodies == [b"ab"]
-    assert (case.behind.ends, case.behind.drained, case.behind.resets) == (1, 1, 1)
+    assert case.inner.bodies == [b"ab"]
+    assert (case.inner.ends, case.inner.drained, case.inner.resets) == (1, 1, 1)
 
 
 def test_a_buffered_request_is_forwarded_whole() -> None:
-    case = Case(Behind(body_limit=100), body=b"whole")
+    case = Case(InnerRoute(body_limit=100), body=b"whole")
     assert case.route.body_limit == 100
-    case.logins.settle(Login("t1"))
-    assert (case.behind.tokens, case.behind.bodies, case.behind.ends) == ([b"t1"], [b"whole"], 0)
+    case.logins.complete(Login("t1"))
+    assert (case.inner.tokens, case.inner.bodies, case.inner.ends) == ([b"t1"], [b"whole"], 0)
 
 
 def test_json_requests_carry_the_token_in_the_authorization_header() -> None:
     head = RequestHead(b"POST", b"https", b"here", b"/v3/kv/put", ())
     case = Case(head=head)
-    case.logins.settle(Login("t1"))
-    assert case.behind.heads[0].fields == ((b"authorization", b"t1"),)
+    case.logins.complete(Login("t1"))
+    assert case.inner.heads[0].fields == ((b"authorization", b"t1"),)
 
 
-@pytest.mark.parametrize("error", [INVALID, OLD])
+@pytest.mark.parametrize("error", [INVALID_TOKEN, OLD_REVISION])
 def test_a_refused_token_is_replaced_once(error: RpcError) -> None:
     case = Case()
     case.client.on_data(b"query", 5)
     case.client.on_end(())
-    case.logins.settle(Login("t1"))
-    case.behind.answer(error)
+    case.logins.complete(Login("t1"))
+    case.inner.respond(error)
     assert case.link.answer().head is None
-    case.logins.settle(Login("t2"))
-    assert (case.behind.tokens, case.behind.bodies, case.behind.ends) == ([b"t1", b"t2"], [b"query"] * 2, 2)
-    case.behind.answer(error)
-    assert (case.link.answer().grpc_status, len(case.behind.heads)) == ((error.code, error.message), 2)
+    case.logins.complete(Login("t2"))
+    assert (case.inner.tokens, case.inner.bodies, case.inner.ends) == ([b"t1", b"t2"], [b"query"] * 2, 2)
+    case.inner.respond(error)
+    assert (case.link.answer().grpc_status, len(case.inner.heads)) == ((error.code, error.message), 2)
     assert case.logins.token == ""
 
 
 def test_other_errors_are_not_retried() -> None:
     case = Case()
-    case.logins.settle(Login("t1"))
+    case.logins.complete(Login("t1"))
     denied = RpcError(Code.PERMISSION_DENIED, "etcdserver: permission denied")
-    case.behind.answer(denied)
+    case.inner.respond(denied)
     assert (case.link.answer().grpc_status, case.logins.token) == ((denied.code, denied.message), "t1")
 
 
 def test_a_request_too_large_to_buffer_is_not_retried() -> None:
     case = Case()
-    case.logins.settle(Login("t1"))
+    case.logins.complete(Login("t1"))
     case.client.on_data(b"x" * (RETAINED_BYTES + 1), 1)
-    case.behind.answer(INVALID)
-    assert (case.link.answer().grpc_status[0], len(case.behind.heads)) == (Code.UNAUTHENTICATED, 1)
+    case.inner.respond(INVALID_TOKEN)
+    assert (case.link.answer().grpc_status[0], len(case.inner.heads)) == (Code.UNAUTHENTICATED, 1)
 
 
 def test_a_login_error_is_returned_to_the_client() -> None:
     error = RpcError(Code.PERMISSION_DENIED, "dualmode: cannot log in")
     case = Case()
-    case.logins.settle(Login(error=error))
-    assert (case.link.answer().grpc_status, case.behind.heads) == ((error.code, error.message), [])
+    case.logins.complete(Login(error=error))
+    assert (case.link.answer().grpc_status, case.inner.heads) == ((error.code, error.message), [])
 
 
 def test_no_token_is_sent_when_authentication_is_disabled() -> None:
     case = Case()
-    case.logins.settle(Login())
-    assert case.behind.tokens == [None]
+    case.logins.complete(Login())
+    assert case.inner.tokens == [None]
 
 
 def test_a_call_cancelled_during_the_login_is_not_forwarded() -> None:
     case = Case()
     case.client.on_reset(8)
-    case.logins.settle(Login("t1"))
-    assert case.behind.heads == []
+    case.logins.complete(Login("t1"))
+    assert case.inner.heads == []
 
 
 @pytest.mark.parametrize(
@@ -256,40 +256,40 @@ def test_which_requests_bypass_the_guard(name: str | None, head: RequestHead) ->
 def test_a_certificate_name_without_credentials_is_refused_or_gets_no_token(path: bytes) -> None:
     fields: Pairs = GRPC if b"KV" in path else ()
     head = RequestHead(b"POST", b"https", b"here", path, fields)
-    behind = Behind()
+    inner = InnerRoute()
     link = FakeLink()
-    refusing = IdentityGuard(FakeLogins(), lets_unknown_pass=False)(head, peer("bob"), behind)  # type: ignore[arg-type]
+    refusing = IdentityGuard(FakeLogins(), lets_unknown_pass=False)(head, peer("bob"), inner)  # type: ignore[arg-type]
     refusing.serve(link, 1, head, b"")
-    told = link.answer()
-    assert "the certificate names 'bob'" in (told.grpc_status[1] if fields else told.body.decode())
-    assert behind.heads == []
+    response = link.answer()
+    assert "the certificate names 'bob'" in (response.grpc_status[1] if fields else response.body.decode())
+    assert inner.heads == []
     passing = IdentityGuard(FakeLogins(), lets_unknown_pass=True)  # type: ignore[arg-type]
-    passing(head, peer("bob"), behind).serve(link, 3, head, b"")
-    assert behind.tokens == [None]
+    passing(head, peer("bob"), inner).serve(link, 3, head, b"")
+    assert inner.tokens == [None]
 
 
 def test_a_name_added_to_the_file_is_accepted_on_the_same_connection() -> None:
-    logins, behind = FakeLogins(), Behind()
-    route = IdentityGuard(logins, lets_unknown_pass=False)(head_of(), peer("bob"), behind)  # type: ignore[arg-type]
+    logins, inner = FakeLogins(), InnerRoute()
+    route = IdentityGuard(logins, lets_unknown_pass=False)(head_of(), peer("bob"), inner)  # type: ignore[arg-type]
     link = FakeLink()
     assert route.serve(link, 1, head_of(), b"") is None
     assert link.answer().grpc_status[0] == Code.PERMISSION_DENIED
     logins.known.add("bob")
     assert route.serve(link, 3, head_of(), b"") is not None
-    logins.settle(Login("t1"))
-    assert behind.tokens == [b"t1"]
+    logins.complete(Login("t1"))
+    assert inner.tokens == [b"t1"]
 
 
 @pytest.mark.parametrize("lets_unknown_pass", [True, False])
 def test_a_name_removed_from_the_file_is_unknown_on_the_same_connection(lets_unknown_pass: bool) -> None:
-    logins, behind, link = FakeLogins(), Behind(), FakeLink()
+    logins, inner, link = FakeLogins(), InnerRoute(), FakeLink()
     guard = IdentityGuard(logins, lets_unknown_pass=lets_unknown_pass)  # type: ignore[arg-type]
-    route = guard(head_of(), peer("alice"), behind)
+    route = guard(head_of(), peer("alice"), inner)
     logins.token = "t"
     route.serve(link, 1, head_of(), b"")
     logins.known = set()
     route.serve(link, 3, head_of(), b"")
-    assert behind.tokens == ([b"t", None] if lets_unknown_pass else [b"t"])
+    assert inner.tokens == ([b"t", None] if lets_unknown_pass else [b"t"])
     if not lets_unknown_pass:
         assert link.answer(3).grpc_status[0] == Code.PERMISSION_DENIED
 
@@ -299,32 +299,32 @@ def test_a_browser_with_a_certificate_can_open_a_websocket(name: str) -> None:
     guard = IdentityGuard(FakeLogins(), lets_unknown_pass=True)  # type: ignore[arg-type]
     head = RequestHead(b"GET", b"https", b"here", b"/v3/watch", ((b"upgrade", b"websocket"),))
     assert upgraded(guard(head, peer(name), JsonNotFoundRoute())) is not None
-    assert upgraded(guard(head, peer(name), Behind())) is None
+    assert upgraded(guard(head, peer(name), InnerRoute())) is None
 
 
 @pytest.mark.parametrize("status", [b"401", b"500"])
 def test_a_json_request_is_retried_if_its_streamed_response_refuses_the_token(status: bytes) -> None:
     case = Case(head=RequestHead(b"POST", b"https", b"here", b"/v3/lock/lock", ()))
     case.client.on_data(b"{}", 2)
-    case.logins.settle(Login("t1"))
-    link, stream_id = case.behind.calls[-1]
+    case.logins.complete(Login("t1"))
+    link, stream_id = case.inner.calls[-1]
     link.start_response(stream_id, Fields((b":status", status)))
     link.send_data(stream_id, b'{"message": "etcdserver: invalid ')
     link.send_data(stream_id, b'auth token"}')
     link.end_stream(stream_id)
-    case.logins.settle(Login("t2"))
-    assert [head.get(b"authorization") for head in case.behind.heads] == [b"t1", b"t2"]
-    assert case.behind.bodies == [b"{}", b"{}"]
+    case.logins.complete(Login("t2"))
+    assert [head.get(b"authorization") for head in case.inner.heads] == [b"t1", b"t2"]
+    assert case.inner.bodies == [b"{}", b"{}"]
     assert not case.link.answer(1).is_ended
 
 
 async def test_a_rate_limited_login_is_reported_as_a_limit(tmp_path: Path) -> None:
-    class Limited:
-        async def unary(self, *arguments: object, **named: object) -> bytes:
+    class RateLimitedMember:
+        async def unary(self, *arguments: object, **keywords: object) -> bytes:
             raise CallError(Code.RESOURCE_EXHAUSTED, "limit reached", trailers=((b"grpc-retry-pushback-ms", b"250"),))
 
     (tmp_path / "users").write_text("alice:secret")
-    member: Any = Limited()
+    member: Any = RateLimitedMember()
     logins = Logins(member, tmp_path / "users", TokenUsers(member))
     async with trio.open_nursery() as nursery:
         await nursery.start(logins.run)
@@ -336,7 +336,7 @@ async def test_a_rate_limited_login_is_reported_as_a_limit(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("is_streamed", [False, True])
 def test_a_call_that_is_answered_immediately_leaves_no_sink_with_its_connection(is_streamed: bool) -> None:
-    def answer(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+    def respond(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         if is_streamed:
             link.start_response(stream_id, HEAD)
             link.end_stream(stream_id, OK_TRAILERS)
@@ -345,6 +345,6 @@ def test_a_call_that_is_answered_immediately_leaves_no_sink_with_its_connection(
 
     logins: Any = FakeLogins()
     logins.token, link = "valid", FakeLink()
-    route = IdentityGuard(logins, lets_unknown_pass=False)(head_of(), PeerIdentity("a", True, "alice"), Whole(answer))
+    route = IdentityGuard(logins, lets_unknown_pass=False)(head_of(), PeerIdentity("a", True, "alice"), Whole(respond))
     assert route.serve(link, 1, head_of(), b"request") is None
     assert link.answer().is_ended

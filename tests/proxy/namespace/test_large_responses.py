@@ -37,69 +37,79 @@ DELETIONS = st.builds(lambda kvs: {"header": {}, "deleted": len(kvs), "prev_kvs"
 PUTS = st.builds(lambda kv: {"prev_kv": kv}, RECORDS) | st.just({"header": HEADER})
 
 
-def responses(inner: Any) -> Any:
+def txn_responses(inner: Any) -> Any:
     operations = (
-        st.builds(lambda it: {"response_range": it}, RANGES)
-        | st.builds(lambda it: {"response_put": it}, PUTS)
-        | st.builds(lambda it: {"response_delete_range": it}, DELETIONS)
-        | st.builds(lambda it: {"response_txn": it}, inner)
+        st.builds(lambda fields: {"response_range": fields}, RANGES)
+        | st.builds(lambda fields: {"response_put": fields}, PUTS)
+        | st.builds(lambda fields: {"response_delete_range": fields}, DELETIONS)
+        | st.builds(lambda fields: {"response_txn": fields}, inner)
     )
     return st.builds(
-        lambda it, done: {"responses": it, "succeeded": done}, st.lists(operations, max_size=4), st.booleans()
+        lambda fields, succeeded: {"responses": fields, "succeeded": succeeded},
+        st.lists(operations, max_size=4),
+        st.booleans(),
     )
 
 
-TXNS = st.recursive(st.just({"header": HEADER}), responses, max_leaves=5)
-ANSWERS = (
-    st.tuples(st.just("Range"), st.just(large_responses.RANGE), st.builds(lambda it: pb.RangeResponse(**it), RANGES))
+TXNS = st.recursive(st.just({"header": HEADER}), txn_responses, max_leaves=5)
+RESPONSE_CASES = (
+    st.tuples(
+        st.just("Range"), st.just(large_responses.RANGE), st.builds(lambda fields: pb.RangeResponse(**fields), RANGES)
+    )
     | st.tuples(
         st.just("DeleteRange"),
         st.just(large_responses.DELETE_RANGE),
-        st.builds(lambda it: pb.DeleteRangeResponse(**it), DELETIONS),
+        st.builds(lambda fields: pb.DeleteRangeResponse(**fields), DELETIONS),
     )
-    | st.tuples(st.just("Txn"), st.just(large_responses.TXN), st.builds(lambda it: pb.TxnResponse(**it), TXNS))
+    | st.tuples(st.just("Txn"), st.just(large_responses.TXN), st.builds(lambda fields: pb.TxnResponse(**fields), TXNS))
 )
 
 
-def whole(shape: Shape, data: bytes | bytearray) -> bytes:
-    answer = LargeResponse(SPACE, shape, data)
-    for _ in answer.measure():
+def rewrite_incrementally(shape: Shape, data: bytes | bytearray) -> bytes:
+    response = LargeResponse(SPACE, shape, data)
+    for _ in response.measure():
         pass
-    found = b"".join(answer.chunks())
-    assert len(found) == answer.size_bytes
+    found = b"".join(response.chunks())
+    assert len(found) == response.size_bytes
     return found
 
 
-@given(ANSWERS)
-def test_incremental_rewriting_matches_rewriting_the_parsed_message(answer: tuple[str, Shape, Any]) -> None:
-    method, shape, message = answer
+@given(RESPONSE_CASES)
+def test_incremental_rewriting_matches_rewriting_the_parsed_message(case: tuple[str, Shape, Any]) -> None:
+    method, shape, message = case
     data = message.SerializeToString()
     REWRITTEN[f"etcdserverpb.KV/{method}"].response(SPACE, message)
-    assert whole(shape, data) == whole(shape, bytearray(data)) == message.SerializeToString()
+    assert (
+        rewrite_incrementally(shape, data)
+        == rewrite_incrementally(shape, bytearray(data))
+        == message.SerializeToString()
+    )
 
 
 def test_a_response_is_rewritten_in_bounded_steps() -> None:
     kvs = [{"key": b"ns/%04d" % number, "value": b"v" * 1000} for number in range(5000)]
     inner = pb.RangeResponse(kvs=kvs, count=5000)
     data = pb.TxnResponse(responses=[{"response_range": inner}]).SerializeToString()
-    answer = LargeResponse(SPACE, large_responses.TXN, data)
-    assert len(list(answer.measure())) >= 5000 // large_responses.STEP_FIELDS
-    assert max(map(len, answer.chunks())) < STEP_BYTES + 2000
+    response = LargeResponse(SPACE, large_responses.TXN, data)
+    assert len(list(response.measure())) >= 5000 // large_responses.STEP_FIELDS
+    assert max(map(len, response.chunks())) < STEP_BYTES + 2000
 
 
 def test_fields_of_later_releases_are_dropped() -> None:
     data = pb.RangeResponse(kvs=[{"key": b"ns/a"}], count=1).SerializeToString()
-    assert whole(large_responses.RANGE, data + b"\x2a\x04ns/b\x98\x06\x01") == whole(large_responses.RANGE, data)
+    assert rewrite_incrementally(large_responses.RANGE, data + b"\x2a\x04ns/b\x98\x06\x01") == rewrite_incrementally(
+        large_responses.RANGE, data
+    )
 
 
 @pytest.mark.parametrize("kv", [{"key": b"other/a"}, {"value": b"v"}, {}])
 def test_a_key_outside_the_namespace_is_never_forwarded(kv: dict[str, bytes]) -> None:
     with pytest.raises(RpcError) as caught:
-        whole(large_responses.RANGE, pb.RangeResponse(kvs=[{"key": b"ns/a"}, kv]).SerializeToString())
+        rewrite_incrementally(large_responses.RANGE, pb.RangeResponse(kvs=[{"key": b"ns/a"}, kv]).SerializeToString())
     assert caught.value is OUTSIDE
 
 
 @pytest.mark.parametrize("data", [b"\x12", b"\x12\x05\x0a\x04ns", b"\x12\x80", b"\x15abcd", b"\xff" * 20])
 def test_a_malformed_response_is_an_error(data: bytes) -> None:
     with pytest.raises(RpcError, match="malformed response"):
-        whole(large_responses.RANGE, data)
+        rewrite_incrementally(large_responses.RANGE, data)

@@ -63,10 +63,10 @@ def key_paths(descriptor: Any) -> list[Path]:
     return [path for path, name in bytes_fields(descriptor) if name not in NO_KEYS]
 
 
-def place(message: Any, path: Path, value: bytes) -> Any:
+def set_field(message: Any, path: Path, value: bytes) -> Any:
     """Set the field at `path`, creating its parents. Also set `key`, without which a range end has no meaning."""
-    *way, last = path
-    for name in way:
+    *parents, last = path
+    for name in parents:
         part = getattr(message, name)
         message = part.add() if message.DESCRIPTOR.fields_by_name[name].is_repeated else part
         message.SetInParent()
@@ -81,7 +81,7 @@ def place(message: Any, path: Path, value: bytes) -> Any:
         setattr(message, last, value)
 
 
-def at(message: Any, path: Path) -> bytes:
+def get_field(message: Any, path: Path) -> bytes:
     """Return the value at `path`."""
     for name in path:
         message = getattr(message, name)
@@ -92,9 +92,9 @@ def at(message: Any, path: Path) -> bytes:
 
 
 def test_each_method_is_in_exactly_one_category() -> None:
-    places = [set(REWRITTEN), set(WITHOUT_KEYS), set(REFUSED)]
-    assert set().union(*places) == set(METHODS)
-    assert sum(map(len, places)) == len(METHODS)
+    categories = [set(REWRITTEN), set(WITHOUT_KEYS), set(REFUSED)]
+    assert set().union(*categories) == set(METHODS)
+    assert sum(map(len, categories)) == len(METHODS)
     assert {row.name for row in ROWS if row.keys is Keys.REWRITTEN} == set(REWRITTEN)
 
 
@@ -116,9 +116,9 @@ def test_rewritten_methods_have_keys(name: str) -> None:
 )
 def test_a_key_in_a_request_gets_the_prefix(name: str, path: Path) -> None:
     request = GetMessageClass(METHODS[name].input_type)()
-    place(request, path, b"k")
+    set_field(request, path, b"k")
     REWRITTEN[name].request(SPACE, request)
-    assert at(request, path) == PREFIX + b"k"
+    assert get_field(request, path) == PREFIX + b"k"
 
 
 @pytest.mark.parametrize(
@@ -126,10 +126,10 @@ def test_a_key_in_a_request_gets_the_prefix(name: str, path: Path) -> None:
     [(name, path) for name in sorted(REWRITTEN) for path in key_paths(METHODS[name].output_type)],
 )
 def test_a_key_in_a_response_loses_the_prefix(name: str, path: Path) -> None:
-    answer = GetMessageClass(METHODS[name].output_type)()
-    place(answer, path, PREFIX + b"k")
-    REWRITTEN[name].response(SPACE, answer)
-    assert at(answer, path) == b"k"
+    response = GetMessageClass(METHODS[name].output_type)()
+    set_field(response, path, PREFIX + b"k")
+    REWRITTEN[name].response(SPACE, response)
+    assert get_field(response, path) == b"k"
 
 
 @pytest.mark.parametrize(
@@ -137,15 +137,15 @@ def test_a_key_in_a_response_loses_the_prefix(name: str, path: Path) -> None:
     [(name, path) for name in sorted(REWRITTEN) for path in key_paths(METHODS[name].output_type)],
 )
 def test_a_response_key_outside_the_namespace_is_omitted_or_refused(name: str, path: Path) -> None:
-    answer = GetMessageClass(METHODS[name].output_type)()
-    place(answer, path, b"foreign")
+    response = GetMessageClass(METHODS[name].output_type)()
+    set_field(response, path, b"foreign")
     if name in ("etcdserverpb.Lease/LeaseTimeToLive", "etcdserverpb.Auth/RoleGet"):
-        REWRITTEN[name].response(SPACE, answer)
-        assert b"foreign" not in answer.SerializeToString()
+        REWRITTEN[name].response(SPACE, response)
+        assert b"foreign" not in response.SerializeToString()
         return
-    with pytest.raises(RpcError) as refused:
-        REWRITTEN[name].response(SPACE, answer)
-    assert refused.value == OUTSIDE
+    with pytest.raises(RpcError) as raised:
+        REWRITTEN[name].response(SPACE, response)
+    assert raised.value == OUTSIDE
 
 
 INTERVALS: Final = [
@@ -160,17 +160,21 @@ INTERVALS: Final = [
 ]
 
 
-@pytest.mark.parametrize(("inside", "at_member"), INTERVALS)
+@pytest.mark.parametrize(("at_client", "at_member"), INTERVALS)
 @pytest.mark.parametrize("method", ["Range", "DeleteRange"])
-def test_intervals_of_keys(method: str, inside: tuple[bytes, bytes], at_member: tuple[bytes, bytes]) -> None:
-    request = getattr(pb, f"{method}Request")(key=inside[0], range_end=inside[1])
+def test_the_key_range_of_a_request_is_mapped_into_the_namespace(
+    method: str, at_client: tuple[bytes, bytes], at_member: tuple[bytes, bytes]
+) -> None:
+    request = getattr(pb, f"{method}Request")(key=at_client[0], range_end=at_client[1])
     REWRITTEN[f"etcdserverpb.KV/{method}"].request(SPACE, request)
     assert (request.key, request.range_end) == at_member
 
 
-@pytest.mark.parametrize(("inside", "at_member"), INTERVALS)
-def test_intervals_in_transactions(inside: tuple[bytes, bytes], at_member: tuple[bytes, bytes]) -> None:
-    key, range_end = inside
+@pytest.mark.parametrize(("at_client", "at_member"), INTERVALS)
+def test_key_ranges_in_nested_transactions_are_mapped_into_the_namespace(
+    at_client: tuple[bytes, bytes], at_member: tuple[bytes, bytes]
+) -> None:
+    key, range_end = at_client
     nested = pb.TxnRequest(
         compare=[pb.Compare(key=key, range_end=range_end)],
         failure=[
@@ -186,7 +190,7 @@ def test_intervals_in_transactions(inside: tuple[bytes, bytes], at_member: tuple
 
 
 @pytest.mark.parametrize(
-    ("inside", "at_member"),
+    ("at_client", "at_member"),
     [
         *(pair for pair in INTERVALS if pair[0][0]),
         ((b"", b"\0"), (b"<ns>", b"<ns?")),
@@ -194,9 +198,11 @@ def test_intervals_in_transactions(inside: tuple[bytes, bytes], at_member: tuple
         ((b"", b"c"), (b"<ns>\0", b"<ns>c")),
     ],
 )
-def test_intervals_of_watches(inside: tuple[bytes, bytes], at_member: tuple[bytes, bytes]) -> None:
+def test_the_key_range_of_a_watch_is_mapped_into_the_namespace(
+    at_client: tuple[bytes, bytes], at_member: tuple[bytes, bytes]
+) -> None:
     """An empty key means the first key, as in etcd."""
-    create = pb.WatchCreateRequest(key=inside[0], range_end=inside[1])
+    create = pb.WatchCreateRequest(key=at_client[0], range_end=at_client[1])
     request = pb.WatchRequest(create_request=create)
     REWRITTEN["etcdserverpb.Watch/Watch"].request(SPACE, request)
     assert (request.create_request.key, request.create_request.range_end) == at_member
@@ -218,14 +224,14 @@ def test_unset_submessages_stay_unset() -> None:
         before = request.SerializeToString()
         REWRITTEN[name].request(SPACE, request)
         assert request.SerializeToString() == before
-    for name, answer in (
+    for name, response in (
         ("etcdserverpb.KV/Put", pb.PutResponse()),
         ("v3electionpb.Election/Leader", v3electionpb.LeaderResponse()),
         ("v3electionpb.Election/Campaign", v3electionpb.CampaignResponse()),
         ("etcdserverpb.Watch/Watch", pb.WatchResponse(events=[mvccpb.Event(kv=mvccpb.KeyValue(key=b"<ns>a"))])),
     ):
-        REWRITTEN[name].response(SPACE, answer)
-        assert not answer.ListFields() or not answer.events[0].HasField("prev_kv")
+        REWRITTEN[name].response(SPACE, response)
+        assert not response.ListFields() or not response.events[0].HasField("prev_kv")
 
 
 def test_a_permission_without_a_key_is_refused() -> None:
@@ -235,7 +241,7 @@ def test_a_permission_without_a_key_is_refused() -> None:
 
 
 def test_a_role_shows_only_permissions_within_the_namespace() -> None:
-    given = [
+    permissions = [
         (b"<ns>a", b""),
         (b"<ns>a", b"<ns>c"),
         (b"<ns>", b"<ns?"),
@@ -250,18 +256,18 @@ def test_a_role_shows_only_permissions_within_the_namespace() -> None:
         (b"<ns>a", b"<ns>"),
         (b"z", b""),
     ]
-    answer = pb.AuthRoleGetResponse(perm=[{"key": key, "range_end": end, "permType": 2} for key, end in given])
-    REWRITTEN["etcdserverpb.Auth/RoleGet"].response(SPACE, answer)
-    assert [(one.key, one.range_end) for one in answer.perm] == [
+    response = pb.AuthRoleGetResponse(perm=[{"key": key, "range_end": end, "permType": 2} for key, end in permissions])
+    REWRITTEN["etcdserverpb.Auth/RoleGet"].response(SPACE, response)
+    assert [(permission.key, permission.range_end) for permission in response.perm] == [
         (b"a", b""),
         (b"a", b"c"),
         (b"", b"\0"),
         (b"a", b"\0"),
     ]
-    assert all(one.permType == 2 for one in answer.perm)
+    assert all(permission.permType == 2 for permission in response.perm)
 
 
 def test_a_lease_shows_only_keys_within_the_namespace() -> None:
-    answer = pb.LeaseTimeToLiveResponse(ID=1, TTL=2, keys=[b"a", b"<ns>b", b"<ns", b"<ns>"])
-    REWRITTEN["etcdserverpb.Lease/LeaseTimeToLive"].response(SPACE, answer)
-    assert answer == pb.LeaseTimeToLiveResponse(ID=1, TTL=2, keys=[b"b", b""])
+    response = pb.LeaseTimeToLiveResponse(ID=1, TTL=2, keys=[b"a", b"<ns>b", b"<ns", b"<ns>"])
+    REWRITTEN["etcdserverpb.Lease/LeaseTimeToLive"].response(SPACE, response)
+    assert response == pb.LeaseTimeToLiveResponse(ID=1, TTL=2, keys=[b"b", b""])

@@ -45,11 +45,11 @@ class Case:
         return self._link.answer(number)
 
     def requests(self) -> list[Any]:
-        (asked,) = self.upstreams.asked
-        return [pb.WatchRequest.FromString(message) for message in asked.messages]
+        (call,) = self.upstreams.received
+        return [pb.WatchRequest.FromString(message) for message in call.messages]
 
     def send(self, **fields: Any) -> None:
-        self.upstreams.asked[0].send(pb.WatchResponse(header=HEADER, **fields).SerializeToString())
+        self.upstreams.received[0].send(pb.WatchResponse(header=HEADER, **fields).SerializeToString())
 
 
 @asynccontextmanager
@@ -62,37 +62,39 @@ async def two_clients() -> AsyncIterator[tuple[Case, list[Answer]]]:
             service = SharedWatchService(upstreams, users, NamespacedWatches(KeySpace(b"ns/")))  # type: ignore[arg-type]
             await nursery.start(service.run)
             case = Case(service, FakeLink(nursery), upstreams)
-            answers = []
+            responses = []
             for number in (1, 3):
-                answers.append(case.open(number))
+                responses.append(case.open(number))
                 await wait_all_tasks_blocked()
-                created = [one for one in case.requests() if one.HasField("create_request")][-1].create_request
+                created = [request for request in case.requests() if request.HasField("create_request")][
+                    -1
+                ].create_request
                 assert (created.key, created.range_end) == (b"ns/a", b"ns0")
                 case.send(created=True, watch_id=created.watch_id)
                 await wait_all_tasks_blocked()
             assert service.counts() == (2, 1)
-            yield case, answers
+            yield case, responses
             nursery.cancel_scope.cancel()
 
 
 async def test_the_prefix_is_stripped_once_from_a_shared_event() -> None:
-    async with two_clients() as (case, answers):
+    async with two_clients() as (case, responses):
         event = {"kv": {"key": b"ns/b", "mod_revision": 11}, "prev_kv": {"key": b"ns/b", "mod_revision": 9}}
         case.send(watch_id=1, events=[event])
         await wait_all_tasks_blocked()
-        for answer in answers:
-            (seen,) = pb.WatchResponse.FromString(answer.messages[-1]).events
-            assert (seen.kv.key, seen.prev_kv.key) == (b"b", b"b")
+        for response in responses:
+            (received,) = pb.WatchResponse.FromString(response.messages[-1]).events
+            assert (received.kv.key, received.prev_kv.key) == (b"b", b"b")
 
 
 @pytest.mark.parametrize("key", [b"other", b"ns", b""])
 async def test_an_event_outside_the_namespace_fails_only_the_affected_streams(key: bytes) -> None:
-    async with two_clients() as (case, answers):
+    async with two_clients() as (case, responses):
         case.send(watch_id=1, events=[{"kv": {"key": key, "mod_revision": 11}}])
         await wait_all_tasks_blocked()
-        for answer in answers:
-            assert answer.grpc_status == (13, "dualmode: the member returned a key outside the namespace")
-            assert len(answer.messages) == 1
+        for response in responses:
+            assert response.grpc_status == (13, "dualmode: the member returned a key outside the namespace")
+            assert len(response.messages) == 1
         case.open(5)  # the service keeps running
         await wait_all_tasks_blocked()
-        assert len(case.upstreams.asked) == 2
+        assert len(case.upstreams.received) == 2

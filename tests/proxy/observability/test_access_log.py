@@ -13,77 +13,36 @@ import pytest
 from structlog.testing import capture_logs
 
 from dualmode.http.interface import STREAMED, Fields, RequestHead
-from dualmode.http.routing import Link, PeerIdentity, Route, Sink
+from dualmode.http.routing import Route
 from dualmode.proxy.observability.access_log import write_line
 from dualmode.proxy.observability.observed_calls import CLIENT_LEFT, INTERNAL_ERROR, RESET, CallObservers
 from tests.interop.clusters.cluster import eventually
 from tests.interop.grpc_client import Client
 from tests.interop.servers import Server, start_proxy
+from tests.proxy.observability.fakes import PEER, Clock, FakeLink, FakeRoute, grpc, http
 
-PEER = PeerIdentity("10.0.0.1:5000", is_tls=True, common_name="somebody")
 HEAD = Fields((b":status", b"200"), (b"content-type", b"application/grpc"))
 
 
-class FakeLink:
-    """A link that records what is sent."""
-
-    peer = PEER
-
-    def __init__(self) -> None:
-        self.calls: list[str] = []
-
-    def __getattr__(self, name: str) -> Any:
-        return lambda *_: self.calls.append(name)
-
-
-class Forwarded:
+class ForwardedSink:
     """The sink of a forwarded call."""
 
     endpoint = "http://10.0.0.2:2379"
 
     def __init__(self) -> None:
-        self.heard: list[str] = []
+        self.events: list[str] = []
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        self.heard.append("data")
+        self.events.append("data")
 
     def on_end(self, trailers: Any) -> None:
-        self.heard.append("end")
+        self.events.append("end")
 
     def on_reset(self, error_code: int) -> None:
-        self.heard.append("reset")
+        self.events.append("reset")
 
     def on_drained(self) -> None:
-        self.heard.append("drained")
-
-
-class Served:
-    """A route that keeps the link it was given."""
-
-    def __init__(self, sink: Sink | None = None) -> None:
-        self.body_limit = STREAMED if sink is not None else 100
-        self.sink = sink
-        self.link: Any = None
-        self.answer: Any = lambda link: None
-
-    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        self.link = link
-        self.answer(link)
-        return self.sink
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        link.respond(stream_id, Fields((b":status", b"413")), b"too long")
-
-
-class Clock:
-    """A clock that advances by 0.25 s on every read."""
-
-    def __init__(self) -> None:
-        self.seconds = 0.0
-
-    def __call__(self) -> float:
-        self.seconds += 0.25
-        return self.seconds
+        self.events.append("drained")
 
 
 @pytest.fixture
@@ -92,36 +51,27 @@ def lines() -> Iterator[list[Any]]:
         yield captured
 
 
-def route_of(served: Served, head: RequestHead) -> Route:
-    return CallObservers(Clock(), (write_line,))(head, PEER, served)
-
-
-def grpc(path: bytes = b"/etcdserverpb.KV/Put") -> RequestHead:
-    fields = ((b"content-type", b"application/grpc"), (b"token", b"SECRET"))
-    return RequestHead(b"POST", b"https", b"SECRET", path, fields)
-
-
-def http(path: bytes) -> RequestHead:
-    return RequestHead(b"GET", b"http", b"a", path, ((b"authorization", b"SECRET"),), b"1.1")
+def logged_route(inner: FakeRoute, head: RequestHead) -> Route:
+    return CallObservers(Clock(), (write_line,))(head, PEER, inner)
 
 
 def test_a_forwarded_call_is_logged(lines: list[Any]) -> None:
-    sink = Forwarded()
-    served = Served(sink)
-    route, link = route_of(served, grpc()), FakeLink()
+    sink = ForwardedSink()
+    inner = FakeRoute(sink)
+    route, link = logged_route(inner, grpc()), FakeLink()
     assert route.body_limit == STREAMED
     logged = route.serve(link, 1, grpc(), b"")
     assert logged is not None
     logged.on_data(b"SECRET", 6)
     logged.on_end(())
-    served.link.start_response(1, HEAD)
-    served.link.send_data(1, b"SECRET 2")
-    served.link.acknowledge(1, 6)
+    inner.link.start_response(1, HEAD)
+    inner.link.send_data(1, b"SECRET 2")
+    inner.link.acknowledge(1, 6)
     logged.on_drained()
     assert lines == []
-    served.link.end_stream(1, Fields((b"grpc-status", b"5"), (b"grpc-message", b"SECRET")))
+    inner.link.end_stream(1, Fields((b"grpc-status", b"5"), (b"grpc-message", b"SECRET")))
     logged.on_reset(8)
-    assert sink.heard == ["data", "end", "drained", "reset"]
+    assert sink.events == ["data", "end", "drained", "reset"]
     assert link.calls == ["start_response", "send_data", "acknowledge", "end_stream"]
     assert lines == [
         {
@@ -142,9 +92,11 @@ def test_a_forwarded_call_is_logged(lines: list[Any]) -> None:
 
 
 def test_a_request_answered_immediately_is_logged(lines: list[Any]) -> None:
-    served = Served()
-    served.answer = lambda link: link.respond(1, Fields((b":status", b"503")), b"no")
-    assert route_of(served, http(b"/health?SECRET=1")).serve(FakeLink(), 1, http(b"/health?SECRET=1"), b"abc") is None
+    inner = FakeRoute()
+    inner.handler = lambda link: link.respond(1, Fields((b":status", b"503")), b"no")
+    assert (
+        logged_route(inner, http(b"/health?SECRET=1")).serve(FakeLink(), 1, http(b"/health?SECRET=1"), b"abc") is None
+    )
     (line,) = lines
     assert (line["path"], line["status"], line["protocol"]) == ("/health", 503, "HTTP/1.1")
     assert (line["received_bytes"], line["sent_bytes"], line["endpoint"]) == (3, 2, "")
@@ -155,60 +107,60 @@ def test_a_request_answered_immediately_is_logged(lines: list[Any]) -> None:
     ("trailers", "code"), [((b"grpc-status", b"0"), "OK"), ((b"grpc-status", b"77"), "77"), ((b"x", b""), "")]
 )
 def test_the_status_code_is_logged(lines: list[Any], trailers: tuple[bytes, bytes], code: str) -> None:
-    served = Served()
-    served.answer = lambda link: link.respond(1, HEAD, b"", Fields(trailers))
-    route_of(served, grpc()).serve(FakeLink(), 1, grpc(), b"")
+    inner = FakeRoute()
+    inner.handler = lambda link: link.respond(1, HEAD, b"", Fields(trailers))
+    logged_route(inner, grpc()).serve(FakeLink(), 1, grpc(), b"")
     assert lines[0]["code"] == code
 
 
 def test_a_disconnect_during_a_waiting_call_is_logged(lines: list[Any]) -> None:
-    served = Served()
-    sink = route_of(served, grpc()).serve(FakeLink(), 1, grpc(), b"abc")
+    inner = FakeRoute()
+    sink = logged_route(inner, grpc()).serve(FakeLink(), 1, grpc(), b"abc")
     assert sink is not None
     sink.on_drained()
     sink.on_reset(8)
-    served.link.respond(1, HEAD, b"")
+    inner.link.respond(1, HEAD, b"")
     assert [(line["code"], line["fault"]) for line in lines] == [("", CLIENT_LEFT)]
 
 
 def test_a_stream_reset_is_logged(lines: list[Any]) -> None:
-    served = Served(Forwarded())
-    route_of(served, grpc()).serve(FakeLink(), 1, grpc(), b"")
-    served.link.reset_stream(1, 8)
+    inner = FakeRoute(ForwardedSink())
+    logged_route(inner, grpc()).serve(FakeLink(), 1, grpc(), b"")
+    inner.link.reset_stream(1, 8)
     assert lines[0]["fault"] == RESET
 
 
 def test_a_response_that_ends_with_its_last_chunk_is_logged(lines: list[Any]) -> None:
-    served = Served(Forwarded())
-    sink = route_of(served, http(b"/")).serve(FakeLink(), 1, http(b"/"), b"")
-    served.link.start_response(1, Fields((b":status", b"200")))
-    served.link.send_data(1, b"abc", True)
+    inner = FakeRoute(ForwardedSink())
+    sink = logged_route(inner, http(b"/")).serve(FakeLink(), 1, http(b"/"), b"")
+    inner.link.start_response(1, Fields((b":status", b"200")))
+    inner.link.send_data(1, b"abc", True)
     assert sink is not None
     assert (lines[0]["status"], lines[0]["sent_bytes"]) == (200, 3)
 
 
 def test_an_internal_error_is_logged(lines: list[Any]) -> None:
-    served = Served()
+    inner = FakeRoute()
 
     def fail(link: Any) -> None:
         raise ZeroDivisionError
 
-    served.answer = fail
+    inner.handler = fail
     with pytest.raises(ZeroDivisionError):
-        route_of(served, grpc()).serve(FakeLink(), 1, grpc(), b"")
+        logged_route(inner, grpc()).serve(FakeLink(), 1, grpc(), b"")
     assert lines[0]["fault"] == INTERNAL_ERROR
 
 
 def test_an_oversized_body_is_logged(lines: list[Any]) -> None:
-    route_of(Served(), http(b"/")).refuse_body(FakeLink(), 1, http(b"/"), b"start")
+    logged_route(FakeRoute(), http(b"/")).refuse_body(FakeLink(), 1, http(b"/"), b"start")
     assert (lines[0]["status"], lines[0]["received_bytes"]) == (413, 5)
 
 
 def test_a_path_is_printable_and_short(lines: list[Any]) -> None:
-    served = Served()
-    served.answer = lambda link: link.respond(1, HEAD, b"")
+    inner = FakeRoute()
+    inner.handler = lambda link: link.respond(1, HEAD, b"")
     head = http(b"/\x1b[31m\xff\n" + b"a" * 10_000)
-    route_of(served, head).serve(FakeLink(), 1, head, b"")
+    logged_route(inner, head).serve(FakeLink(), 1, head, b"")
     path = lines[0]["path"]
     assert path.startswith("/\\x1b[31m\\xff\\naaa")
     assert path.isprintable()
@@ -230,12 +182,12 @@ def test_a_running_proxy_logs_calls_without_secrets(tmp_path: Path, etcd: Server
             client.Range(key=b"SECRET")
             with pytest.raises(grpcio.RpcError):
                 client.Put(key=b"SECRET", value=b"SECRET")
-            feed = client.watch(iter(()))
-            eventually(lambda: lines_of("/etcdserverpb.KV/Put"), "the line of the put")
-            feed.cancel()
+            watch = client.watch(iter(()))
+            eventually(lambda: lines_of("/etcdserverpb.KV/Put"), "the put is logged")
+            watch.cancel()
         httpx.post(f"{proxy.url}/v3/kv/range?SECRET", json={"key": "U0VDUkVU"}, headers={"cookie": "SECRET"})
         httpx.get(f"{proxy.url}/proxy/health")
-        eventually(lambda: lines_of("/proxy/health"), "the line of the page")
+        eventually(lambda: lines_of("/proxy/health"), "the health check is logged")
 
         (read,) = lines_of("/etcdserverpb.KV/Range")
         assert (read["code"], read["protocol"], read["endpoint"]) == ("OK", "HTTP/2", etcd.url)
@@ -253,7 +205,7 @@ def test_a_running_proxy_logs_calls_without_secrets(tmp_path: Path, etcd: Server
 
 
 @pytest.mark.interop
-def test_no_line_without_the_option(tmp_path: Path, etcd: Server) -> None:
+def test_calls_are_not_logged_without_the_access_log_option(tmp_path: Path, etcd: Server) -> None:
     log = tmp_path / "log"
     with start_proxy(tmp_path, etcd.url, flags=(f"--log-outputs={log}",)) as proxy:
         assert httpx.get(f"{proxy.url}/version").status_code == 200
@@ -276,5 +228,5 @@ def test_calls_in_a_namespace_are_logged_with_their_endpoint(tmp_path: Path, etc
             with pytest.raises(grpcio.RpcError):
                 client.Authenticate(name="a", password="b")
         httpx.post(f"{proxy.url}/v3/kv/range", json={"key": "YQ=="})
-        eventually(lambda: len(endpoints()) == len(paths), "the lines of all calls")
+        eventually(lambda: len(endpoints()) == len(paths), "all calls are logged")
     assert endpoints() == dict.fromkeys(paths, etcd.url)

@@ -21,7 +21,9 @@ class Sink:
 
 def test_a_disconnect_during_a_large_response_is_reported() -> None:
     link, sink, ended = FakeLink(), Sink(), list[str]()
-    call: Any = ObservedCall(link, grpc_head(b"/a/b"), lambda: 0.0, [lambda one: ended.append(one.problem)], 0)
+    call: Any = ObservedCall(
+        link, grpc_head(b"/a/b"), lambda: 0.0, [lambda finished: ended.append(finished.problem)], 0
+    )
     call.attach(1, sink)
     link.sinks[1].on_reset(8)
     assert (sink.is_reset, ended) == (True, [CLIENT_LEFT])
@@ -31,7 +33,7 @@ async def test_each_call_task_records_its_own_endpoint() -> None:
     """Concurrent tasks do not see each other's endpoint."""
     endpoints = list[str]()
 
-    async def ask(call: ObservedCall, endpoint: str | None) -> None:
+    async def run_call(call: ObservedCall, endpoint: str | None) -> None:
         note_endpoint("the first")
         await trio.lowlevel.checkpoint()
         note_endpoint(endpoint)
@@ -40,7 +42,9 @@ async def test_each_call_task_records_its_own_endpoint() -> None:
     async with trio.open_nursery() as nursery:
         link = FakeLink(nursery)
         for endpoint in ("a", "b", None):
-            call = ObservedCall(link, grpc_head(b"/a/b"), lambda: 0.0, [lambda one: endpoints.append(one.endpoint)], 0)
-            call.spawn(ask, call, endpoint)
-    note_endpoint("nobody is told of this")
+            call = ObservedCall(
+                link, grpc_head(b"/a/b"), lambda: 0.0, [lambda finished: endpoints.append(finished.endpoint)], 0
+            )
+            call.spawn(run_call, call, endpoint)
+    note_endpoint("outside any call")
     assert sorted(endpoints) == ["", "a", "b"]

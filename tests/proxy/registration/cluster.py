@@ -15,7 +15,7 @@ PREFIX = "/etcdserverpb."
 
 
 class FakeStream:
-    """A streaming call. Closing `answers` ends it as a lost endpoint would."""
+    """A streaming call. `lose` ends it as a lost endpoint would."""
 
     def __init__(self, cluster: FakeCluster, path: str) -> None:
         self._cluster = cluster
@@ -25,11 +25,11 @@ class FakeStream:
 
     async def send(self, message: bytes) -> None:
         if self._path.endswith("LeaseKeepAlive"):
-            self.tell(self._cluster.renew(pb.LeaseKeepAliveRequest.FromString(message)))
+            self.deliver(self._cluster.renew(pb.LeaseKeepAliveRequest.FromString(message)))
         else:
             self._cluster.watch(self, pb.WatchRequest.FromString(message).create_request)
 
-    def tell(self, response: Any) -> None:
+    def deliver(self, response: Any) -> None:
         self._sender.send_nowait(response.SerializeToString())
 
     def lose(self) -> None:
@@ -68,8 +68,8 @@ class FakeCluster:
         assert timeout is not None
         name = path.rpartition("/")[2]
         self._note(name, metadata)
-        answer: bytes = getattr(self, f"_{name}")(message).SerializeToString()
-        return answer
+        response: bytes = getattr(self, f"_{name}")(message).SerializeToString()
+        return response
 
     async def stream(self, path: str, metadata: Any = (), timeout: float | None = None) -> Any:
         await trio.lowlevel.checkpoint()
@@ -86,7 +86,7 @@ class FakeCluster:
             raise self.problem
 
     def _expire(self) -> None:
-        for lease_id in [one for one, (_, end) in self.leases.items() if end <= trio.current_time()]:
+        for lease_id in [expired for expired, (_, end) in self.leases.items() if end <= trio.current_time()]:
             self.end_lease(lease_id)
 
     def end_lease(self, lease_id: int) -> None:
@@ -130,4 +130,4 @@ class FakeCluster:
 
     def watch(self, stream: FakeStream, create: Any) -> None:
         assert create.start_revision == self.revision + 1
-        stream.tell(pb.WatchResponse(created=True))
+        stream.deliver(pb.WatchResponse(created=True))

@@ -39,7 +39,7 @@ def value_of(address: str) -> bytes:
     return announcement(b"p", address, "host")[1]
 
 
-def urls(announcements: Announcements) -> list[str]:
+def client_urls(announcements: Announcements) -> list[str]:
     return [url for member in announcements.members() for url in member.clientURLs]
 
 
@@ -92,11 +92,11 @@ def test_any_value_is_parsed_or_ignored(value: bytes) -> None:
 def test_the_list_of_registrations_follows_events() -> None:
     found = Announcements()
     found.fill([kv(b"p/b", value_of("b:1")), kv(b"p/a", value_of("a:1")), kv(b"p/x", b"garbage")])
-    assert urls(found) == ["a:1", "b:1"]
+    assert client_urls(found) == ["a:1", "b:1"]
     found.apply([put(b"p/c", value_of("c:1")), deletion(b"p/a"), deletion(b"p/none")])
-    assert urls(found) == ["b:1", "c:1"]
+    assert client_urls(found) == ["b:1", "c:1"]
     found.apply([put(b"p/b", value_of("d:1")), put(b"p/c", b"garbage")])
-    assert urls(found) == ["d:1"]
+    assert client_urls(found) == ["d:1"]
     found.fill([])
     assert len(found) == 0
 
@@ -106,13 +106,13 @@ def test_the_number_of_registrations_is_limited() -> None:
     found.apply([put(b"p/%05d" % number, value_of("a:1")) for number in range(REGISTRATIONS + 10)])
     assert len(found) == REGISTRATIONS
     found.apply([put(b"p/00000", value_of("b:1"))])
-    assert urls(found)[0] == "b:1"
+    assert client_urls(found)[0] == "b:1"
 
 
-def test_the_member_list() -> None:
+def test_the_member_list_has_the_registered_proxies_or_else_this_proxy() -> None:
     other = etcdserverpb.Member(name="other", clientURLs=["b:1"])
     assert member_list([other], ["a:1"], "me") == etcdserverpb.MemberListResponse(members=[other])
     own = etcdserverpb.Member(name="me", clientURLs=["a:1", "a:2"])
-    answer = member_list([], ["a:1", "a:2"], "me")
-    assert answer == etcdserverpb.MemberListResponse(members=[own])
-    assert not answer.HasField("header")
+    response = member_list([], ["a:1", "a:2"], "me")
+    assert response == etcdserverpb.MemberListResponse(members=[own])
+    assert not response.HasField("header")

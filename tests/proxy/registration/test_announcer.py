@@ -16,31 +16,31 @@ from tests.proxy.registration.cluster import FakeCluster
 
 KEYS = [(b"p/a:1", b"value"), (b"p/a:2", b"value 2")]
 TTL_SECONDS = 9
-GONE = CallError(Code.UNAVAILABLE, "no endpoint is available")
+UNAVAILABLE = CallError(Code.UNAVAILABLE, "no endpoint is available")
 
 
 @asynccontextmanager
 async def announcing(cluster: FakeCluster) -> AsyncIterator[Announcer]:
     numbers = iter(range(1, 1000))
-    one = Announcer(cluster, KEYS, TTL_SECONDS, draw=lambda: 1.0, new_lease_id=lambda: next(numbers))
+    announcer = Announcer(cluster, KEYS, TTL_SECONDS, draw=lambda: 1.0, new_lease_id=lambda: next(numbers))
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(one.run)
+        nursery.start_soon(announcer.run)
         await trio.testing.wait_all_tasks_blocked()
-        yield one
+        yield announcer
         nursery.cancel_scope.cancel()
 
 
 async def test_a_registration_is_created_renewed_and_removed(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
-    async with announcing(cluster) as one:
-        assert one.is_registered
+    async with announcing(cluster) as announcer:
+        assert announcer.is_registered
         assert cluster.keys == {key: (value, 1) for key, value in KEYS}
         await trio.sleep(10 * TTL_SECONDS)
         assert cluster.keys.keys() == dict(KEYS).keys()
         assert cluster.calls.count("LeaseGrant") == 1
         assert all(stream.is_cancelled for stream in cluster.streams)
-        await one.withdraw()
-        assert not one.is_registered
+        await announcer.withdraw()
+        assert not announcer.is_registered
         assert (cluster.keys, cluster.leases) == ({}, {})
         await trio.sleep(10 * TTL_SECONDS)
         assert cluster.keys == {}
@@ -49,17 +49,17 @@ async def test_a_registration_is_created_renewed_and_removed(autojump_clock: tri
 
 async def test_a_lost_lease_is_granted_again(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
-    async with announcing(cluster) as one:
+    async with announcing(cluster) as announcer:
         cluster.end_lease(1)
         await trio.sleep(TTL_SECONDS / 3 + 0.1)
         assert cluster.keys == {key: (value, 2) for key, value in KEYS}
-        assert one.is_registered
+        assert announcer.is_registered
 
 
 async def test_a_short_outage_keeps_the_lease(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
     async with announcing(cluster):
-        cluster.problem = GONE
+        cluster.problem = UNAVAILABLE
         await trio.sleep(TTL_SECONDS - 2)
         cluster.problem = None
         await trio.sleep(TTL_SECONDS * 3)
@@ -69,16 +69,16 @@ async def test_a_short_outage_keeps_the_lease(autojump_clock: trio.testing.MockC
 
 async def test_the_proxy_registers_again_after_a_long_outage(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
-    async with announcing(cluster) as one:
-        cluster.problem = GONE
+    async with announcing(cluster) as announcer:
+        cluster.problem = UNAVAILABLE
         await trio.sleep(TTL_SECONDS + 4)
-        assert not one.is_registered
-        tries = cluster.calls.count("LeaseGrant")
+        assert not announcer.is_registered
+        attempts = cluster.calls.count("LeaseGrant")
         await trio.sleep(100)
-        assert 8 <= cluster.calls.count("LeaseGrant") - tries <= 13  # back-off up to ten seconds
+        assert 8 <= cluster.calls.count("LeaseGrant") - attempts <= 13  # back-off up to ten seconds
         cluster.problem = None
         await trio.sleep(11)
-        assert one.is_registered
+        assert announcer.is_registered
         assert cluster.keys.keys() == dict(KEYS).keys()
 
 
@@ -91,16 +91,16 @@ async def test_a_refused_registration_leaks_no_leases(
         raise CallError(Code.PERMISSION_DENIED, "etcdserver: permission denied")
 
     monkeypatch.setattr(cluster, "_Put", refuse)
-    async with announcing(cluster) as one:
+    async with announcing(cluster) as announcer:
         await trio.sleep(TTL_SECONDS / 2)
-        assert not one.is_registered
+        assert not announcer.is_registered
         assert cluster.calls.count("LeaseGrant") > 1
         assert cluster.leases == {}
 
 
 async def test_shutting_down_without_an_endpoint_is_not_an_error(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
-    async with announcing(cluster) as one:
-        cluster.problem = GONE
-        await one.withdraw()
-        await one.withdraw()
+    async with announcing(cluster) as announcer:
+        cluster.problem = UNAVAILABLE
+        await announcer.withdraw()
+        await announcer.withdraw()

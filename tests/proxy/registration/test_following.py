@@ -14,8 +14,8 @@ from dualmode.proxy.registration.service import AnnouncementWatcher
 from tests.proxy.registration.cluster import FakeCluster
 
 
-def urls(following: AnnouncementWatcher) -> list[str]:
-    return [url for member in following.announcements.members() for url in member.clientURLs]
+def urls(watcher: AnnouncementWatcher) -> list[str]:
+    return [url for member in watcher.announcements.members() for url in member.clientURLs]
 
 
 def write(cluster: FakeCluster, address: str) -> mvccpb.Event:
@@ -28,31 +28,31 @@ async def test_the_list_is_loaded_watched_and_reloaded(autojump_clock: trio.test
     cluster = FakeCluster()
     write(cluster, "a:1")
     cluster.keys[b"q/b:1"] = announcement(b"q", "b:1", "host")[1], 0
-    following = AnnouncementWatcher(cluster, b"p", draw=lambda: 1.0)
+    watcher = AnnouncementWatcher(cluster, b"p", draw=lambda: 1.0)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(following.run)
+        nursery.start_soon(watcher.run)
         await trio.testing.wait_all_tasks_blocked()
-        assert urls(following) == ["a:1"]
+        assert urls(watcher) == ["a:1"]
         assert cluster.calls == ["Range", "Watch"]
         assert cluster.metadata == [(), (("hasleader", "true"),)]
-        cluster.streams[0].tell(pb.WatchResponse(events=[write(cluster, "c:1")]))
+        cluster.streams[0].deliver(pb.WatchResponse(events=[write(cluster, "c:1")]))
         await trio.testing.wait_all_tasks_blocked()
-        assert urls(following) == ["a:1", "c:1"]
+        assert urls(watcher) == ["a:1", "c:1"]
 
         cluster.problem = CallError(Code.UNAVAILABLE, "no endpoint is available")
         cluster.streams[0].lose()
         write(cluster, "d:1")
         await trio.sleep(60)
-        assert urls(following) == ["a:1", "c:1"]
+        assert urls(watcher) == ["a:1", "c:1"]
         assert cluster.streams[0].is_cancelled
         assert cluster.calls.count("Range") < 12
         cluster.problem = None
         await trio.sleep(11)
-        assert urls(following) == ["a:1", "c:1", "d:1"]
+        assert urls(watcher) == ["a:1", "c:1", "d:1"]
 
         # The list is also reloaded when the member cancels the watch because of a lost leader or a compaction.
         write(cluster, "e:1")
-        cluster.streams[-1].tell(pb.WatchResponse(canceled=True, compact_revision=5))
+        cluster.streams[-1].deliver(pb.WatchResponse(canceled=True, compact_revision=5))
         await trio.sleep(2)
-        assert urls(following) == ["a:1", "c:1", "d:1", "e:1"]
+        assert urls(watcher) == ["a:1", "c:1", "d:1", "e:1"]
         nursery.cancel_scope.cancel()

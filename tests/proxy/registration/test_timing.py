@@ -11,19 +11,19 @@ from dualmode.proxy.registration.announcer import (
 
 
 def test_each_renewal_extends_the_lease() -> None:
-    life = LeaseTimer(9, 100.0)
-    assert life.pause_seconds(True) == 3
-    assert not life.is_lost(108.9)
-    assert life.is_lost(109.0)
-    life.answered(9, 103.0)
-    assert not life.is_lost(111.9)
-    assert life.is_lost(112.0)
+    timer = LeaseTimer(9, 100.0)
+    assert timer.pause_seconds(True) == 3
+    assert not timer.is_lost(108.9)
+    assert timer.is_lost(109.0)
+    timer.answered(9, 103.0)
+    assert not timer.is_lost(111.9)
+    assert timer.is_lost(112.0)
 
 
 def test_a_lease_unknown_to_the_member_is_lost_immediately() -> None:
-    life = LeaseTimer(9, 100.0)
-    life.answered(0, 101.0)
-    assert life.is_lost(101.0)
+    timer = LeaseTimer(9, 100.0)
+    timer.answered(0, 101.0)
+    assert timer.is_lost(101.0)
 
 
 def test_a_failed_renewal_is_retried_sooner() -> None:

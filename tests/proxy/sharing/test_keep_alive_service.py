@@ -8,13 +8,13 @@ from dualmode.proxy.sharing.keep_alive_service import KeepAlives
 
 class Client:
     def __init__(self) -> None:
-        self.heard: list[int] = []
+        self.lease_ids: list[int] = []
 
     def send_now(self, message: bytes) -> None:
-        self.heard.append(pb.LeaseKeepAliveResponse.FromString(message).ID)
+        self.lease_ids.append(pb.LeaseKeepAliveResponse.FromString(message).ID)
 
 
-def answer(lease: int) -> bytes:
+def keep_alive_response(lease: int) -> bytes:
     return pb.LeaseKeepAliveResponse(ID=lease, TTL=5).SerializeToString()
 
 
@@ -23,10 +23,10 @@ def test_responses_arrive_in_request_order() -> None:
     keep_alives, client = KeepAlives(sent.append), Client()
     for lease in (5, 6, 5):
         keep_alives.renew(client, lease)
-    assert [pb.LeaseKeepAliveRequest.FromString(it).ID for it in sent] == [5, 6, 5]
-    for lease, heard in ((6, []), (5, [5, 6]), (5, [5, 6, 5])):
-        keep_alives.on_response(answer(lease))
-        assert (client.heard, keep_alives.owed_to(client)) == (heard, 3 - len(heard))
+    assert [pb.LeaseKeepAliveRequest.FromString(request).ID for request in sent] == [5, 6, 5]
+    for lease, expected in ((6, []), (5, [5, 6]), (5, [5, 6, 5])):
+        keep_alives.on_response(keep_alive_response(lease))
+        assert (client.lease_ids, keep_alives.owed_to(client)) == (expected, 3 - len(expected))
 
 
 def test_a_request_is_not_answered_by_a_renewal_that_preceded_it() -> None:
@@ -34,17 +34,17 @@ def test_a_request_is_not_answered_by_a_renewal_that_preceded_it() -> None:
     keep_alives, first, second = KeepAlives(lambda request: None), Client(), Client()
     keep_alives.renew(first, 5)
     keep_alives.renew(second, 5)
-    keep_alives.on_response(answer(5))
-    assert (first.heard, second.heard) == ([5], [])
+    keep_alives.on_response(keep_alive_response(5))
+    assert (first.lease_ids, second.lease_ids) == ([5], [])
 
 
 def test_a_disconnecting_client_does_not_consume_another_clients_response() -> None:
     sent: list[bytes] = []
-    keep_alives, gone, stays = KeepAlives(sent.append), Client(), Client()
-    keep_alives.renew(gone, 5)
-    keep_alives.renew(stays, 5)
-    keep_alives.leave(gone)
+    keep_alives, departed, remaining = KeepAlives(sent.append), Client(), Client()
+    keep_alives.renew(departed, 5)
+    keep_alives.renew(remaining, 5)
+    keep_alives.leave(departed)
     keep_alives.resend()
     assert len(sent) == 3
-    keep_alives.on_response(answer(5))
-    assert (gone.heard, stays.heard) == ([], [5])
+    keep_alives.on_response(keep_alive_response(5))
+    assert (departed.lease_ids, remaining.lease_ids) == ([], [5])

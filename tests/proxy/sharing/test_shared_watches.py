@@ -23,7 +23,7 @@ from dualmode.proxy.sharing.watches import ClientStream
 from dualmode.rpc.grpc.framing import unframed
 
 
-class Member:
+class FakeMember:
     """A fake member with an event log. A historical watch catches up in one response when it is created."""
 
     def __init__(self) -> None:
@@ -33,11 +33,11 @@ class Member:
         self.watches: dict[int, Any] = {}
         #: Compacted watches, which also block progress responses until they are cancelled.
         self.ended: set[int] = set()
-        self.made = 0
+        self.created = 0
         self.control: deque[bytes] = deque()
         self.events: deque[bytes] = deque()
 
-    def take(self, data: bytes) -> None:
+    def receive(self, data: bytes) -> None:
         request = pb.WatchRequest.FromString(data)
         kind = request.WhichOneof("request_union")
         if kind == "create_request":
@@ -54,7 +54,7 @@ class Member:
                 self.events.append(self._response(-1))
 
     def _create(self, create: Any) -> None:
-        self.made += 1
+        self.created += 1
         if create.key == b"forbidden":
             reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
             self.control.append(self._response(-1, created=True, canceled=True, cancel_reason=reason))
@@ -67,17 +67,17 @@ class Member:
             return
         self.watches[create.watch_id] = create
         if start:
-            self._send(create.watch_id, create, [one for one in self.log if one[0] >= start])
+            self._send(create.watch_id, create, [event for event in self.log if event[0] >= start])
 
     def _response(self, watch_id: int, **fields: Any) -> bytes:
         header = pb.ResponseHeader(revision=self.revision)
         return bytes(pb.WatchResponse(header=header, watch_id=watch_id, **fields).SerializeToString())
 
     def _send(self, watch_id: int, create: Any, events: list[tuple[int, bytes]]) -> None:
-        wanted = [one for one in events if create.key == one[1] or create.range_end]
-        if wanted:
-            made = [mvccpb.Event(kv=mvccpb.KeyValue(key=key, mod_revision=number)) for number, key in wanted]
-            self.events.append(self._response(watch_id, events=made))
+        matching = [event for event in events if create.key == event[1] or create.range_end]
+        if matching:
+            messages = [mvccpb.Event(kv=mvccpb.KeyValue(key=key, mod_revision=number)) for number, key in matching]
+            self.events.append(self._response(watch_id, events=messages))
 
     def put(self, key: bytes) -> None:
         self.revision += 1
@@ -87,7 +87,7 @@ class Member:
                 self._send(watch_id, create, [(self.revision, key)])
 
 
-class Client:
+class FakeClient:
     """A client's requests, and the responses that it received on each watch."""
 
     def __init__(self) -> None:
@@ -108,27 +108,27 @@ class Client:
         self.ended = error
 
     def revisions(self, watch_id: int) -> list[int]:
-        found = [one for one in self.received if one.watch_id == watch_id]
-        return [event.kv.mod_revision for one in found for event in one.events]
+        found = [response for response in self.received if response.watch_id == watch_id]
+        return [event.kv.mod_revision for response in found for event in response.events]
 
     def created_at(self, watch_id: int) -> int | None:
-        for one in self.received:
-            if one.created and not one.canceled and one.watch_id == watch_id:
-                return int(one.header.revision)
+        for response in self.received:
+            if response.created and not response.canceled and response.watch_id == watch_id:
+                return int(response.header.revision)
         return None
 
 
-class World:
+class Simulation:
     """A member, the shared watches and their clients, stepped by the test."""
 
     def __init__(self) -> None:
-        self.member = Member()
-        self.shared = SharedWatches(lambda request: self.member.take(request))
+        self.member = FakeMember()
+        self.shared = SharedWatches(lambda request: self.member.receive(request))
         self.lost_events: list[tuple[int, bytes]] = []
-        self.clients: list[tuple[Client, ClientStream]] = []
+        self.clients: list[tuple[FakeClient, ClientStream]] = []
 
-    def client(self) -> tuple[Client, ClientStream]:
-        client = Client()
+    def client(self) -> tuple[FakeClient, ClientStream]:
+        client = FakeClient()
         self.clients.append((client, self.shared.open(client)))
         return self.clients[-1]
 
@@ -150,16 +150,16 @@ class World:
             self.shared.on_response(queue.popleft())
 
     def _is_unconfirmed(self, watch_id: int) -> bool:
-        answers = map(pb.WatchResponse.FromString, self.member.control)
-        return any(one.created and one.watch_id == watch_id for one in answers)
+        responses = map(pb.WatchResponse.FromString, self.member.control)
+        return any(response.created and response.watch_id == watch_id for response in responses)
 
-    def lose_member(self, behind: int = 0) -> None:
+    def lose_member(self, lag: int = 0) -> None:
         """Drop the responses in flight and fail over to another member, which may lag for a while."""
-        before, self.member = self.member, Member()
+        before, self.member = self.member, FakeMember()
         self.member.revision, self.member.log = before.revision, before.log
         self.member.compacted = before.compacted
         self.lost_events = [
-            self.member.log.pop() for _ in range(min(behind, sum(1 for one in before.log if one[0] > 10)))
+            self.member.log.pop() for _ in range(min(lag, sum(1 for event in before.log if event[0] > 10)))
         ][::-1]
         self.member.revision = self.member.log[-1][0] if self.lost_events else before.revision
         self.shared.resend()
@@ -187,21 +187,21 @@ def create(key: bytes = b"a", **fields: Any) -> Any:
 
 
 def test_equal_watches_share_one_upstream_watch() -> None:
-    world = World()
+    sim = Simulation()
     for _ in range(1000):
-        _, stream = world.client()
+        _, stream = sim.client()
         for key in (b"a", b"b"):
-            world.shared.create(stream, create(key))
-    world.deliver()
-    assert (world.shared.client_watches, world.shared.upstream_watches, len(world.member.watches)) == (2000, 2, 2)
-    world.member.put(b"a")
-    world.deliver()
-    assert all(client.revisions(0) == [11] and client.revisions(1) == [] for client, _ in world.clients)
+            sim.shared.create(stream, create(key))
+    sim.deliver()
+    assert (sim.shared.client_watches, sim.shared.upstream_watches, len(sim.member.watches)) == (2000, 2, 2)
+    sim.member.put(b"a")
+    sim.deliver()
+    assert all(client.revisions(0) == [11] and client.revisions(1) == [] for client, _ in sim.clients)
 
 
 def test_different_watches_are_not_shared() -> None:
-    world = World()
-    _, stream = world.client()
+    sim = Simulation()
+    _, stream = sim.client()
     for request in (
         create(b"a"),
         create(b"b"),
@@ -211,147 +211,147 @@ def test_different_watches_are_not_shared() -> None:
         create(b"a", fragment=True),
         create(b"a", progress_notify=True),
     ):
-        world.shared.create(stream, request)
-    world.deliver()
-    assert world.shared.upstream_watches == 7
-    world.shared.create(stream, create(b"a", filters=[0, 0]))
-    world.deliver()
-    assert world.shared.upstream_watches == 7
+        sim.shared.create(stream, request)
+    sim.deliver()
+    assert sim.shared.upstream_watches == 7
+    sim.shared.create(stream, create(b"a", filters=[0, 0]))
+    sim.deliver()
+    assert sim.shared.upstream_watches == 7
 
 
 def test_an_event_that_overtakes_the_create_response_is_not_lost() -> None:
-    world = World()
-    one, first = world.client()
-    world.shared.create(first, create())
-    world.deliver()
-    two, second = world.client()
-    world.shared.create(second, create())
-    world.member.put(b"a")
-    world.deliver(world.member.events)  # the group receives it before the second watch is confirmed
-    assert two.received == []
-    world.deliver()
-    assert one.revisions(0) == two.revisions(0) == [11]
+    sim = Simulation()
+    first_client, first = sim.client()
+    sim.shared.create(first, create())
+    sim.deliver()
+    second_client, second = sim.client()
+    sim.shared.create(second, create())
+    sim.member.put(b"a")
+    sim.deliver(sim.member.events)  # the group receives it before the second watch is confirmed
+    assert second_client.received == []
+    sim.deliver()
+    assert first_client.revisions(0) == second_client.revisions(0) == [11]
 
 
 def test_an_event_before_the_creation_of_a_watch_is_not_delivered() -> None:
-    world = World()
-    one, first = world.client()
-    world.shared.create(first, create())
-    world.deliver()
-    two, second = world.client()
-    world.member.put(b"a")
-    world.shared.create(second, create())
-    world.deliver(world.member.control)
-    world.deliver()
-    assert (one.revisions(0), two.revisions(0)) == ([11], [])
+    sim = Simulation()
+    first_client, first = sim.client()
+    sim.shared.create(first, create())
+    sim.deliver()
+    second_client, second = sim.client()
+    sim.member.put(b"a")
+    sim.shared.create(second, create())
+    sim.deliver(sim.member.control)
+    sim.deliver()
+    assert (first_client.revisions(0), second_client.revisions(0)) == ([11], [])
 
 
 def test_a_historical_watch_joins_its_group_after_catching_up() -> None:
-    world = World()
-    _, first = world.client()
-    world.shared.create(first, create())
-    two, second = world.client()
-    world.shared.create(second, create(start_revision=3))
-    world.deliver()
-    assert world.shared.upstream_watches == 2
-    world.member.put(b"a")
-    world.deliver()
-    assert world.shared.upstream_watches == 1
-    world.member.put(b"a")
-    world.deliver()
-    assert two.revisions(0) == [3, 5, 7, 9, 11, 12]
+    sim = Simulation()
+    _, first = sim.client()
+    sim.shared.create(first, create())
+    client, second = sim.client()
+    sim.shared.create(second, create(start_revision=3))
+    sim.deliver()
+    assert sim.shared.upstream_watches == 2
+    sim.member.put(b"a")
+    sim.deliver()
+    assert sim.shared.upstream_watches == 1
+    sim.member.put(b"a")
+    sim.deliver()
+    assert client.revisions(0) == [3, 5, 7, 9, 11, 12]
 
 
 def test_historical_watches_share_future_events() -> None:
-    world = World()
-    clients = [world.client() for _ in range(10)]
+    sim = Simulation()
+    clients = [sim.client() for _ in range(10)]
     for _, stream in clients:
-        world.shared.create(stream, create(start_revision=3))
-    world.deliver()
-    assert len(world.member.watches) == 1
-    world.lose_member()
-    world.deliver()
-    assert len(world.member.watches) == 1
-    world.member.put(b"a")
-    world.deliver()
+        sim.shared.create(stream, create(start_revision=3))
+    sim.deliver()
+    assert len(sim.member.watches) == 1
+    sim.lose_member()
+    sim.deliver()
+    assert len(sim.member.watches) == 1
+    sim.member.put(b"a")
+    sim.deliver()
     assert all(client.revisions(0) == [3, 5, 7, 9, 11] for client, _ in clients)
 
 
 def test_an_interrupted_fragmented_response_is_completed_by_the_next_member() -> None:
-    world = World()
-    client, stream = world.client()
-    world.shared.create(stream, create(fragment=True))
-    world.deliver()
-    (watch_id,) = world.member.watches
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create(fragment=True))
+    sim.deliver()
+    (watch_id,) = sim.member.watches
 
     def send(*revisions: int, fragment: bool) -> None:
         events = [mvccpb.Event(kv=mvccpb.KeyValue(key=b"a", mod_revision=number)) for number in revisions]
-        answer = pb.WatchResponse(header={"revision": 13}, watch_id=watch_id, events=events, fragment=fragment)
-        world.shared.on_response(answer.SerializeToString())
+        response = pb.WatchResponse(header={"revision": 13}, watch_id=watch_id, events=events, fragment=fragment)
+        sim.shared.on_response(response.SerializeToString())
 
     send(11, 12, fragment=True)
-    world.lose_member()
-    world.deliver()
-    (watch_id,) = world.member.watches
-    assert world.member.watches[watch_id].start_revision == 10
+    sim.lose_member()
+    sim.deliver()
+    (watch_id,) = sim.member.watches
+    assert sim.member.watches[watch_id].start_revision == 10
     send(11, fragment=True)
     send(12, 13, fragment=False)
     send(14, fragment=False)
     assert client.revisions(0) == [11, 12, 13, 14]
-    assert [answer.fragment for answer in client.received if answer.events] == [True, False, False]
+    assert [response.fragment for response in client.received if response.events] == [True, False, False]
 
 
 def test_a_watch_resumes_from_the_last_progress_notification() -> None:
     """The key has not changed for a long time, and its history is compacted."""
-    world = World()
-    client, stream = world.client()
-    world.shared.create(stream, create())
-    world.deliver()
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create())
+    sim.deliver()
     for _ in range(3):
-        world.put_elsewhere(10)
-        world.shared.note_progress()
-        world.deliver()
-    world.member.compacted = 20
-    world.lose_member()
-    world.deliver()
-    assert [answer.created for answer in client.received] == [True]
-    (watch,) = world.member.watches.values()
-    assert 20 <= watch.start_revision <= world.member.revision
+        sim.put_elsewhere(10)
+        sim.shared.note_progress()
+        sim.deliver()
+    sim.member.compacted = 20
+    sim.lose_member()
+    sim.deliver()
+    assert [response.created for response in client.received] == [True]
+    (watch,) = sim.member.watches.values()
+    assert 20 <= watch.start_revision <= sim.member.revision
 
 
 def test_earlier_progress_does_not_advance_a_new_watch() -> None:
     """The member is lost while the new watch is still waiting for its historical events."""
-    world = World()
-    _, first = world.client()
-    world.shared.create(first, create(b"b"))
-    world.deliver()
+    sim = Simulation()
+    _, first = sim.client()
+    sim.shared.create(first, create(b"b"))
+    sim.deliver()
     for _ in range(3):
-        world.put_elsewhere(10)
-        world.shared.note_progress()
-        world.deliver()
-    client, second = world.client()
-    world.shared.create(second, create(b"a", start_revision=2))
-    world.deliver(world.member.control)
+        sim.put_elsewhere(10)
+        sim.shared.note_progress()
+        sim.deliver()
+    client, second = sim.client()
+    sim.shared.create(second, create(b"a", start_revision=2))
+    sim.deliver(sim.member.control)
     for _ in range(3):
-        world.shared.note_progress()
-    world.lose_member()
-    world.deliver()
+        sim.shared.note_progress()
+    sim.lose_member()
+    sim.deliver()
     assert client.revisions(0) == [3, 5, 7, 9]
 
 
 def test_a_client_keeps_its_progress_when_it_moves_to_another_stream() -> None:
     """The client's key has not changed since, and its history is compacted."""
-    world = World()
-    client, stream = world.client()
-    world.shared.create(stream, create())
-    world.deliver()
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create())
+    sim.deliver()
     for _ in range(3):
-        world.put_elsewhere(10)
-        world.shared.note_progress()
-        world.deliver()
-    other = World()
-    other.member.revision, other.member.compacted = world.member.revision, 20
-    other.shared.take_over(world.shared, stream)
+        sim.put_elsewhere(10)
+        sim.shared.note_progress()
+        sim.deliver()
+    other = Simulation()
+    other.member.revision, other.member.compacted = sim.member.revision, 20
+    other.shared.take_over(sim.shared, stream)
     other.deliver()
     other.member.put(b"a")
     other.deliver()
@@ -360,137 +360,143 @@ def test_a_client_keeps_its_progress_when_it_moves_to_another_stream() -> None:
 
 def test_a_watch_from_the_next_revision_does_not_block_progress() -> None:
     """A client starts such a watch after it has read the current state."""
-    world = World()
-    (one, first), (two, second) = world.client(), world.client()
-    world.shared.create(first, create(b"b"))
-    world.shared.create(second, create(b"a", start_revision=11))
-    world.deliver()
-    world.shared.request_progress(first)
-    world.deliver()
-    assert one.received[-1].watch_id == -1
-    world.member.put(b"a")
-    world.deliver()
-    assert [answer.created for answer in two.received] == [True, False]
-    assert two.revisions(0) == [11]
+    sim = Simulation()
+    (first_client, first), (second_client, second) = sim.client(), sim.client()
+    sim.shared.create(first, create(b"b"))
+    sim.shared.create(second, create(b"a", start_revision=11))
+    sim.deliver()
+    sim.shared.request_progress(first)
+    sim.deliver()
+    assert first_client.received[-1].watch_id == -1
+    sim.member.put(b"a")
+    sim.deliver()
+    assert [response.created for response in second_client.received] == [True, False]
+    assert second_client.revisions(0) == [11]
 
 
 def test_a_watch_refused_after_failover_ends_its_stream_with_unavailable() -> None:
-    world = World()
-    client, stream = world.client()
-    world.shared.create(stream, create())
-    world.deliver()
-    world.lose_member()
-    world.member.control.clear()
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create())
+    sim.deliver()
+    sim.lose_member()
+    sim.member.control.clear()
     refusal = pb.WatchResponse(watch_id=-1, created=True, canceled=True, cancel_reason="invalid auth token")
-    world.shared.on_response(refusal.SerializeToString())
+    sim.shared.on_response(refusal.SerializeToString())
     assert client.ended is not None
     assert (client.ended.code, client.ended.message) == (Code.UNAVAILABLE, "the endpoint was lost: invalid auth token")
 
 
 def test_a_slow_client_blocks_no_others_and_loses_no_events() -> None:
-    world = World()
-    one, first = world.client()
-    two, second = world.client()
+    sim = Simulation()
+    slow_client, first = sim.client()
+    fast_client, second = sim.client()
     for stream in (first, second):
-        world.shared.create(stream, create())
-    world.deliver()
-    one.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+        sim.shared.create(stream, create())
+    sim.deliver()
+    slow_client.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
     for _ in range(5):
-        world.member.put(b"a")
-    world.deliver()
-    assert (one.revisions(0), two.revisions(0)) == ([], [11, 12, 13, 14, 15])
-    world.settle()
-    world.member.put(b"a")
-    world.settle()
-    assert one.revisions(0) == two.revisions(0) == [11, 12, 13, 14, 15, 16]
-    assert world.shared.upstream_watches == 1
+        sim.member.put(b"a")
+    sim.deliver()
+    assert (slow_client.revisions(0), fast_client.revisions(0)) == ([], [11, 12, 13, 14, 15])
+    sim.settle()
+    sim.member.put(b"a")
+    sim.settle()
+    assert slow_client.revisions(0) == fast_client.revisions(0) == [11, 12, 13, 14, 15, 16]
+    assert sim.shared.upstream_watches == 1
 
 
 def test_refusals_use_the_members_messages() -> None:
-    world = World()
-    client, stream = world.client()
-    world.shared.create(stream, create(b"a", watch_id=5))
-    world.shared.create(stream, create(b"forbidden"))
-    world.deliver()
-    world.shared.create(stream, create(b"b", watch_id=5))
-    world.deliver()
-    assert [(one.watch_id, one.created, one.canceled) for one in client.received] == [
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create(b"a", watch_id=5))
+    sim.shared.create(stream, create(b"forbidden"))
+    sim.deliver()
+    sim.shared.create(stream, create(b"b", watch_id=5))
+    sim.deliver()
+    assert [(response.watch_id, response.created, response.canceled) for response in client.received] == [
         (5, True, False),
         (-1, True, True),
         (-1, True, True),
     ]
     assert "permission denied" in client.received[1].cancel_reason
     assert client.received[2].cancel_reason == "mvcc: duplicate watch ID provided on the WatchStream"
-    assert world.shared.client_watches == 1
+    assert sim.shared.client_watches == 1
 
 
 def test_a_watch_from_a_compacted_revision_is_cancelled() -> None:
-    world = World()
-    world.member.compacted = 8
-    client, stream = world.client()
-    world.shared.create(stream, create(start_revision=3))
-    world.deliver()
-    assert [(one.created, one.canceled, one.compact_revision) for one in client.received] == [
+    sim = Simulation()
+    sim.member.compacted = 8
+    client, stream = sim.client()
+    sim.shared.create(stream, create(start_revision=3))
+    sim.deliver()
+    assert [(response.created, response.canceled, response.compact_revision) for response in client.received] == [
         (True, False, 0),
         (False, True, 8),
     ]
-    assert world.shared.client_watches == world.shared.upstream_watches == 0
+    assert sim.shared.client_watches == sim.shared.upstream_watches == 0
 
 
-@pytest.mark.parametrize("riders", [1, 2])
-def test_a_cancel_response_has_the_current_revision(riders: int) -> None:
+@pytest.mark.parametrize("client_count", [1, 2])
+def test_a_cancel_response_has_the_current_revision(client_count: int) -> None:
     """The response matches what the member would send, although the proxy cancels the watch itself."""
-    world = World()
-    clients = [world.client() for _ in range(riders)]
+    sim = Simulation()
+    clients = [sim.client() for _ in range(client_count)]
     for _, stream in clients:
-        world.shared.create(stream, create(b"a", watch_id=4))
-    world.deliver()
-    world.put_elsewhere(7)
+        sim.shared.create(stream, create(b"a", watch_id=4))
+    sim.deliver()
+    sim.put_elsewhere(7)
     client, stream = clients[0]
-    world.shared.cancel(stream, 4)
-    world.shared.create(stream, create(b"a", watch_id=4))  # the ID is free immediately
-    world.shared.create(stream, create(b"b", watch_id=4))
-    world.deliver()
-    told = [(one.watch_id, one.created, one.canceled, one.header.revision) for one in client.received]
-    assert told == [(4, True, False, 10), (4, False, True, 17), (4, True, False, 17), (-1, True, True, 17)]
-    world.member.put(b"a")
-    world.deliver()
+    sim.shared.cancel(stream, 4)
+    sim.shared.create(stream, create(b"a", watch_id=4))  # the ID is free immediately
+    sim.shared.create(stream, create(b"b", watch_id=4))
+    sim.deliver()
+    received = [
+        (response.watch_id, response.created, response.canceled, response.header.revision)
+        for response in client.received
+    ]
+    assert received == [(4, True, False, 10), (4, False, True, 17), (4, True, False, 17), (-1, True, True, 17)]
+    sim.member.put(b"a")
+    sim.deliver()
     assert client.revisions(4) == [18]
-    assert world.shared.upstream_watches == 1
+    assert sim.shared.upstream_watches == 1
 
 
 def test_the_id_of_a_compacted_watch_stays_in_use_until_it_is_cancelled() -> None:
-    world = World()
-    client, stream = world.client()
-    world.member.compacted = 5
-    world.shared.create(stream, create(b"a", watch_id=3, start_revision=2))
-    world.deliver()
-    world.shared.create(stream, create(b"a", watch_id=3))
-    world.shared.cancel(stream, 3)
-    world.shared.create(stream, create(b"a", watch_id=3))
-    world.deliver()
-    told = [(one.watch_id, one.created, one.canceled) for one in client.received]
-    taken, cancelled, made = (-1, True, True), (3, False, True), (3, True, False)
-    assert told == [(3, True, False), (3, False, True), taken, cancelled, made]
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.member.compacted = 5
+    sim.shared.create(stream, create(b"a", watch_id=3, start_revision=2))
+    sim.deliver()
+    sim.shared.create(stream, create(b"a", watch_id=3))
+    sim.shared.cancel(stream, 3)
+    sim.shared.create(stream, create(b"a", watch_id=3))
+    sim.deliver()
+    received = [(response.watch_id, response.created, response.canceled) for response in client.received]
+    duplicate, cancelled, created = (-1, True, True), (3, False, True), (3, True, False)
+    assert received == [(3, True, False), (3, False, True), duplicate, cancelled, created]
 
 
 def test_cancelling_a_watch_does_not_affect_other_clients() -> None:
-    world = World()
-    one, first = world.client()
-    two, second = world.client()
+    sim = Simulation()
+    first_client, first = sim.client()
+    second_client, second = sim.client()
     for stream in (first, second):
-        world.shared.create(stream, create())
-    world.shared.cancel(first, 0)  # before it is confirmed
-    world.shared.cancel(first, 9)
-    world.deliver()
-    assert [(answer.created, answer.canceled) for answer in one.received] == [(True, False), (False, True)]
-    world.member.put(b"a")
-    world.deliver()
-    assert (one.revisions(0), two.revisions(0)) == ([], [11])
-    world.shared.cancel(second, 0)
-    world.deliver()
-    assert world.member.watches == {}
-    world.shared.create(second, create())
+        sim.shared.create(stream, create())
+    sim.shared.cancel(first, 0)  # before it is confirmed
+    sim.shared.cancel(first, 9)
+    sim.deliver()
+    assert [(response.created, response.canceled) for response in first_client.received] == [
+        (True, False),
+        (False, True),
+    ]
+    sim.member.put(b"a")
+    sim.deliver()
+    assert (first_client.revisions(0), second_client.revisions(0)) == ([], [11])
+    sim.shared.cancel(second, 0)
+    sim.deliver()
+    assert sim.member.watches == {}
+    sim.shared.create(second, create())
     assert list(second.watches) == [1]
 
 
@@ -498,7 +504,7 @@ def test_requests_reach_the_member_in_the_clients_order() -> None:
     """This includes cancelling an unconfirmed watch. Otherwise progress could overtake the cancel response."""
     sent = list[str]()
     shared = SharedWatches(lambda data: sent.append(str(pb.WatchRequest.FromString(data).WhichOneof("request_union"))))
-    stream = shared.open(Client())
+    stream = shared.open(FakeClient())
     shared.create(stream, create(watch_id=1))
     for _ in range(2):
         shared.cancel(stream, 1)
@@ -510,188 +516,191 @@ def test_requests_reach_the_member_in_the_clients_order() -> None:
 
 def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None:
     """The client's watches resume at their positions, and progress for other clients is not blocked."""
-    world = World()
-    own_member = Member()
-    private = SharedWatches(own_member.take)
-    one, first = world.client()
-    two, second = world.client()
+    sim = Simulation()
+    private_member = FakeMember()
+    private = SharedWatches(private_member.receive)
+    first_client, first = sim.client()
+    second_client, second = sim.client()
     moved: list[ClientStream] = []
-    world.shared.answers.on_future = moved.append
-    world.shared.create(first, create(b"a", watch_id=1))
-    world.shared.create(second, create(b"a", watch_id=1))
-    world.deliver()
-    world.member.put(b"a")
-    own_member.put(b"a")
-    world.deliver()
-    world.shared.create(first, create(b"b", watch_id=2, start_revision=13))
-    world.shared.cancel(first, 99)
-    world.shared.request_progress(first)
-    world.deliver()
+    sim.shared.answers.on_future = moved.append
+    sim.shared.create(first, create(b"a", watch_id=1))
+    sim.shared.create(second, create(b"a", watch_id=1))
+    sim.deliver()
+    sim.member.put(b"a")
+    private_member.put(b"a")
+    sim.deliver()
+    sim.shared.create(first, create(b"b", watch_id=2, start_revision=13))
+    sim.shared.cancel(first, 99)
+    sim.shared.request_progress(first)
+    sim.deliver()
     assert moved == [first]
-    private.take_over(world.shared, first)
+    private.take_over(sim.shared, first)
     for key in (b"b", b"a", b"b"):  # 12, 13, 14
-        world.member.put(key)
-        own_member.put(key)
-    while own_member.control or own_member.events:
-        private.on_response((own_member.control or own_member.events).popleft())
-    world.shared.request_progress(second)
-    world.deliver()
-    assert (one.revisions(1), one.revisions(2)) == ([11, 13], [14])
+        sim.member.put(key)
+        private_member.put(key)
+    while private_member.control or private_member.events:
+        private.on_response((private_member.control or private_member.events).popleft())
+    sim.shared.request_progress(second)
+    sim.deliver()
+    assert (first_client.revisions(1), first_client.revisions(2)) == ([11, 13], [14])
     # The client's own progress request is blocked by its own watch, as it would be without a proxy.
-    assert [(answer.watch_id, answer.created) for answer in one.received if not answer.events] == [(1, True), (2, True)]
+    assert [(response.watch_id, response.created) for response in first_client.received if not response.events] == [
+        (1, True),
+        (2, True),
+    ]
     # The member dropped one progress request, so its next response is ambiguous and the request is repeated.
-    assert (two.revisions(1), two.received[-1].watch_id) == ([11, 13], 1)
-    world.shared.retry_progress()
-    world.deliver()
-    assert two.received[-1].watch_id == -1
-    world.shared.retry_progress()
-    assert not world.member.events
+    assert (second_client.revisions(1), second_client.received[-1].watch_id) == ([11, 13], 1)
+    sim.shared.retry_progress()
+    sim.deliver()
+    assert second_client.received[-1].watch_id == -1
+    sim.shared.retry_progress()
+    assert not sim.member.events
     private.close(first)
-    assert own_member.watches == {}
+    assert private_member.watches == {}
 
 
 def test_a_client_moved_to_a_private_stream_gets_pending_cancel_responses() -> None:
     """This holds even if the previous stream has no clients left and closes."""
-    for cancelled_before_it_is_made in (True, False):
-        world = World()
-        own_member = Member()
-        private = SharedWatches(own_member.take)
-        client, stream = world.client()
+    for is_unconfirmed in (True, False):
+        sim = Simulation()
+        private_member = FakeMember()
+        private = SharedWatches(private_member.receive)
+        client, stream = sim.client()
 
-        def move(moved: ClientStream, world: World = world, private: SharedWatches = private) -> None:
-            private.take_over(world.shared, moved)
+        def move(moved: ClientStream, sim: Simulation = sim, private: SharedWatches = private) -> None:
+            private.take_over(sim.shared, moved)
 
-        world.shared.answers.on_future = move
-        world.shared.create(stream, create(watch_id=1))
-        if not cancelled_before_it_is_made:
-            world.deliver()
-        world.shared.cancel(stream, 1)
-        world.shared.create(stream, create(watch_id=1 if not cancelled_before_it_is_made else 2))
-        world.shared.cancel(stream, 2)
-        world.shared.create(stream, create(watch_id=3, start_revision=99))
-        world.deliver()
-        while own_member.control or own_member.events:
-            private.on_response((own_member.control or own_member.events).popleft())
-        told = sorted((one.watch_id, one.created, one.canceled) for one in client.received)
-        made = [(3, True, False)]
-        if cancelled_before_it_is_made:
-            made += [(1, True, False), (1, False, True), (2, True, False), (2, False, True)]
+        sim.shared.answers.on_future = move
+        sim.shared.create(stream, create(watch_id=1))
+        if not is_unconfirmed:
+            sim.deliver()
+        sim.shared.cancel(stream, 1)
+        sim.shared.create(stream, create(watch_id=1 if not is_unconfirmed else 2))
+        sim.shared.cancel(stream, 2)
+        sim.shared.create(stream, create(watch_id=3, start_revision=99))
+        sim.deliver()
+        while private_member.control or private_member.events:
+            private.on_response((private_member.control or private_member.events).popleft())
+        received = sorted((response.watch_id, response.created, response.canceled) for response in client.received)
+        expected = [(3, True, False)]
+        if is_unconfirmed:
+            expected += [(1, True, False), (1, False, True), (2, True, False), (2, False, True)]
         else:
-            made += [(1, True, False), (1, False, True), (1, True, False)]
-        assert told == sorted(made)
+            expected += [(1, True, False), (1, False, True), (1, True, False)]
+        assert received == sorted(expected)
 
 
 def test_progress_is_reported_after_all_earlier_events() -> None:
-    world = World()
-    one, first = world.client()
-    two, second = world.client()
-    world.shared.request_progress(first)  # no watches, so no response
-    world.shared.create(first, create())
-    world.shared.create(second, create())
-    world.deliver()
-    world.member.put(b"a")
-    world.shared.request_progress(first)
-    world.deliver()
-    assert [(answer.watch_id, answer.header.revision) for answer in one.received[-1:]] == [(-1, 11)]
-    assert two.received[-1].watch_id == 0
-    one.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
-    world.member.put(b"a")
-    world.shared.request_progress(first)
-    world.deliver()
-    assert one.revisions(0) == [11]
-    assert one.received[-1].header.revision == 11
-    world.settle()
-    world.shared.request_progress(first)
-    world.settle()
-    assert one.revisions(0) == [11, 12]
-    assert (one.received[-1].watch_id, one.received[-1].header.revision) == (-1, 12)
+    sim = Simulation()
+    first_client, first = sim.client()
+    second_client, second = sim.client()
+    sim.shared.request_progress(first)  # no watches, so no response
+    sim.shared.create(first, create())
+    sim.shared.create(second, create())
+    sim.deliver()
+    sim.member.put(b"a")
+    sim.shared.request_progress(first)
+    sim.deliver()
+    assert [(response.watch_id, response.header.revision) for response in first_client.received[-1:]] == [(-1, 11)]
+    assert second_client.received[-1].watch_id == 0
+    first_client.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+    sim.member.put(b"a")
+    sim.shared.request_progress(first)
+    sim.deliver()
+    assert first_client.revisions(0) == [11]
+    assert first_client.received[-1].header.revision == 11
+    sim.settle()
+    sim.shared.request_progress(first)
+    sim.settle()
+    assert first_client.revisions(0) == [11, 12]
+    assert (first_client.received[-1].watch_id, first_client.received[-1].header.revision) == (-1, 12)
 
 
 def test_progress_is_reported_after_failover_without_new_events() -> None:
     """Members ignore progress requests while a watch's start revision is in the future."""
-    world = World()
-    client, stream = world.client()
-    world.shared.create(stream, create(b"a"))
-    world.deliver()
-    world.lose_member()
-    world.deliver()
-    world.shared.request_progress(stream)
-    world.deliver()
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create(b"a"))
+    sim.deliver()
+    sim.lose_member()
+    sim.deliver()
+    sim.shared.request_progress(stream)
+    sim.deliver()
     assert (client.received[-1].watch_id, client.received[-1].header.revision) == (-1, 10)
 
 
 def test_dropped_progress_requests_do_not_block_later_ones() -> None:
-    world = World()
-    (_, first), (client, second) = world.client(), world.client()
+    sim = Simulation()
+    (_, first), (client, second) = sim.client(), sim.client()
     for stream in (first, second):
-        world.shared.create(stream, create(b"a"))
-    world.deliver()
+        sim.shared.create(stream, create(b"a"))
+    sim.deliver()
     for _ in range(10):
-        world.shared.request_progress(first)
-    world.member.events.clear()
-    world.shared.close(first)
+        sim.shared.request_progress(first)
+    sim.member.events.clear()
+    sim.shared.close(first)
     for _ in range(2):
-        world.shared.retry_progress()
-    world.shared.request_progress(second)
-    world.deliver()
+        sim.shared.retry_progress()
+    sim.shared.request_progress(second)
+    sim.deliver()
     assert client.received[-1].watch_id == -1
 
 
 def test_a_stale_progress_response_does_not_cover_a_newer_watch() -> None:
-    world = World()
-    client, stream = world.client()
-    world.shared.create(stream, create(b"a"))
-    world.deliver()
-    world.shared.request_progress(stream)
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create(b"a"))
+    sim.deliver()
+    sim.shared.request_progress(stream)
     for _ in range(2):
-        world.shared.retry_progress()  # the member is slow, and has dropped nothing
-    world.shared.create(stream, create(b"b", start_revision=2))
-    world.shared.request_progress(stream)
-    slow, world.member.events = world.member.events, deque()
-    world.deliver(slow)
-    assert [answer.watch_id for answer in client.received] == [0]
+        sim.shared.retry_progress()  # the member is slow, and has dropped nothing
+    sim.shared.create(stream, create(b"b", start_revision=2))
+    sim.shared.request_progress(stream)
+    slow, sim.member.events = sim.member.events, deque()
+    sim.deliver(slow)
+    assert [response.watch_id for response in client.received] == [0]
 
 
 def test_a_compaction_up_to_the_resume_revision_does_not_cancel_a_watch() -> None:
-    world = World()
-    client, stream = world.client()
-    world.shared.create(stream, create(b"a"))
-    world.deliver()
-    world.put_elsewhere(10)
-    world.member.compacted = 11
-    world.lose_member()
-    world.deliver()
-    world.member.put(b"a")
-    world.deliver()
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create(b"a"))
+    sim.deliver()
+    sim.put_elsewhere(10)
+    sim.member.compacted = 11
+    sim.lose_member()
+    sim.deliver()
+    sim.member.put(b"a")
+    sim.deliver()
     assert client.revisions(0) == [21]
-    world.member.compacted = 30
-    world.put_elsewhere(10)
-    world.lose_member()
-    world.deliver()
+    sim.member.compacted = 30
+    sim.put_elsewhere(10)
+    sim.lose_member()
+    sim.deliver()
     assert client.received[-1].compact_revision == 30
 
 
 def test_a_compacted_watch_does_not_block_progress() -> None:
-    world = World()
-    world.member.compacted = 8
-    (_, first), (client, second) = world.client(), world.client()
-    world.shared.create(first, create(b"a", start_revision=3))
-    world.shared.create(second, create(b"b"))
-    world.deliver()
-    world.shared.request_progress(second)
-    world.deliver()
+    sim = Simulation()
+    sim.member.compacted = 8
+    (_, first), (client, second) = sim.client(), sim.client()
+    sim.shared.create(first, create(b"a", start_revision=3))
+    sim.shared.create(second, create(b"b"))
+    sim.deliver()
+    sim.shared.request_progress(second)
+    sim.deliver()
     assert client.received[-1].watch_id == -1
 
 
 def test_the_end_of_the_upstream_stream_ends_all_client_streams() -> None:
-    world = World()
-    client, stream = world.client()
-    world.shared.create(stream, create())
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create())
     error = RpcError(Code.UNAVAILABLE, "lost")
-    world.shared.lost(error)
+    sim.shared.lost(error)
     assert client.ended == error
-    world.shared.close(stream)
-    assert world.shared.is_empty
+    sim.shared.close(stream)
+    assert sim.shared.is_empty
 
 
 STEPS = st.lists(
@@ -721,91 +730,93 @@ STEPS = st.lists(
 # A client resumes reading before its progress request is answered, so the missed events follow that response.
 @example([("stall", 0), ("create", 0, b"a", 0), ("put", b"a"), ("progress", 0), ("events",), ("read", 0)])
 def test_every_client_receives_the_same_events_as_without_sharing(steps: list[tuple[Any, ...]]) -> None:
-    world = World()
+    sim = Simulation()
     for _ in range(3):
-        world.client()
-    asked: dict[tuple[int, int], Any] = {}
+        sim.client()
+    requested: dict[tuple[int, int], Any] = {}
     cancelled: set[tuple[int, int]] = set()
     for step, *arguments in steps:
         if step == "put":
-            world.catch_up()
-            world.member.put(arguments[0])
+            sim.catch_up()
+            sim.member.put(arguments[0])
         elif step == "lose":
-            world.catch_up()
-            world.lose_member(arguments[0])
+            sim.catch_up()
+            sim.lose_member(arguments[0])
         elif step == "note":
-            world.shared.note_progress()
+            sim.shared.note_progress()
         elif step == "create":
             number, key, start = arguments
-            stream = world.clients[number][1]
+            stream = sim.clients[number][1]
             fields = {"range_end": b"\0"} if key == b"*" else {}
             before = set(stream.watches)
-            world.shared.create(stream, create(key, start_revision=start, **fields))
+            sim.shared.create(stream, create(key, start_revision=start, **fields))
             [watch_id] = set(stream.watches) - before
-            asked[number, watch_id] = (key, start)
+            requested[number, watch_id] = (key, start)
         elif step == "cancel":
             number, watch_id = arguments
-            if watch_id in world.clients[number][1].watches:
+            if watch_id in sim.clients[number][1].watches:
                 cancelled.add((number, watch_id))
-            world.shared.cancel(world.clients[number][1], watch_id)
+            sim.shared.cancel(sim.clients[number][1], watch_id)
         elif step in ("control", "events"):
-            world.deliver(getattr(world.member, step))
+            sim.deliver(getattr(sim.member, step))
         elif step == "stall":
-            world.clients[arguments[0]][0].unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+            sim.clients[arguments[0]][0].unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
         elif step == "read":
-            world.clients[arguments[0]][0].unsent_bytes = 0
-            world.shared.drained(world.clients[arguments[0]][1])
+            sim.clients[arguments[0]][0].unsent_bytes = 0
+            sim.shared.drained(sim.clients[arguments[0]][1])
         else:
-            world.shared.request_progress(world.clients[arguments[0]][1])
-    world.catch_up()
-    world.settle()
-    for (number, watch_id), (key, start) in asked.items():
-        client = world.clients[number][0]
+            sim.shared.request_progress(sim.clients[arguments[0]][1])
+    sim.catch_up()
+    sim.settle()
+    for (number, watch_id), (key, start) in requested.items():
+        client = sim.clients[number][0]
         created = client.created_at(watch_id)
         assert created is not None
         low = start or created + 1
-        expected = [one for one, of in world.member.log if one >= low and (key == b"*" or of == key)]
-        heard = client.revisions(watch_id)
+        expected = [revision for revision, changed in sim.member.log if revision >= low and key in (b"*", changed)]
+        received = client.revisions(watch_id)
         if (number, watch_id) in cancelled:
-            assert heard == expected[: len(heard)]
+            assert received == expected[: len(received)]
         else:
-            assert heard == expected
-    _check_progress(world, asked)
+            assert received == expected
+    _check_progress(sim, requested)
 
 
-def _check_progress(world: World, asked: dict[tuple[int, int], Any]) -> None:
+def _check_progress(sim: Simulation, requested: dict[tuple[int, int], Any]) -> None:
     """Check that no older event follows a progress response."""
-    for number, (client, _) in enumerate(world.clients):
-        told = 0
-        for answer in client.received:
-            if answer.watch_id == -1 and not answer.created:
-                told = answer.header.revision
-            start = asked.get((number, answer.watch_id), (b"", 0))[1]
-            for event in answer.events:
-                assert event.kv.mod_revision > told or start, "an event after its progress was told"
+    for number, (client, _) in enumerate(sim.clients):
+        progress_revision = 0
+        for response in client.received:
+            if response.watch_id == -1 and not response.created:
+                progress_revision = response.header.revision
+            start = requested.get((number, response.watch_id), (b"", 0))[1]
+            for event in response.events:
+                assert event.kv.mod_revision > progress_revision or start, (
+                    "an event arrived after a progress response that covers it"
+                )
 
 
 def test_a_malformed_response_raises_a_decode_error() -> None:
-    world = World()
+    sim = Simulation()
     with pytest.raises(DecodeError):
-        world.shared.on_response(b"\xff\xff")
+        sim.shared.on_response(b"\xff\xff")
 
 
 def test_the_events_buffered_for_joining_watches_do_not_pile_up() -> None:
     """One watch of the group's kind is being created at all times."""
-    world = World()
-    client, stream = world.client()
-    request, member = pb.WatchCreateRequest(key=b"a"), world.member
-    world.shared.create(stream, request)
+    sim = Simulation()
+    client, stream = sim.client()
+    request, member = pb.WatchCreateRequest(key=b"a"), sim.member
+    sim.shared.create(stream, request)
     for _ in range(50):
         confirmations, member.control = member.control, deque()
-        world.shared.create(stream, request)
+        sim.shared.create(stream, request)
         member.put(b"a")
-        of_group = [event for event in member.events if pb.WatchResponse.FromString(event).watch_id == 1]
+        group_events = [event for event in member.events if pb.WatchResponse.FromString(event).watch_id == 1]
         member.events.clear()
-        for response in (*confirmations, *of_group):
-            world.shared.on_response(response)
-    (group,) = world.shared._subscriptions.upstream.groups.values()
+        for response in (*confirmations, *group_events):
+            sim.shared.on_response(response)
+    (group,) = sim.shared._subscriptions.upstream.groups.values()
     assert len(group.recent) <= 2
     for watch_id in range(50):
         assert client.revisions(watch_id) == list(range(client.created_at(watch_id) + 1, member.revision + 1))

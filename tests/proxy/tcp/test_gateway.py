@@ -21,7 +21,7 @@ from dualmode.proxy.tcp.gateway import GATEWAY_DESCRIPTORS_PER_RELAY, Gateway, R
 from dualmode.proxy.tcp.remotes import Remotes
 from dualmode.urls import Url, parse_url
 
-PATIENCE_SECONDS = 10.0
+TIMEOUT_SECONDS = 10.0
 RETRY_DELAY_SECONDS = 0.2
 DESCRIPTORS = 200
 
@@ -53,9 +53,9 @@ class Echo:
 
     async def _serve(self, listeners: list[trio.SocketListener], scope: trio.CancelScope) -> None:
         with scope:
-            await trio.serve_listeners(self._talk, listeners)
+            await trio.serve_listeners(self._echo, listeners)
 
-    async def _talk(self, stream: trio.SocketStream) -> None:
+    async def _echo(self, stream: trio.SocketStream) -> None:
         try:
             async with stream:
                 await stream.send_all(self.name.encode())
@@ -66,7 +66,7 @@ class Echo:
 
 
 @dataclass
-class Setting:
+class RunningGateway:
     """A running gateway."""
 
     gateway: Gateway
@@ -79,7 +79,7 @@ class Setting:
         await sock.connect(("127.0.0.1", self.port))
         return trio.SocketStream(sock)
 
-    async def who(self) -> str:
+    async def server_name(self) -> str:
         """Return the name of the server that a new connection reaches, or "" if it is closed immediately."""
         async with await self.connect() as stream:
             try:
@@ -95,8 +95,8 @@ async def serving(
     dial: Callable[..., Awaitable[trio.SocketStream]] = dial,
     rediscover: Rediscover | None = None,
     write_timeout_seconds: float = 0.0,
-) -> AsyncIterator[Setting]:
-    with trio.fail_after(PATIENCE_SECONDS):
+) -> AsyncIterator[RunningGateway]:
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             listeners = bind_all(listen_sockets(["http://127.0.0.1:0"]))
             gateway = Gateway(
@@ -108,27 +108,27 @@ async def serving(
                 rediscover=rediscover,
                 write_timeout_seconds=write_timeout_seconds,
             )
-            setting = Setting(gateway, listeners[0].listen_socket.target.port, nursery)
+            running = RunningGateway(gateway, listeners[0].listen_socket.target.port, nursery)
 
             async def run(*, task_status: trio.TaskStatus[None]) -> None:
                 await gateway.run(task_status=task_status)
-                setting.stopped.set()
+                running.stopped.set()
 
             await nursery.start(run)
-            yield setting
+            yield running
             nursery.cancel_scope.cancel()
 
 
 async def test_a_remote_that_does_not_read_hits_the_write_timeout() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as deaf:
-        remote = Remote(Url("http", "127.0.0.1", deaf.getsockname()[1]))
-        async with serving(remote, write_timeout_seconds=0.2) as setting, await setting.connect() as stream:
+    with socket.create_server(("127.0.0.1", 0)) as stalled:
+        remote = Remote(Url("http", "127.0.0.1", stalled.getsockname()[1]))
+        async with serving(remote, write_timeout_seconds=0.2) as running, await running.connect() as stream:
             with pytest.raises(trio.BrokenResourceError):
                 await stream.send_all(bytes(100_000_000))
 
 
-async def until(holds: Callable[[], bool]) -> None:
-    while not holds():  # noqa: ASYNC110
+async def until(condition: Callable[[], bool]) -> None:
+    while not condition():  # noqa: ASYNC110
         await trio.sleep(0.01)  # the test's deadline limits the polling
 
 
@@ -140,86 +140,86 @@ async def echoes(nursery: trio.Nursery) -> list[Echo]:
 async def test_remotes_are_rediscovered_when_none_is_reachable(echoes: list[Echo]) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
-        gone = Remote(Url("http", "127.0.0.1", closed.getsockname()[1]))
-        answers = [StartError("no records"), [gone], [echoes[0].remote]]
+        unreachable = Remote(Url("http", "127.0.0.1", closed.getsockname()[1]))
+        results = [StartError("no records"), [unreachable], [echoes[0].remote]]
 
         async def rediscover() -> list[Remote]:
-            answer = answers.pop(0)
-            if isinstance(answer, StartError):
-                raise answer
-            return answer
+            result = results.pop(0)
+            if isinstance(result, StartError):
+                raise result
+            return result
 
-        async with serving(gone, rediscover=rediscover) as setting:
-            assert await setting.who() == ""
-            await until(lambda: not answers)
-            await until(lambda: setting.gateway.remotes.active == [echoes[0].remote])
-            assert await setting.who() == "a"
+        async with serving(unreachable, rediscover=rediscover) as running:
+            assert await running.server_name() == ""
+            await until(lambda: not results)
+            await until(lambda: running.gateway.remotes.active == [echoes[0].remote])
+            assert await running.server_name() == "a"
 
 
 async def test_connections_are_distributed_round_robin(echoes: list[Echo]) -> None:
-    async with serving(*(echo.remote for echo in echoes)) as setting:
-        assert [await setting.who() for _ in range(4)] == ["a", "b", "a", "b"]
-        await until(lambda: setting.gateway.open == 0)
-        assert setting.gateway.accepted.value == 4
+    async with serving(*(echo.remote for echo in echoes)) as running:
+        assert [await running.server_name() for _ in range(4)] == ["a", "b", "a", "b"]
+        await until(lambda: running.gateway.open == 0)
+        assert running.gateway.accepted.value == 4
 
 
 async def test_a_failed_remote_is_skipped_until_it_recovers(echoes: list[Echo]) -> None:
     first, second = echoes
-    async with serving(first.remote, second.remote) as setting:
+    async with serving(first.remote, second.remote) as running:
         first.stop()
-        assert [await setting.who() for _ in range(3)] == ["b", "b", "b"]
-        assert setting.gateway.remotes.inactive == [first.remote]
+        assert [await running.server_name() for _ in range(3)] == ["b", "b", "b"]
+        assert running.gateway.remotes.inactive == [first.remote]
         await first.start()
-        await until(lambda: not setting.gateway.remotes.inactive)
-        assert {await setting.who() for _ in range(2)} == {"a", "b"}
+        await until(lambda: not running.gateway.remotes.inactive)
+        assert {await running.server_name() for _ in range(2)} == {"a", "b"}
 
 
 async def test_clients_are_disconnected_until_a_remote_recovers(echoes: list[Echo]) -> None:
     first, second = echoes
-    async with serving(first.remote, second.remote) as setting:
+    async with serving(first.remote, second.remote) as running:
         first.stop()
         second.stop()
-        assert [await setting.who() for _ in range(3)] == ["", "", ""]
-        assert setting.gateway.refused.value == 3
+        assert [await running.server_name() for _ in range(3)] == ["", "", ""]
+        assert running.gateway.refused.value == 3
         await second.start()
-        await until(lambda: bool(setting.gateway.remotes.active))
-        assert await setting.who() == "b"
+        await until(lambda: bool(running.gateway.remotes.active))
+        assert await running.server_name() == "b"
 
 
 async def test_closing_lets_relays_finish(echoes: list[Echo]) -> None:
-    async with serving(echoes[0].remote) as setting:
-        stream = await setting.connect()
+    async with serving(echoes[0].remote) as running:
+        stream = await running.connect()
         assert await stream.receive_some() == b"a"
-        setting.nursery.start_soon(setting.gateway.close, PATIENCE_SECONDS)
-        await until_closed(Remote(Url("http", "127.0.0.1", setting.port)))
+        running.nursery.start_soon(running.gateway.close, TIMEOUT_SECONDS)
+        await until_closed(Remote(Url("http", "127.0.0.1", running.port)))
         await stream.send_all(b"still here")
         assert await stream.receive_some() == b"still here"
-        assert not setting.stopped.is_set()
+        assert not running.stopped.is_set()
         await stream.aclose()
-        await setting.stopped.wait()
+        await running.stopped.wait()
 
 
 async def test_closing_aborts_relays_that_do_not_finish(echoes: list[Echo]) -> None:
-    async with serving(echoes[0].remote) as setting:
-        stream = await setting.connect()
+    async with serving(echoes[0].remote) as running:
+        stream = await running.connect()
         assert await stream.receive_some() == b"a"
-        await setting.gateway.close(0.05)
-        await setting.stopped.wait()
+        await running.gateway.close(0.05)
+        await running.stopped.wait()
         with pytest.raises(trio.BrokenResourceError):
             await stream.receive_some()
 
 
 async def test_clients_above_the_limit_wait_to_be_accepted(echoes: list[Echo]) -> None:
-    async with serving(echoes[0].remote, descriptors=2 * GATEWAY_DESCRIPTORS_PER_RELAY) as setting:
-        streams = [await setting.connect() for _ in range(3)]  # the third one is in the kernel's queue
+    async with serving(echoes[0].remote, descriptors=2 * GATEWAY_DESCRIPTORS_PER_RELAY) as running:
+        streams = [await running.connect() for _ in range(3)]  # the third one is in the kernel's queue
         for stream in streams[:2]:
             assert await stream.receive_some() == b"a"
-        heard = False
+        is_served = False
         with trio.move_on_after(0.1):
             await streams[2].receive_some()
-            heard = True
-        assert not heard
-        assert setting.gateway.open == 2
+            is_served = True
+        assert not is_served
+        assert running.gateway.open == 2
         await streams[0].aclose()
         assert await streams[2].receive_some() == b"a"
         for stream in streams[1:]:
@@ -232,36 +232,36 @@ async def test_a_local_resource_shortage_does_not_deactivate_a_remote(echoes: li
         raise OSError("all attempts failed") from ExceptionGroup("all attempts failed", [problem])
 
     remote = echoes[0].remote
-    ways = [exhausted, trio.open_tcp_stream]
-    async with serving(remote, dial=lambda remote, seconds: dial(remote, seconds, ways.pop(0))) as setting:
-        assert await setting.who() == ""
-        assert setting.gateway.remotes.active == [remote]
-        assert await setting.who() == "a"
+    dialers = [exhausted, trio.open_tcp_stream]
+    async with serving(remote, dial=lambda remote, seconds: dial(remote, seconds, dialers.pop(0))) as running:
+        assert await running.server_name() == ""
+        assert running.gateway.remotes.active == [remote]
+        assert await running.server_name() == "a"
 
 
 async def test_an_internal_error_closes_only_one_connection(echoes: list[Echo]) -> None:
     async def broken(remote: Remote, timeout_seconds: float) -> trio.SocketStream:
         raise ZeroDivisionError
 
-    ways = [broken, dial]
-    async with serving(echoes[0].remote, dial=lambda *asked: ways.pop(0)(*asked)) as setting:
-        assert await setting.who() == ""
-        assert await setting.who() == "a"
-        await until(lambda: setting.gateway.open == 0)
+    dialers = [broken, dial]
+    async with serving(echoes[0].remote, dial=lambda *args: dialers.pop(0)(*args)) as running:
+        assert await running.server_name() == ""
+        assert await running.server_name() == "a"
+        await until(lambda: running.gateway.open == 0)
 
 
 async def test_a_dial_error_states_its_cause(echoes: list[Echo], tmp_path: Path) -> None:
-    gone = echoes[0].remote
+    unreachable = echoes[0].remote
     echoes[0].stop()
-    await until_closed(gone)
+    await until_closed(unreachable)
     with pytest.raises(PeerError, match=r"^Connection refused$"):
-        await dial(gone, 1.0)
+        await dial(unreachable, 1.0)
     with pytest.raises(PeerError, match="No such file"):
         await dial(Remote(parse_url(f"unix://{tmp_path}/none")), 1.0)
 
 
 async def until_closed(remote: Remote) -> None:
-    with trio.fail_after(PATIENCE_SECONDS):
+    with trio.fail_after(TIMEOUT_SECONDS):
         while True:
             try:
                 stream = await dial(remote, 1.0)

@@ -18,10 +18,10 @@ from dualmode import limits
 from dualmode.proxy.tcp.relay import Relay
 from dualmode.runtime.metrics import Counter
 
-PATIENCE_SECONDS = 10.0
+TIMEOUT_SECONDS = 10.0
 
 
-async def pair() -> tuple[trio.SocketStream, trio.SocketStream]:
+async def socket_pair() -> tuple[trio.SocketStream, trio.SocketStream]:
     """Return both ends of a loopback TCP connection."""
     with trio.socket.socket() as listener:
         await listener.bind(("127.0.0.1", 0))
@@ -46,8 +46,8 @@ class Relayed:
 
 @asynccontextmanager
 async def relayed() -> AsyncIterator[Relayed]:
-    client, near = await pair()
-    remote, far = await pair()
+    client, near = await socket_pair()
+    remote, far = await socket_pair()
     sent, received, done = Counter(), Counter(), trio.Event()
 
     async def run(relay: Relay, scope: trio.CancelScope) -> None:
@@ -55,7 +55,7 @@ async def relayed() -> AsyncIterator[Relayed]:
             await relay.run()
         done.set()
 
-    with trio.fail_after(PATIENCE_SECONDS):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with client, remote, trio.open_nursery() as nursery:
             scope = trio.CancelScope()
             nursery.start_soon(run, Relay(near, far, sent, received), scope)
@@ -64,7 +64,7 @@ async def relayed() -> AsyncIterator[Relayed]:
 
 
 async def read_all(stream: HalfCloseableStream) -> bytes:
-    return b"".join([piece async for piece in stream])  # type: ignore[attr-defined]
+    return b"".join([chunk async for chunk in stream])  # type: ignore[attr-defined]
 
 
 async def is_reset(stream: trio.SocketStream) -> bool:
@@ -112,12 +112,12 @@ async def test_a_half_closed_remote_still_receives_data() -> None:
 @pytest.mark.parametrize("from_client", [True, False])
 async def test_a_reset_is_forwarded_as_a_reset(from_client: bool) -> None:
     async with relayed() as ends:
-        left, kept = (ends.client, ends.remote) if from_client else (ends.remote, ends.client)
-        await left.send_all(b"half of it")
-        assert await kept.receive_some() == b"half of it"
-        left.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
-        await left.aclose()
-        assert await is_reset(kept)
+        closing, other = (ends.client, ends.remote) if from_client else (ends.remote, ends.client)
+        await closing.send_all(b"half of it")
+        assert await other.receive_some() == b"half of it"
+        closing.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
+        await closing.aclose()
+        assert await is_reset(other)
         await ends.done.wait()
 
 
@@ -135,14 +135,14 @@ async def test_a_slow_reader_applies_backpressure_to_its_sender() -> None:
         for stream in (ends.client, ends.remote):
             stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 16 * 1024)
             stream.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16 * 1024)
-        total, piece = 20 * 1024 * 1024, bytes(64 * 1024)
+        total, chunk = 20 * 1024 * 1024, bytes(64 * 1024)
         sent = 0
 
         async def send() -> None:
             nonlocal sent
             while sent < total:
-                await ends.remote.send_all(piece)
-                sent += len(piece)
+                await ends.remote.send_all(chunk)
+                sent += len(chunk)
             await ends.remote.send_eof()
 
         async with trio.open_nursery() as nursery:
@@ -162,18 +162,18 @@ async def test_a_slow_reader_applies_backpressure_to_its_sender() -> None:
 
 async def test_at_most_one_read_is_buffered() -> None:
     """Uses in-memory streams, which add no buffering of their own."""
-    given_out = 0
+    read_bytes = 0
     gate = trio.Event()
-    taken = bytearray()
+    written = bytearray()
 
     class Source(trio.abc.ReceiveStream):
         async def receive_some(self, max_bytes: int | None = None) -> bytes:
-            nonlocal given_out
+            nonlocal read_bytes
             await trio.lowlevel.checkpoint()
             assert max_bytes == limits.RECEIVE_BYTES
-            if given_out == 5 * max_bytes:
+            if read_bytes == 5 * max_bytes:
                 return b""
-            given_out += max_bytes
+            read_bytes += max_bytes
             return bytes(max_bytes)
 
         async def aclose(self) -> None:
@@ -182,10 +182,10 @@ async def test_at_most_one_read_is_buffered() -> None:
     class Sink(trio.abc.SendStream):
         async def send_all(self, data: bytes | bytearray | memoryview) -> None:
             await gate.wait()
-            taken.extend(data)
+            written.extend(data)
 
         async def wait_send_all_might_not_block(self) -> None:
-            raise AssertionError("not asked")
+            raise AssertionError("unexpected call")
 
         async def aclose(self) -> None:
             await trio.lowlevel.checkpoint()
@@ -193,44 +193,46 @@ async def test_at_most_one_read_is_buffered() -> None:
     nowhere, silent = trio.testing.memory_stream_one_way_pair()
     client = trio.StapledStream(nowhere, Source())
     remote = trio.StapledStream(Sink(), silent)
-    with trio.fail_after(PATIENCE_SECONDS):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(Relay(client, remote, Counter(), Counter()).run)  # type: ignore[arg-type]
             await trio.testing.wait_all_tasks_blocked()
-            assert given_out == limits.RECEIVE_BYTES
+            assert read_bytes == limits.RECEIVE_BYTES
             gate.set()
             await trio.testing.wait_all_tasks_blocked()
-            assert len(taken) == 5 * limits.RECEIVE_BYTES
+            assert len(written) == 5 * limits.RECEIVE_BYTES
             nursery.cancel_scope.cancel()
 
 
-PIECES = st.lists(st.binary(min_size=1, max_size=300), max_size=8)
+CHUNKS = st.lists(st.binary(min_size=1, max_size=300), max_size=8)
 
 
-@given(PIECES, PIECES, st.booleans())
-def test_arbitrary_traffic_arrives_unchanged(asked: list[bytes], told: list[bytes], client_first: bool) -> None:
-    async def say(stream: HalfCloseableStream, chunks: list[bytes]) -> None:
-        for piece in chunks:
-            await stream.send_all(piece)
+@given(CHUNKS, CHUNKS, st.booleans())
+def test_arbitrary_traffic_arrives_unchanged(
+    client_chunks: list[bytes], remote_chunks: list[bytes], client_first: bool
+) -> None:
+    async def send_chunks(stream: HalfCloseableStream, chunks: list[bytes]) -> None:
+        for chunk in chunks:
+            await stream.send_all(chunk)
         await stream.send_eof()
 
-    async def converse() -> None:
+    async def exchange() -> None:
         client, near = trio.testing.lockstep_stream_pair()
         remote, far = trio.testing.lockstep_stream_pair()
-        heard: dict[str, bytes] = {}
+        arrived: dict[str, bytes] = {}
 
-        async def hear(name: str, stream: HalfCloseableStream) -> None:
-            heard[name] = await read_all(stream)
+        async def receive_all(name: str, stream: HalfCloseableStream) -> None:
+            arrived[name] = await read_all(stream)
 
         sent, received = Counter(), Counter()
-        with trio.fail_after(PATIENCE_SECONDS):
+        with trio.fail_after(TIMEOUT_SECONDS):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(Relay(near, far, sent, received).run)
-                nursery.start_soon(hear, "client", client)
-                nursery.start_soon(hear, "remote", remote)
-                for stream, chunks in ((client, asked), (remote, told))[:: 1 if client_first else -1]:
-                    nursery.start_soon(say, stream, chunks)
-        assert heard == {"client": b"".join(told), "remote": b"".join(asked)}
-        assert (sent.value, received.value) == (len(heard["remote"]), len(heard["client"]))
+                nursery.start_soon(receive_all, "client", client)
+                nursery.start_soon(receive_all, "remote", remote)
+                for stream, chunks in ((client, client_chunks), (remote, remote_chunks))[:: 1 if client_first else -1]:
+                    nursery.start_soon(send_chunks, stream, chunks)
+        assert arrived == {"client": b"".join(remote_chunks), "remote": b"".join(client_chunks)}
+        assert (sent.value, received.value) == (len(arrived["remote"]), len(arrived["client"]))
 
-    trio.run(converse)
+    trio.run(exchange)

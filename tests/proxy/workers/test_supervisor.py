@@ -17,10 +17,10 @@ from tests.interop.clusters.cluster import eventually
 from tests.interop.grpc_client import Client
 from tests.interop.processes import ServerFailedError, is_listening
 from tests.interop.servers import DUALMODE, Server, start_proxy
-from tests.proxy.test_start import settings_of
+from tests.proxy.settings import proxy_settings
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
-TWO = ("--workers=2",)
+TWO_WORKERS = ("--workers=2",)
 
 
 def worker_pids(proxy: Server, count: int) -> list[int]:
@@ -44,7 +44,7 @@ def port_of(proxy: Server) -> int:
 
 
 def test_workers_share_the_port_and_a_crashed_one_is_replaced(tmp_path: Path, etcd: Server) -> None:
-    with start_proxy(tmp_path, etcd.url, flags=TWO) as proxy:
+    with start_proxy(tmp_path, etcd.url, flags=TWO_WORKERS) as proxy:
         first, _ = worker_pids(proxy, 2)
         for _ in range(40):  # all 40 connections reach the same worker once in 2**39 runs
             with Client(proxy.target) as client:
@@ -66,7 +66,7 @@ def test_workers_share_the_port_and_a_crashed_one_is_replaced(tmp_path: Path, et
 
 def test_a_signal_to_all_processes_is_one_graceful_shutdown(tmp_path: Path, etcd: Server) -> None:
     """systemd and terminals signal the workers as well as the supervisor."""
-    with start_proxy(tmp_path, etcd.url, flags=(*TWO, "--drain-delay=1s")) as proxy:
+    with start_proxy(tmp_path, etcd.url, flags=(*TWO_WORKERS, "--drain-delay=1s")) as proxy:
         for pid in (*worker_pids(proxy, 2), proxy.process.pid)[::-1]:
             os.kill(pid, signal.SIGTERM)
         eventually(lambda: not proxy.process.is_alive, "the supervisor exits")
@@ -75,7 +75,7 @@ def test_a_signal_to_all_processes_is_one_graceful_shutdown(tmp_path: Path, etcd
 
 @pytest.mark.parametrize("mode", ["http", "tcp"])
 def test_workers_exit_when_the_supervisor_is_killed(tmp_path: Path, etcd: Server, mode: str) -> None:
-    with start_proxy(tmp_path, etcd.url, flags=(*TWO, f"--mode={mode}")) as proxy:
+    with start_proxy(tmp_path, etcd.url, flags=(*TWO_WORKERS, f"--mode={mode}")) as proxy:
         worker_pids(proxy, 2)
         proxy.kill()
         eventually(lambda: not is_listening(port_of(proxy)), "the workers close the port")
@@ -83,11 +83,11 @@ def test_workers_exit_when_the_supervisor_is_killed(tmp_path: Path, etcd: Server
 
 def test_a_start_up_error_is_reported_once(tmp_path: Path) -> None:
     with pytest.raises(ServerFailedError, match="exited with status 1"):
-        start_proxy(tmp_path, "https://127.0.0.1:1", flags=(*TWO, f"--cacert={tmp_path}/missing.pem"))
+        start_proxy(tmp_path, "https://127.0.0.1:1", flags=(*TWO_WORKERS, f"--cacert={tmp_path}/missing.pem"))
     assert sum("missing.pem" in line for line in (tmp_path / "proxy.log").read_text().splitlines()) == 1
 
 
 @pytest.mark.parametrize("flag", ["--workers=0", "--listen-addr=127.0.0.1:0", "--listen-client-urls=unix:///run/p"])
 def test_invalid_options_are_refused(flag: str) -> None:
     with pytest.raises(ConfigError, match="--workers"):
-        settings_of(*TWO, flag)
+        proxy_settings(*TWO_WORKERS, flag)
