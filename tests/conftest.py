@@ -9,19 +9,16 @@ import os
 import signal
 import sys
 from collections.abc import Generator, Iterator
-from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
+from tests.compiled import IS_COMPILED
 from tests.interop import forked
 from tests.interop.processes import ServerProcess
 
-_SPEC = find_spec("dualmode.http.native.server")
-#: Whether the hot path is compiled (`make test-compiled`).
-IS_COMPILED = _SPEC is not None and str(_SPEC.origin).endswith(".so")
 #: Every test in these directories starts real servers or a browser.
 SLOW_DIRECTORIES = ("tests/differential/", "tests/interop/", "tests/soak/", "tests/status/browser/", "tests/week/")
 

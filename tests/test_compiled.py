@@ -6,31 +6,31 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import IS_COMPILED
+from tests.compiled import IS_COMPILED
 
 PYPROJECT = Path(__file__).parents[1] / "pyproject.toml"
 
 
-def modules() -> list[str]:
-    """Every module that the list names."""
+def listed_modules() -> list[str]:
+    """Return the names of the modules that pyproject.toml lists for compilation."""
     settings = tomllib.loads(PYPROJECT.read_text())["tool"]["hatch"]["build"]["targets"]["wheel"]["hooks"]["custom"]
-    named = []
+    paths = []
     for pattern in settings["include"]:
         found = sorted(PYPROJECT.parent.glob(pattern))
         assert found, f"{pattern} names nothing"
-        named += [path for path in found if str(path.relative_to(PYPROJECT.parent)) not in settings["exclude"]]
-    names = [path.relative_to(PYPROJECT.parent).with_suffix("") for path in named]
+        paths += [path for path in found if str(path.relative_to(PYPROJECT.parent)) not in settings["exclude"]]
+    names = [path.relative_to(PYPROJECT.parent).with_suffix("") for path in paths]
     return [".".join(name.parts).removesuffix(".__init__") for name in names]
 
 
 def test_the_list_names_modules() -> None:
-    assert "dualmode.http.native.server" in modules()
-    assert "dualmode.raft.errors" not in modules()
+    assert "dualmode.http.native.server" in listed_modules()
+    assert "dualmode.raft.errors" not in listed_modules()
 
 
-@pytest.mark.skipif(not IS_COMPILED, reason="these are the plain modules: `make test-compiled` has the others")
+@pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled modules; run `make test-compiled`")
 def test_listed_modules_are_compiled() -> None:
-    for name in modules():
+    for name in listed_modules():
         spec = find_spec(name)
         assert spec is not None
         assert spec.origin is not None

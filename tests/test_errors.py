@@ -30,5 +30,5 @@ NO_ADDRESS = "all attempts to connect to 127.0.0.1:2380 failed"
         (raised_from(ExceptionGroup(NO_ADDRESS, [REFUSED]), NO_ADDRESS), "Connection refused"),
     ],
 )
-def test_reason_of(error: BaseException, expected: str) -> None:
+def test_the_reason_is_the_message_of_the_innermost_cause(error: BaseException, expected: str) -> None:
     assert reason_of(error) == expected

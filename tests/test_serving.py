@@ -21,13 +21,13 @@ from tests.proxy.settings import proxy_settings
 GRPC = (b"content-type", b"application/grpc")
 
 
-def answer(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+def respond_ok(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
     link.respond(stream_id, Fields((b":status", b"200")), b"")
 
 
 async def statuses(directory: Path, *urls: str) -> dict[str, tuple[int, int]]:
     """Return the statuses of a gRPC call and an HTTP request at each client address."""
-    mux = MuxBuilder().grpc(b"/a/b", Whole(answer)).path(b"/a/b", Whole(answer)).build()
+    mux = MuxBuilder().grpc(b"/a/b", Whole(respond_ok)).path(b"/a/b", Whole(respond_ok)).build()
     serving = Serving(proxy_settings(*urls).serving, directory, Flusher())
     found = {}
     async with trio.open_nursery() as nursery:
@@ -42,8 +42,8 @@ async def statuses(directory: Path, *urls: str) -> dict[str, tuple[int, int]]:
 async def test_plain_http_is_served_separately_when_it_has_its_own_urls(tmp_path: Path) -> None:
     own, http, both = (f"127.0.0.1:{free_port()}" for _ in range(3))
     assert await statuses(tmp_path, f"--listen-client-urls=http://{own}") == {own: (200, 200)}
-    apart = f"--listen-client-urls=http://{own}", f"--listen-client-http-urls=http://{http}"
-    assert await statuses(tmp_path, *apart) == {own: (200, 404), http: (404, 200)}
+    separate = f"--listen-client-urls=http://{own}", f"--listen-client-http-urls=http://{http}"
+    assert await statuses(tmp_path, *separate) == {own: (200, 404), http: (404, 200)}
     shared = f"--listen-client-urls=http://{both}", f"--listen-client-http-urls=http://{both}"
     assert await statuses(tmp_path, *shared) == {both: (200, 200)}
 
@@ -52,7 +52,7 @@ async def test_a_drain_fails_readiness_before_goaway(tmp_path: Path, mock_clock:
     client, metrics = (f"127.0.0.1:{free_port()}" for _ in range(2))
     flags = f"--listen-client-urls=http://{client}", f"--listen-metrics-urls=http://{metrics}", "--drain-delay=3s"
     serving = Serving(proxy_settings(*flags).serving, tmp_path, Flusher())
-    mux = MuxBuilder().fallback(Whole(answer)).build()
+    mux = MuxBuilder().fallback(Whole(respond_ok)).build()
 
     async def stop() -> None:
         await serving.drain()

@@ -25,13 +25,13 @@ from dualmode.urls import Url, parse_address, parse_endpoint, parse_url
         ("unixs:///run/a b.sock", Url("unixs", path="/run/a b.sock")),
     ],
 )
-def test_parses(text: str, url: Url) -> None:
+def test_a_valid_url_is_parsed(text: str, url: Url) -> None:
     assert parse_url(text) == url
     assert parse_url(str(url)) == url
 
 
 @pytest.mark.parametrize(
-    ("text", "fault"),
+    ("text", "message"),
     [
         ("127.0.0.1:2379", "URL scheme must be http, https, unix, or unixs"),
         ("ftp://a:1", "URL scheme must be http, https, unix, or unixs"),
@@ -55,8 +55,8 @@ def test_parses(text: str, url: Url) -> None:
         ("unix://a\0b", "URL must have a socket path"),
     ],
 )
-def test_refuses(text: str, fault: str) -> None:
-    with pytest.raises(ValueError, match=fault):
+def test_an_invalid_url_is_refused_with_etcds_message(text: str, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         parse_url(text)
 
 
@@ -65,7 +65,7 @@ def test_a_bare_endpoint_is_http() -> None:
     assert str(parse_endpoint("https://a:1")) == "https://a:1"
 
 
-def test_tls_and_socket_files() -> None:
+def test_tls_and_the_address_follow_from_the_scheme() -> None:
     assert [Url(scheme, "a", 1).is_tls for scheme in ("http", "https")] == [False, True]
     assert [Url(scheme, path="a").is_tls for scheme in ("unix", "unixs")] == [False, True]
     assert Url("unixs", path="/run/a").address == "/run/a"
@@ -98,7 +98,7 @@ _urls = st.one_of(
 
 
 @given(_urls)
-def test_round_trip(url: Url) -> None:
+def test_a_formatted_url_parses_to_the_same_url(url: Url) -> None:
     assert parse_url(str(url)) == url
 
 

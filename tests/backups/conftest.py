@@ -1,5 +1,17 @@
 """Fixtures for the tests of backups."""
 
+import pytest
+
+import dualmode
 from tests.backups.s3_server import s3
 
 __all__ = ["s3"]
+
+
+@pytest.fixture(scope="module")
+def member():
+    """A member that stores the key `a` with the value `1`."""
+    with dualmode.Member() as member:
+        with member.client() as etcd:
+            etcd.put("a", "1")
+        yield member

@@ -15,37 +15,25 @@ from dualmode.backups.interface import no_progress
 from dualmode.backups.locations import open_location
 from dualmode.backups.names import backup_name
 from dualmode.backups.retention import KeepRule
-from dualmode.main import main
+from tests.backups.commands import run_backup
 
 pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(scope="module")
-def member():
-    with dualmode.Member() as member:
-        with member.client() as etcd:
-            etcd.put("a", "1")
-        yield member
-
-
-def backup(*words):
-    return main(["backup", *map(str, words)], {})
 
 
 def test_an_encrypted_backup_is_listed_checked_and_restored(s3, member, tmp_path, capsys):
     secret = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'").x25519.Identity.generate()
     key = tmp_path / "key"
     key.write_text(str(secret))
-    assert backup("take", s3.url, "--encrypt-for", secret.to_public(), "--endpoints", member.url) == 0
+    assert run_backup("take", s3.url, "--encrypt-for", secret.to_public(), "--endpoints", member.url) == 0
     (stored,) = s3.files.iterdir()
     assert stored.read_bytes().startswith(b"age-encryption.org")
     capsys.readouterr()
-    assert backup("list", f"{s3.url}/") == 0
+    assert run_backup("list", f"{s3.url}/") == 0
     assert stored.name in capsys.readouterr().out
-    assert backup("check", s3.url) == 0
-    assert backup("check", s3.url, "--read-all", "--identity", key) == 0
-    assert backup("restore", f"{s3.url}/{stored.name}", "--identity", key, "--data-dir", tmp_path / "named") == 0
-    assert backup("restore", s3.url, "--identity", key, "--data-dir", tmp_path / "newest") == 0
+    assert run_backup("check", s3.url) == 0
+    assert run_backup("check", s3.url, "--read-all", "--identity", key) == 0
+    assert run_backup("restore", f"{s3.url}/{stored.name}", "--identity", key, "--data-dir", tmp_path / "named") == 0
+    assert run_backup("restore", s3.url, "--identity", key, "--data-dir", tmp_path / "newest") == 0
     with dualmode.Member(data_dir=tmp_path / "newest") as restored, restored.client() as etcd:
         assert etcd.get("a").text == "1"
     with pytest.raises(WrongKeyError), fetched(newest_backup(open_location(s3.url))):
@@ -57,7 +45,7 @@ def test_errors_distinguish_no_backups_damage_and_an_unreachable_server(s3, memb
     with pytest.raises(NoBackupsError):
         newest_backup(location)
     for _ in range(2):
-        assert backup("take", s3.url, "--endpoints", member.url) == 0
+        assert run_backup("take", s3.url, "--endpoints", member.url) == 0
     newest, older = list_backups(location)
     data = (s3.files / newest.name).read_bytes()
     (s3.files / newest.name).write_bytes(data[:-1] + bytes([data[-1] ^ 1]))
@@ -66,7 +54,7 @@ def test_errors_distinguish_no_backups_damage_and_an_unreachable_server(s3, memb
     with fetched(find_backup(location, older.name), scratch=tmp_path) as snapshot:
         assert snapshot.read_bytes() == (s3.files / older.name).read_bytes()
     assert list(tmp_path.iterdir()) == []
-    assert backup("restore", s3.url, "--data-dir", tmp_path / "restored") == 1
+    assert run_backup("restore", s3.url, "--data-dir", tmp_path / "restored") == 1
     assert f"The newest intact backup is {older}, " in capsys.readouterr().err
     s3.stop()
     with pytest.raises(LocationError, match="refused the connection; check that it is running"), fetched(older):
@@ -85,8 +73,8 @@ def test_errors_distinguish_no_backups_damage_and_an_unreachable_server(s3, memb
 def test_a_misconfiguration_gets_one_line(s3, member, monkeypatch, capsys, url, variables, expected):
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
-    for words in (["take", url, "--endpoints", member.url], ["list", url], ["check", url], ["restore", url]):
-        assert backup(*words) == 1
+    for arguments in (["take", url, "--endpoints", member.url], ["list", url], ["check", url], ["restore", url]):
+        assert run_backup(*arguments) == 1
         (line,) = capsys.readouterr().err.splitlines()
         assert url in line
         assert expected in line
@@ -103,7 +91,7 @@ def test_a_misconfiguration_gets_one_line(s3, member, monkeypatch, capsys, url, 
 )
 def test_a_malformed_variable_gets_one_line(s3, monkeypatch, capsys, name, malformed, expected):
     monkeypatch.setenv(name, malformed(s3.environment[name]))
-    assert backup("list", s3.url) != 0
+    assert run_backup("list", s3.url) != 0
     (line,) = capsys.readouterr().err.splitlines()
     assert expected in line
 
@@ -126,9 +114,9 @@ def test_pruning_reads_every_page_and_deletes_only_backups(s3):
     (s3.files / "nested").mkdir()
     for name in others + names:
         (s3.files / name).write_bytes(b"x")
-    assert [found.name for found in prune(open_location(s3.url), KeepRule(hours=2))] == [names[1], names[0]]
-    left = {str(path.relative_to(s3.files)) for path in s3.files.rglob("*") if path.is_file()}
-    assert left == {*others, *names[2:]}
+    assert [pruned.name for pruned in prune(open_location(s3.url), KeepRule(hours=2))] == [names[1], names[0]]
+    remaining = {str(path.relative_to(s3.files)) for path in s3.files.rglob("*") if path.is_file()}
+    assert remaining == {*others, *names[2:]}
 
 
 def test_an_interrupted_upload_is_hidden_and_removed_a_day_later(s3, tmp_path):

@@ -33,7 +33,7 @@ def test_the_newest_backup_is_always_kept(times, hours, days, weeks):
     assert kept <= set(times)
 
 
-def test_rule_syntax():
+def test_a_retention_rule_is_parsed():
     assert parse_rule("24h, 7d,4w") == KeepRule(24, 7, 4)
     assert parse_rule("") == KeepRule()
     with pytest.raises(ValueError, match="7 days"):

@@ -17,7 +17,7 @@ from dualmode.ctl.batching import batches
         ([1, 5000, 1, 1], [1, 1, 2]),
         ([5000], [1]),
     ],
-    ids=["none", "by number", "by size", "one that is too large goes alone", "alone"],
+    ids=["none", "by number", "by size", "an oversized operation is sent separately", "one oversized operation"],
 )
 def test_no_transaction_exceeds_the_member_limits(value_sizes: list[int], expected: list[int]) -> None:
     operations = [

@@ -113,7 +113,7 @@ def test_a_directory_that_cannot_be_created_is_reported(tmp_path: Path, capsys: 
     assert "Not a directory" in capsys.readouterr().err
 
 
-def test_show(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_show_describes_each_certificate_of_a_bundle(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _create(directory)
     bundle = directory / "bundle.pem"
     bundle.write_bytes((directory / "server.pem").read_bytes() + (directory / "ca.pem").read_bytes())
@@ -132,7 +132,7 @@ def test_show_refuses_a_file_without_a_certificate(tmp_path: Path, capsys: pytes
     assert main(["show", str(tmp_path / "missing")]) == 2
 
 
-def test_help() -> None:
+def test_help_succeeds() -> None:
     assert main(["--help"]) == 0
 
 

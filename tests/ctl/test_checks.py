@@ -9,8 +9,8 @@ from dualmode.ctl.errors import CommandError
 
 
 def test_a_healthy_cluster_passes():
-    told = list(evaluate([0.01] * 990, Load(100, 1), 10))
-    assert told == [
+    results = list(evaluate([0.01] * 990, Load(100, 1), 10))
+    assert results == [
         (True, "Throughput is 100 writes/s"),
         (True, "Slowest request took 0.010000s"),
         (True, "Stddev is 0.000000s"),
@@ -18,8 +18,8 @@ def test_a_healthy_cluster_passes():
 
 
 def test_each_failed_criterion_is_reported():
-    told = list(evaluate([0.01] * 10 + [0.9] * 10, Load(100, 1), 1))
-    assert told == [
+    results = list(evaluate([0.01] * 10 + [0.9] * 10, Load(100, 1), 1))
+    assert results == [
         (False, "Throughput too low: 21 writes/s"),
         (False, "Slowest request took too long: 0.900000s"),
         (False, "Stddev too high: 0.445000s"),

@@ -18,11 +18,12 @@ ROOT = Command(
 )
 
 
-def read(line: str) -> tuple[str, list[str], dict[str, object]]:
-    asked = Invocation("root", ROOT, line.split())
-    asked.find()
-    parsed = asked.flags.parse(asked.rest)
-    return asked.path, parsed.words, parsed.given
+def parse(line: str) -> tuple[str, list[str], dict[str, object]]:
+    """Return the command path, the positional arguments and the flags of a command line."""
+    invocation = Invocation("root", ROOT, line.split())
+    invocation.find()
+    parsed = invocation.flags.parse(invocation.rest)
+    return invocation.path, parsed.words, parsed.given
 
 
 @pytest.mark.parametrize(
@@ -42,12 +43,12 @@ def read(line: str) -> tuple[str, list[str], dict[str, object]]:
         ("get --limit=1 --limit=2 --wait 1m", [], {"limit": 2, "wait": 60.0}),
     ],
 )
-def test_flags(line: str, words: list[str], given: dict[str, object]) -> None:
-    assert read(line) == ("root get", words, given)
+def test_flags_parse_in_every_form_that_pflag_accepts(line: str, words: list[str], given: dict[str, object]) -> None:
+    assert parse(line) == ("root get", words, given)
 
 
 @pytest.mark.parametrize(
-    ("line", "complaint"),
+    ("line", "message"),
     [
         ("get --limit", "flag needs an argument: --limit"),
         ("get -w", "flag needs an argument: 'w' in -w"),
@@ -60,30 +61,30 @@ def test_flags(line: str, words: list[str], given: dict[str, object]) -> None:
         ("lease frob", 'unknown command "frob" for "root lease"'),
     ],
 )
-def test_invalid_command_lines_are_usage_errors(line: str, complaint: str) -> None:
-    with pytest.raises(UsageError) as refused:
-        read(line)
-    assert complaint in str(refused.value)
+def test_invalid_command_lines_are_usage_errors(line: str, message: str) -> None:
+    with pytest.raises(UsageError) as raised:
+        parse(line)
+    assert message in str(raised.value)
 
 
 def test_commands_can_be_abbreviated() -> None:
-    assert read("le gr")[0] == "root lease grant"
+    assert parse("le gr")[0] == "root lease grant"
 
 
 @pytest.mark.parametrize(
-    ("line", "is_taken"), [("--limit", True), ("--prefix", False), ("--limit=1", False), ("--new", True)]
+    ("line", "takes_value"), [("--limit", True), ("--prefix", False), ("--limit=1", False), ("--new", True)]
 )
-def test_a_flag_can_take_its_value_from_the_next_argument(line: str, is_taken: bool) -> None:
-    assert Flags(GET.flags).takes_next_word(line) is is_taken
+def test_a_flag_can_take_its_value_from_the_next_argument(line: str, takes_value: bool) -> None:
+    assert Flags(GET.flags).takes_next_word(line) is takes_value
 
 
-def test_numbers() -> None:
-    assert [parse_int(it) for it in ("+7", "-7", "007")] == [7, -7, 7]
-    assert [parse_int(it, 0) for it in ("010", "0b11", "1_000")] == [8, 3, 1000]
+def test_integers_parse_as_in_go() -> None:
+    assert [parse_int(digits) for digits in ("+7", "-7", "007")] == [7, -7, 7]
+    assert [parse_int(digits, 0) for digits in ("010", "0b11", "1_000")] == [8, 3, 1000]
     assert parse_uint("ffffffffffffffff", 16) == 2**64 - 1
-    for wrong in ("", " 1", "1 ", "٣", "1_000", "0x1", "9223372036854775808", "9" * 5000):
+    for invalid in ("", " 1", "1 ", "٣", "1_000", "0x1", "9223372036854775808", "9" * 5000):
         with pytest.raises(ValueError, match="ParseInt"):
-            parse_int(wrong)
+            parse_int(invalid)
     with pytest.raises(ValueError, match="ParseUint"):
         parse_uint("-1")
 

@@ -20,14 +20,14 @@ FIELDS = st.fixed_dictionaries(
 
 
 @given(FIELDS)
-def test_requests(fields: dict[str, bytes | int]) -> None:
+def test_a_request_is_encoded_as_protobuf_encodes_it(fields: dict[str, bytes | int]) -> None:
     assert sorted(fields) == sorted(NAMES)
     assert get.encode_request(fields) == pb.RangeRequest(**fields).SerializeToString()
 
 
 @pytest.mark.slow
 @given(st.lists(st.tuples(st.binary(), st.binary(max_size=300), st.integers(0, 2**62))), st.booleans())
-def test_responses(pairs: list[tuple[bytes, bytes, int]], value_only: bool) -> None:
+def test_a_response_is_printed_as_its_keys_and_values(pairs: list[tuple[bytes, bytes, int]], value_only: bool) -> None:
     response = pb.RangeResponse(
         header={"cluster_id": 2**64 - 1, "revision": 5},
         kvs=[{"key": key, "value": value, "mod_revision": n, "lease": n} for key, value, n in pairs],

@@ -20,11 +20,11 @@ from dualmode.ctl.output.go_strings import as_hex, quoted
         ("\u2028\U000e0001".encode(), r'"\u2028\U000e0001"'),
     ],
 )
-def test_quoted(data, text):
+def test_bytes_are_quoted_as_in_go(data, text):
     assert quoted(data) == text
 
 
-def test_hex():
+def test_hex_output_escapes_every_byte():
     assert as_hex(b"a\n") == rb"\x61\x0a"
 
 

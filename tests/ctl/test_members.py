@@ -9,7 +9,7 @@ from dualmode.ctl.program import main
 
 @pytest.mark.parametrize("command", ["add m4", "update 12"])
 @pytest.mark.parametrize(
-    ("urls", "told"),
+    ("urls", "message"),
     [
         ("localhost:2380", "URL scheme must be http, https, unix, or unixs: localhost:2380"),
         ("http://a:1,http://b", 'URL address does not have the form "host:port": http://b'),
@@ -17,20 +17,20 @@ from dualmode.ctl.program import main
     ],
 )
 def test_an_invalid_peer_url_is_reported(
-    command: str, urls: str, told: str, capsys: pytest.CaptureFixture[str]
+    command: str, urls: str, message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     words = ["member", *command.split(), f"--peer-urls={urls}", "--endpoints=127.0.0.1:1"]
     assert main(words, lambda: None, "dualmode ctl") == 1
-    assert capsys.readouterr().err == f"Error: {told}\n"
+    assert capsys.readouterr().err == f"Error: {message}\n"
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("words", "message"),
     [
         ("m4 m5", "too many arguments"),
         ("m4 http://a:1", "too many arguments, did you mean --peer-urls=http://a:1"),
     ],
 )
-def test_peer_urls_without_their_flag_are_refused(words: str, told: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_peer_urls_without_their_flag_are_refused(words: str, message: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["member", "add", *words.split()], lambda: None, "dualmode ctl") == 128
-    assert capsys.readouterr().err == f"Error: {told}\n"
+    assert capsys.readouterr().err == f"Error: {message}\n"

@@ -27,19 +27,19 @@ def test_a_hash_has_no_leading_zeros_and_columns_grow() -> None:
 
 
 @pytest.mark.parametrize(
-    ("size", "words"),
+    ("size", "expected"),
     [
         (0, "0 B"), (9, "9 B"), (10, "10 B"), (999, "999 B"), (1000, "1.0 kB"), (1049, "1.0 kB"), (1050, "1.1 kB"),
         (9949, "9.9 kB"), (9950, "10 kB"), (20480, "20 kB"), (999_999, "1000 kB"), (1_500_000, "1.5 MB"),
         (8 << 30, "8.6 GB"),
     ],
 )  # fmt: skip
-def test_human_readable_sizes(size: int, words: str) -> None:
-    assert format_size(size) == words
+def test_human_readable_sizes(size: int, expected: str) -> None:
+    assert format_size(size) == expected
 
 
 @pytest.mark.parametrize(
-    ("key", "range_end", "words"),
+    ("key", "range_end", "expected"),
     [
         (b"a", b"", b"a"),
         (b"a", b"b", b"[a, b) (prefix a)"),
@@ -49,8 +49,8 @@ def test_human_readable_sizes(size: int, words: str) -> None:
         (b"", b"\0", b"[, <open ended> (prefix )"),  # the root role's permission
     ],
 )
-def test_permission_ranges_are_formatted(key: bytes, range_end: bytes, words: bytes) -> None:
-    assert accounts.interval(key, range_end) == words
+def test_permission_ranges_are_formatted(key: bytes, range_end: bytes, expected: bytes) -> None:
+    assert accounts.interval(key, range_end) == expected
 
 
 HEADER = {"cluster_id": 0x1F, "member_id": 0xAB, "revision": 9, "raft_term": 2}
@@ -71,17 +71,17 @@ STATUS = pb.StatusResponse(
 
 
 def test_status_has_the_columns_of_the_selected_release() -> None:
-    answers = [("http://a:1", STATUS)]
-    assert statuses(answers, with_new_columns=False).render("simple").decode() == (
+    responses = [("http://a:1", STATUS)]
+    assert statuses(responses, with_new_columns=False).render("simple").decode() == (
         "http://a:1, ab, 3.6.1, 40 kB, true, false, 2, 7, 6, one, two\n"
     )
-    later = statuses(answers, with_new_columns=True)
-    assert later.render("simple").decode() == (
+    newer = statuses(responses, with_new_columns=True)
+    assert newer.render("simple").decode() == (
         "http://a:1, ab, 3.6.1, 3.6.0, 40 kB, 10 kB, 75%, 2.0 GB, true, false, 2, 7, 6, one, two, 3.5.0, true\n"
     )
-    headings = [cell.strip() for cell in later.render("table").decode().splitlines()[1].strip("|").split("|")]
+    headings = [cell.strip() for cell in newer.render("table").decode().splitlines()[1].strip("|").split("|")]
     assert headings[3:8] == ["STORAGE VERSION", "DB SIZE", "IN USE", "PERCENTAGE NOT IN USE", "QUOTA"]
-    names = [line.split(" : ")[0].strip('"') for line in later.render("fields").decode().splitlines()]
+    names = [line.split(" : ")[0].strip('"') for line in newer.render("fields").decode().splitlines()]
     assert names == [
         *("ClusterID", "MemberID", "Revision", "RaftTerm", "Version", "StorageVersion", "DBSize", "DBSizeInUse"),
         *("DBSizeQuota", "Leader", "IsLearner", "RaftIndex", "RaftTerm", "RaftAppliedIndex", "Errors", "Endpoint"),
@@ -90,9 +90,9 @@ def test_status_has_the_columns_of_the_selected_release() -> None:
 
 
 def test_the_new_hash_columns_include_the_revision() -> None:
-    answers = [("a:1", pb.HashKVResponse(header=HEADER, hash=5, hash_revision=9))]
-    assert hashes(answers, with_new_columns=False).render("simple") == b"a:1, 5\n"
-    assert hashes(answers, with_new_columns=True).render("simple") == b"a:1, 5, 9\n"
+    responses = [("a:1", pb.HashKVResponse(header=HEADER, hash=5, hash_revision=9))]
+    assert hashes(responses, with_new_columns=False).render("simple") == b"a:1, 5\n"
+    assert hashes(responses, with_new_columns=True).render("simple") == b"a:1, 5, 9\n"
 
 
 def test_hexadecimal_ids() -> None:

@@ -35,9 +35,9 @@ def test_exit_codes_of_invalid_arguments(capsys):
 def test_quotes_around_variable_values_are_stripped(capsys, monkeypatch):
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", '"127.0.0.1:1"')
     assert run("get", "a", "--command-timeout=10ms", "--dial-timeout=10ms", "--debug") == 1
-    told = capsys.readouterr().err
-    assert told.startswith("using endpoints http://127.0.0.1:1\n")
-    assert '"127' not in told, "the quotes belong to the file"
+    stderr = capsys.readouterr().err
+    assert stderr.startswith("using endpoints http://127.0.0.1:1\n")
+    assert '"127' not in stderr, "the quotes must be stripped"
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", '"127.0.0.1:1')
     assert run("get", "a") == 1
     assert "has an opening quote but no closing quote" in capsys.readouterr().err
@@ -52,7 +52,7 @@ def test_a_call_with_no_time_left_exceeds_its_deadline(capsys, timeout):
 
 
 @pytest.mark.parametrize("words", [["help"], ["get", "--help"], ["lease", "-h"], ["help", "lease", "grant"]])
-def test_help(capsys, words):
+def test_help_starts_with_the_usage_line(capsys, words):
     assert run(*words) == 0
     assert capsys.readouterr().out.startswith("Usage: dualmode ctl")
 
@@ -66,21 +66,21 @@ def test_help_shows_inherited_flags_and_defaults(capsys):
 
 
 def test_every_command_has_help_text():
-    def each(command):
+    def walk(command):
         yield command
         for inner in getattr(command, "commands", {}).values():
-            yield from each(inner)
+            yield from walk(inner)
 
-    assert [command.name for command in (*each(CTL), *each(UTL)) if not command.help] == []
+    assert [command.name for command in (*walk(CTL), *walk(UTL)) if not command.help] == []
 
 
 @pytest.mark.slow
-def test_a_link_named_etcdctl(tmp_path):
+def test_a_program_named_etcdctl_behaves_as_etcdctl(tmp_path):
     link = tmp_path / "etcdctl"
     link.write_text(f"#!{sys.executable}\nfrom dualmode.main import console\nconsole()\n")
     link.chmod(0o755)
-    told = subprocess.run([link, "version"], capture_output=True, text=True, check=True)
-    assert told.stdout.startswith("etcdctl version: ")
+    result = subprocess.run([link, "version"], capture_output=True, text=True, check=True)
+    assert result.stdout.startswith("etcdctl version: ")
     environment = os.environ | {"_ETCDCTL_COMPLETE": "bash_complete", "COMP_WORDS": "etcdctl lea", "COMP_CWORD": "1"}
     assert subprocess.run([link], capture_output=True, text=True, env=environment).stdout == "plain,lease\n"
 
@@ -125,5 +125,5 @@ def test_a_simple_command_imports_few_modules():
         "main(['ctl', '--endpoints=127.0.0.1:1', '--command-timeout=10ms', 'get', 'a'], {})\n"
         "print(sorted({'trio', 'httpx', 'google', 'h2', 'structlog', 'dataclasses', 'ssl'} & sys.modules.keys()))"
     )
-    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
-    assert done.stdout == "[]\n", done.stderr
+    result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
+    assert result.stdout == "[]\n", result.stderr

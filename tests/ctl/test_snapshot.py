@@ -36,7 +36,7 @@ class Imported:
     members: int = 3
 
 
-class Asked:
+class FakeOfflineTools:
     """A fake of the offline tools that records its arguments."""
 
     def __init__(self, error: Exception | None = None) -> None:
@@ -45,7 +45,7 @@ class Asked:
         self.directories: tuple[Any, ...] = ()
         self._error = error
 
-    def restore(self, source: Path, tell: Any, **plan: Any) -> Loaded:
+    def restore(self, source: Path, progress: Any, **plan: Any) -> Loaded:
         if self._error:
             raise self._error
         self.source, self.plan = source, plan
@@ -60,15 +60,15 @@ class Asked:
 
 
 def test_restore_passes_on_its_flags(capsys: pytest.CaptureFixture[str]) -> None:
-    asked = Asked()
-    code = asked.run(
+    tools = FakeOfflineTools()
+    code = tools.run(
         "restore", "s.db", "--name=b", "--initial-cluster=a=http://a:1,b=http://b:1,b=http://b:2",
         "--initial-cluster-token=t", "--initial-advertise-peer-urls=http://b:2,http://b:1", "--wal-dir=w",
         "--skip-hash-check", "--bump-revision=5", "--mark-compacted",
     )  # fmt: skip
     assert code == 0
-    assert asked.source == Path("s.db")
-    assert asked.plan == {
+    assert tools.source == Path("s.db")
+    assert tools.plan == {
         "data_dir": Path("b.etcd"),
         "wal_dir": Path("w"),
         "name": "b",
@@ -85,9 +85,9 @@ def test_restore_passes_on_its_flags(capsys: pytest.CaptureFixture[str]) -> None
 
 
 def test_defaults_match_etcdutl() -> None:
-    asked = Asked()
-    assert asked.run("restore", "s.db", "--data-dir", "d") == 0
-    assert asked.plan == {
+    tools = FakeOfflineTools()
+    assert tools.run("restore", "s.db", "--data-dir", "d") == 0
+    assert tools.plan == {
         "data_dir": Path("d"),
         "wal_dir": None,
         "name": "default",
@@ -99,17 +99,17 @@ def test_defaults_match_etcdutl() -> None:
     }
 
 
-def test_import(capsys: pytest.CaptureFixture[str]) -> None:
-    asked = Asked()
-    assert asked.run("import", "old", "new", "--wal-dir=w") == 0
-    assert asked.directories == (Path("old"), Path("new"), Path("w"), None)
-    told = capsys.readouterr().err
-    assert "imported member ab of cluster cd into new: 3 records up to revision 8; 5 more log" in told
-    assert "it is one of 3 members" in told
+def test_import_passes_on_its_directories_and_prints_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
+    tools = FakeOfflineTools()
+    assert tools.run("import", "old", "new", "--wal-dir=w") == 0
+    assert tools.directories == (Path("old"), Path("new"), Path("w"), None)
+    stderr = capsys.readouterr().err
+    assert "imported member ab of cluster cd into new: 3 records up to revision 8; 5 more log" in stderr
+    assert "it is one of 3 members" in stderr
 
 
 @pytest.mark.parametrize(
-    ("arguments", "complaint"),
+    ("arguments", "message"),
     [
         (["restore"], "requires exactly one argument"),
         (["restore", "s.db", "--bump-revision=1"], "must be used together"),
@@ -122,29 +122,31 @@ def test_import(capsys: pytest.CaptureFixture[str]) -> None:
     ],
 )
 def test_invalid_arguments_are_usage_errors(
-    arguments: list[str], complaint: str, capsys: pytest.CaptureFixture[str]
+    arguments: list[str], message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert Asked().run(*arguments) == 2
-    assert complaint in capsys.readouterr().err
+    assert FakeOfflineTools().run(*arguments) == 2
+    assert message in capsys.readouterr().err
 
 
 def test_an_error_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
-    assert Asked(StartError('data-dir "d" not empty or could not be read')).run("restore", "s.db") == 1
+    assert FakeOfflineTools(StartError('data-dir "d" not empty or could not be read')).run("restore", "s.db") == 1
     assert capsys.readouterr().err == 'Error: data-dir "d" not empty or could not be read\n'
 
 
-def test_status(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_status_summarises_a_snapshot_and_detects_a_damaged_page(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     data = written({b"key": {bytes(7) + b"\x09_" + bytes(8): b"v"}, b"meta": {b"k": b"v"}})
     file = tmp_path / "s.db"
     # With and without the hash that `save` appends.
     for content in (data, data + hashlib.sha256(data).digest()):
         file.write_bytes(content)
-        assert Asked().run("status", str(file)) == 0
+        assert FakeOfflineTools().run("status", str(file)) == 0
         assert capsys.readouterr().out.endswith(", 9, 2, 12 kB\n")
     damaged = bytearray(data)
     damaged[2 * 4096] ^= 1
     file.write_bytes(damaged)
-    assert Asked().run("status", str(file)) == 1
+    assert FakeOfflineTools().run("status", str(file)) == 1
     assert capsys.readouterr().err.startswith(f"Error: snapshot file integrity check failed: {file}: page 2: ")
 
 
@@ -152,28 +154,30 @@ def test_status_refuses_a_file_with_a_hash_mismatch(tmp_path: Path, capsys: pyte
     data = written({b"key": {bytes(7) + b"\x09_" + bytes(8): b"a long value"}, b"meta": {b"k": b"v"}})
     file = tmp_path / "s.db"
     file.write_bytes(data.replace(b"a long value", b"a lonG value") + hashlib.sha256(data).digest())
-    assert Asked().run("status", str(file)) == 1
-    told = capsys.readouterr()
-    assert told.out == ""
-    assert told.err.startswith(f"Error: snapshot file integrity check failed: {file}: expected sha256 [")
+    assert FakeOfflineTools().run("status", str(file)) == 1
+    output = capsys.readouterr()
+    assert output.out == ""
+    assert output.err.startswith(f"Error: snapshot file integrity check failed: {file}: expected sha256 [")
 
 
 @pytest.mark.parametrize(
-    ("content", "complaint"), [(None, "no such file or directory"), (b"", "file is empty"), (b"x", "invalid database")]
+    ("content", "message"), [(None, "no such file or directory"), (b"", "file is empty"), (b"x", "invalid database")]
 )
 def test_status_refuses_a_file_that_is_not_a_database(
-    tmp_path: Path, content: bytes | None, complaint: str, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, content: bytes | None, message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "s.db"
     if content is not None:
         file.write_bytes(content)
-    assert Asked().run("status", str(file)) == 1
-    assert complaint in capsys.readouterr().err
+    assert FakeOfflineTools().run("status", str(file)) == 1
+    assert message in capsys.readouterr().err
 
 
 @pytest.mark.slow
 def test_save_reports_an_unreachable_server(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert Asked().run("save", str(tmp_path / "s.db"), "--endpoints=127.0.0.1:1") == 5, "as with etcdctl"
+    assert FakeOfflineTools().run("save", str(tmp_path / "s.db"), "--endpoints=127.0.0.1:1") == 5, (
+        "etcdctl exits with status 5"
+    )
     assert "Error: cannot take a snapshot from http://127.0.0.1:1: " in capsys.readouterr().err
     assert list(tmp_path.iterdir()) == []
 
@@ -181,34 +185,34 @@ def test_save_reports_an_unreachable_server(tmp_path: Path, capsys: pytest.Captu
 def test_save_requires_a_single_endpoint(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["snapshot", "save", str(tmp_path / "s.db"), "--endpoints=127.0.0.1:1,127.0.0.1:2"]
     assert main(words, lambda: None, "dualmode ctl") == 5
-    told = "Error: snapshot must be requested to one selected node, not multiple [127.0.0.1:1 127.0.0.1:2]\n"
-    assert capsys.readouterr().err == told
+    expected = "Error: snapshot must be requested to one selected node, not multiple [127.0.0.1:1 127.0.0.1:2]\n"
+    assert capsys.readouterr().err == expected
 
 
 def test_progress_is_reported_periodically(capsys: pytest.CaptureFixture[str]) -> None:
-    tell = Progress()
-    tell("reading", None)
-    tell("reading", 5)
+    progress = Progress()
+    progress("reading", None)
+    progress("reading", 5)
     assert capsys.readouterr().err == ""
-    tell = Progress(interval_seconds=0.0)
-    tell("reading", 6)
+    progress = Progress(interval_seconds=0.0)
+    progress("reading", 6)
     assert capsys.readouterr().err == "reading: 6\n"
 
 
 def test_help_lists_the_subcommands(capsys: pytest.CaptureFixture[str]) -> None:
-    assert Asked().run("--help") == 0
+    assert FakeOfflineTools().run("--help") == 0
     assert "restore" in capsys.readouterr().out
 
 
 def test_save_reads_etcdctl_environment_variables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    asked: list[tuple[Any, ...]] = []
-    monkeypatch.setattr("dualmode.ctl.snapshot_save.save", lambda *what: asked.append(what) or 5)
+    calls: list[tuple[Any, ...]] = []
+    monkeypatch.setattr("dualmode.ctl.snapshot_save.save", lambda *arguments: calls.append(arguments) or 5)
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", '"https://10.0.0.1:2379"')
     monkeypatch.setenv("ETCDCTL_CACERT", "/ca.crt")
     monkeypatch.setenv("ETCDCTL_USER", "root")
     monkeypatch.setenv("ETCDCTL_PASSWORD", "secret")
     file = tmp_path / "s.db"
-    assert Asked().run("save", str(file), "--cacert=/other.crt") == 0
-    ((options, *what),) = asked
-    assert what == [file, "https://10.0.0.1:2379"]
+    assert FakeOfflineTools().run("save", str(file), "--cacert=/other.crt") == 0
+    ((options, *arguments),) = calls
+    assert arguments == [file, "https://10.0.0.1:2379"]
     assert (options.cacert, options.user, options.password) == ("/other.crt", "root", "secret")

@@ -21,10 +21,10 @@ BLOBS = [DATA[start : start + 32768] for start in range(0, len(DATA), 32768)]
 
 
 class Server:
-    """A server that responds to Snapshot with `answers`, then `error`, and requires `token`."""
+    """A server that responds to Snapshot with `responses`, then `error`, and requires `token`."""
 
     def __init__(self) -> None:
-        self.answers: list[Any] = []
+        self.responses: list[Any] = []
         self.error: str | None = None
         self.token: str | None = None
         self._server = grpc.server(ThreadPoolExecutor(2))
@@ -53,7 +53,7 @@ class Server:
     def _snapshot(self, request: Any, context: Any) -> Iterator[Any]:
         if self.token is not None and ("token", self.token) not in context.invocation_metadata():
             context.abort(grpc.StatusCode.UNAUTHENTICATED, "etcdserver: invalid auth token")
-        yield from self.answers
+        yield from self.responses
         if self.error:
             context.abort(grpc.StatusCode.UNAVAILABLE, self.error)
 
@@ -68,9 +68,9 @@ def server() -> Iterator[Server]:
     server.stop()
 
 
-def answers(*blobs: bytes) -> list[Any]:
-    left = [sum(map(len, blobs[number + 1 :])) for number in range(len(blobs))]
-    return [pb.SnapshotResponse(remaining_bytes=rest, blob=blob) for rest, blob in zip(left, blobs, strict=True)]
+def blob_responses(*blobs: bytes) -> list[Any]:
+    remaining = [sum(map(len, blobs[number + 1 :])) for number in range(len(blobs))]
+    return [pb.SnapshotResponse(remaining_bytes=rest, blob=blob) for rest, blob in zip(remaining, blobs, strict=True)]
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ def save(server: Server, tmp_path: Path) -> Callable[..., int]:
 
 def test_the_file_contains_the_streamed_bytes(server: Server, save: Callable[..., int], tmp_path: Path) -> None:
     digest = hashlib.sha256(DATA).digest()
-    server.answers = [*answers(*BLOBS), pb.SnapshotResponse(blob=digest)]
+    server.responses = [*blob_responses(*BLOBS), pb.SnapshotResponse(blob=digest)]
     assert save() == len(DATA) + 32
     assert (tmp_path / "s.db").read_bytes() == DATA + digest
     assert (tmp_path / "s.db").stat().st_mode & 0o777 == 0o600
@@ -89,7 +89,7 @@ def test_the_file_contains_the_streamed_bytes(server: Server, save: Callable[...
 
 def test_a_user_logs_in_first(server: Server, save: Callable[..., int]) -> None:
     server.token = "root:a:b"
-    server.answers = [*answers(DATA), pb.SnapshotResponse(blob=hashlib.sha256(DATA).digest())]
+    server.responses = [*blob_responses(DATA), pb.SnapshotResponse(blob=hashlib.sha256(DATA).digest())]
     assert save(user="root:a:b") == len(DATA) + 32
     assert save(auth_jwt_token="root:a:b") == len(DATA) + 32
     with pytest.raises(StorageError, match="invalid auth token"):
@@ -100,16 +100,16 @@ def test_a_user_logs_in_first(server: Server, save: Callable[..., int]) -> None:
     "sent",
     [
         [],
-        answers(*BLOBS)[:-1],
-        answers(*BLOBS),
-        [*answers(*BLOBS), pb.SnapshotResponse(blob=bytes(32))],
-        [*answers(*BLOBS[1:]), pb.SnapshotResponse(blob=hashlib.sha256(DATA).digest())],
+        blob_responses(*BLOBS)[:-1],
+        blob_responses(*BLOBS),
+        [*blob_responses(*BLOBS), pb.SnapshotResponse(blob=bytes(32))],
+        [*blob_responses(*BLOBS[1:]), pb.SnapshotResponse(blob=hashlib.sha256(DATA).digest())],
     ],
 )
 def test_an_incomplete_snapshot_is_discarded(
     server: Server, save: Callable[..., int], tmp_path: Path, sent: list[Any]
 ) -> None:
-    server.answers = sent
+    server.responses = sent
     with pytest.raises(StorageError, match="incomplete or corrupt"):
         save()
     assert list(tmp_path.iterdir()) == []
@@ -117,7 +117,7 @@ def test_an_incomplete_snapshot_is_discarded(
 
 @pytest.mark.slow
 def test_a_server_error_is_reported(server: Server, save: Callable[..., int], tmp_path: Path) -> None:
-    server.answers, server.error = answers(*BLOBS)[:2], "went away"
+    server.responses, server.error = blob_responses(*BLOBS)[:2], "went away"
     with pytest.raises(StorageError, match=r"cannot take a snapshot from http://127\.0\.0\.1:\d+: .*went away"):
         save()
     assert list(tmp_path.iterdir()) == []

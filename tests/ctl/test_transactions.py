@@ -22,7 +22,7 @@ from dualmode.ctl.errors import CommandError
         ("val( k ) = 1", 3, 0, b"1"),
     ],
 )
-def test_comparisons(text, target, result, operand):
+def test_a_comparison_is_parsed_into_its_target_operator_and_operand(text, target, result, operand):
     compare = comparison(text)
     field = ("version", "create_revision", "mod_revision", "value", "lease")[target]
     assert (compare.key, compare.target, compare.result, getattr(compare, field)) == (b"k", target, result, operand)
@@ -51,16 +51,16 @@ def test_an_invalid_comparison_is_refused(text):
         comparison(text)
 
 
-def test_escapes_within_quotes():
+def test_escapes_within_quotes_are_decoded():
     assert comparison(r'value("a\"b\x00") = "ж\n"').key == b'a"b\0'
     assert comparison(r'value("k") = "ж\n"').value == "ж\n".encode()
 
 
-def test_a_quote_within_a_bare_key():
+def test_a_quote_within_a_bare_key_is_literal():
     assert comparison("value(it's) = 1").key == b"it's"
 
 
-def test_operations():
+def test_operations_accept_the_flags_of_their_commands():
     assert operation('put k "x y" --lease=ff').request_put.lease == 255
     assert operation("get --prefix k").request_range.range_end == b"l"
     assert operation("del k --prev-kv").request_delete_range.prev_kv

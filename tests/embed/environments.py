@@ -24,19 +24,19 @@ INSTALL_TIMEOUT_SECONDS: Final = 900
 
 def environment(packages: Sequence[str], python: str = sys.executable) -> str:
     """Return the interpreter of an environment with `packages`. Raises CannotInstallError with pip's message."""
-    wanted, paths = list(packages), [str(ROOT)]
+    requirements, paths = list(packages), [str(ROOT)]
     if python == sys.executable:
         paths.append(sysconfig.get_path("purelib"))
     elif packages:
-        beneath = Path(environment((), python)).parents[1]
-        paths += map(str, beneath.glob("lib/python*/site-packages"))
+        base = Path(environment((), python)).parents[1]
+        paths += map(str, base.glob("lib/python*/site-packages"))
     else:
-        wanted += tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-        wanted += ["--constraint", str(ROOT / "requirements" / "locked.txt")]  # saves pip a long search
-    name = hashlib.sha256(repr((python, wanted, paths)).encode()).hexdigest()[:16]
+        requirements += tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+        requirements += ["--constraint", str(ROOT / "requirements" / "locked.txt")]  # saves pip a long search
+    name = hashlib.sha256(repr((python, requirements, paths)).encode()).hexdigest()[:16]
     directory = ROOT / "build" / "environments" / name
     directory.mkdir(parents=True, exist_ok=True)
-    made = str(directory / "bin" / "python")
+    interpreter = str(directory / "bin" / "python")
     ready = directory / "ready"
     with open(directory / "lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # other test workers may need the same environment
@@ -44,17 +44,26 @@ def environment(packages: Sequence[str], python: str = sys.executable) -> str:
             _run(python, "-m", "venv", "--without-pip", str(directory))
             (site,) = directory.glob("lib/python*/site-packages")
             (site / "checkout.pth").write_text("\n".join(paths))
-            pip = [sys.executable, "-m", "pip", "--python", made, "install", "--quiet", "--disable-pip-version-check"]
-            if wanted:
-                _run(*pip, *wanted)
+            pip = [
+                sys.executable,
+                "-m",
+                "pip",
+                "--python",
+                interpreter,
+                "install",
+                "--quiet",
+                "--disable-pip-version-check",
+            ]
+            if requirements:
+                _run(*pip, *requirements)
             ready.touch()
-    return made
+    return interpreter
 
 
 def _run(*command: str) -> None:
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_SECONDS)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_SECONDS)
     except subprocess.TimeoutExpired as error:
         raise CannotInstallError(f"{command[2]} took more than {error.timeout} s") from None
-    if done.returncode:
-        raise CannotInstallError(done.stderr.strip()[-1000:])
+    if result.returncode:
+        raise CannotInstallError(result.stderr.strip()[-1000:])

@@ -21,7 +21,7 @@ from tests.embed.programs import run_program
 from tests.interop.python_clients import CannotInstallError
 
 #: The program for threads and green threads.
-USES: Final = """
+SYNC_PROGRAM: Final = """
 import threading
 import dualmode
 with dualmode.Member() as member, member.client(timeout=30) as etcd:
@@ -34,7 +34,7 @@ with dualmode.Member() as member, member.client(timeout=30) as etcd:
 print("used")
 """
 #: The same for an event loop. The kind of program supplies `run`.
-ON_A_LOOP: Final = """
+ASYNC_PROGRAM: Final = """
 import dualmode
 
 async def main():
@@ -48,7 +48,7 @@ async def main():
 with dualmode.Member() as member:
     run(main)
 """
-FORKS: Final = """
+PROCESS_POOL: Final = """
 import multiprocessing
 import dualmode
 
@@ -78,21 +78,21 @@ def work(number):
     with etcd.lock("work"):
         etcd.put(f"from/{number}", str(os.getpid()))
 
-def give_work():
+def submit_tasks():
     for number in range(4):
         work.delay(number)
-    wait_until(lambda: etcd.count("from/") == 4, 60, "all is done")
+    wait_until(lambda: etcd.count("from/") == 4, 60, "all tasks are done")
     os.kill(os.getpid(), signal.SIGTERM)
 
 if __name__ == "__main__":
     with dualmode.Member() as member, member.client() as etcd:
-        threading.Thread(target=give_work).start()
+        threading.Thread(target=submit_tasks).start()
         try:
             app.worker_main(["worker", "-c2", "--max-tasks-per-child=1", "--loglevel=error", "--without-mingle"])
         except SystemExit:
             pass
         assert member.is_running and etcd.count("from/") == 4
-        assert len({one.value for one in etcd.get_prefix("from/")}) == 4  # each worker ends after one
+        assert len({kv.value for kv in etcd.get_prefix("from/")}) == 4  # each worker exits after one task
     print("used")
 """
 NOTEBOOK: Final = """
@@ -102,13 +102,13 @@ from nbclient import NotebookClient
 cells = [
     "import dualmode; member = dualmode.Member().start(); etcd = member.client(); etcd.put('a', 'b').revision > 0",
     "asynchronous = member.async_client(); (await asynchronous.get('a')).text",
-    "async with asynchronous.lock('door') as lock: print(lock.is_ours)",
+    "async with asynchronous.lock('door') as lock: print(lock.is_held)",
     "await asynchronous.aclose(); etcd.close(); member.close()",
 ]
 notebook = nbformat.v4.new_notebook(cells=[nbformat.v4.new_code_cell(cell) for cell in cells])
 NotebookClient(notebook, timeout=60, kernel_name="python3").execute()
-said = [output.get("text") or output["data"]["text/plain"] for cell in notebook.cells for output in cell.outputs]
-assert said == ["True", "'b'", "True\\n"], said
+outputs = [output.get("text") or output["data"]["text/plain"] for cell in notebook.cells for output in cell.outputs]
+assert outputs == ["True", "'b'", "True\\n"], outputs
 print("used")
 """
 
@@ -122,62 +122,72 @@ class Kind:
     packages: tuple[str, ...] = ()
     flags: tuple[str, ...] = ()
     #: Whether the program's libraries may write to stderr.
-    is_loud: bool = False
+    may_write_stderr: bool = False
     #: Whether the test suite runs it.
     is_quick: bool = False
 
 
 KINDS: Final = (
-    Kind("threads", USES),
-    Kind("`-W error -X dev`", USES, flags=("-W", "error", "-X", "dev")),
-    Kind("`-O`", USES.replace("assert ", "_ = "), flags=("-O",)),
-    Kind("asyncio", "import asyncio\n\ndef run(main): asyncio.run(main())\n" + ON_A_LOOP),
-    Kind("trio", "from trio import run\n" + ON_A_LOOP),
-    Kind("uvloop", "import uvloop\n\ndef run(main): uvloop.run(main())\n" + ON_A_LOOP, ("uvloop",), is_quick=True),
-    Kind("eventlet", "import eventlet\neventlet.monkey_patch()\n" + USES, ("eventlet",), is_loud=True, is_quick=True),
-    Kind("gevent", "from gevent import monkey\nmonkey.patch_all()\n" + USES, ("gevent",), is_quick=True),
-    Kind("process pools", FORKS),
-    Kind("celery's workers", CELERY, ("celery",), is_loud=True),
-    Kind("notebooks", NOTEBOOK, ("ipykernel", "nbclient"), is_loud=True),
+    Kind("threads", SYNC_PROGRAM),
+    Kind("`-W error -X dev`", SYNC_PROGRAM, flags=("-W", "error", "-X", "dev")),
+    Kind("`-O`", SYNC_PROGRAM.replace("assert ", "_ = "), flags=("-O",)),
+    Kind("asyncio", "import asyncio\n\ndef run(main): asyncio.run(main())\n" + ASYNC_PROGRAM),
+    Kind("trio", "from trio import run\n" + ASYNC_PROGRAM),
+    Kind("uvloop", "import uvloop\n\ndef run(main): uvloop.run(main())\n" + ASYNC_PROGRAM, ("uvloop",), is_quick=True),
+    Kind(
+        "eventlet",
+        "import eventlet\neventlet.monkey_patch()\n" + SYNC_PROGRAM,
+        ("eventlet",),
+        may_write_stderr=True,
+        is_quick=True,
+    ),
+    Kind("gevent", "from gevent import monkey\nmonkey.patch_all()\n" + SYNC_PROGRAM, ("gevent",), is_quick=True),
+    Kind("process pools", PROCESS_POOL),
+    Kind("celery's workers", CELERY, ("celery",), may_write_stderr=True),
+    Kind("notebooks", NOTEBOOK, ("ipykernel", "nbclient"), may_write_stderr=True),
 )
 
 
 def pythons() -> Iterator[tuple[str, str]]:
     """Yield the version and path of each supported Python: the current one and those of pyenv, uv and conda."""
-    places = [Path(sys.executable)]
+    interpreters = [Path(sys.executable)]
     for root, pattern in (
         (os.environ.get("PYENV_ROOT", ""), "versions/*/bin/python3"),
         (os.environ.get("UV_PYTHON_INSTALL_DIR", str(Path.home() / ".local/share/uv/python")), "*/bin/python3"),
         (os.environ.get("MAMBA_ROOT_PREFIX", ""), "envs/*/bin/python3"),
     ):
         if root:
-            places += sorted(Path(root).glob(pattern))
-    told = "import sys, sysconfig; print(*sys.version_info[:2], sysconfig.get_config_var('Py_GIL_DISABLED') or 0)"
+            interpreters += sorted(Path(root).glob(pattern))
+    version_script = (
+        "import sys, sysconfig; print(*sys.version_info[:2], sysconfig.get_config_var('Py_GIL_DISABLED') or 0)"
+    )
     seen = set()
-    for place in places:
-        done = subprocess.run([place, "-c", told], capture_output=True, text=True, check=False)
-        if done.returncode:
+    for interpreter in interpreters:
+        result = subprocess.run([interpreter, "-c", version_script], capture_output=True, text=True, check=False)
+        if result.returncode:
             continue
-        major, minor, is_free = map(int, done.stdout.split())
-        name = f"{major}.{minor}{'t' if is_free else ''}"
+        major, minor, is_free_threaded = map(int, result.stdout.split())
+        name = f"{major}.{minor}{'t' if is_free_threaded else ''}"
         if (major, minor) >= (3, 11) and name not in seen:
             seen.add(name)
-            yield name, str(place)
+            yield name, str(interpreter)
 
 
 def cell(kind: Kind, python: str) -> str:
     """Run one program and return "yes", "NO" or pip's error."""
     try:
-        made = environment(kind.packages, python)
+        interpreter = environment(kind.packages, python)
     except CannotInstallError as error:
         return f"pip: {str(error).splitlines()[-1][:100]}"
     with tempfile.TemporaryDirectory() as directory:
         try:
-            said = run_program(kind.program, Path(directory), *kind.flags, python=made, is_silent=not kind.is_loud)
+            output = run_program(
+                kind.program, Path(directory), *kind.flags, python=interpreter, is_silent=not kind.may_write_stderr
+            )
         except (AssertionError, subprocess.TimeoutExpired) as error:
             print(error, file=sys.stderr)
             return "NO"
-    return "yes" if said[-1:] == ["used"] else "NO"
+    return "yes" if output[-1:] == ["used"] else "NO"
 
 
 def main() -> int:

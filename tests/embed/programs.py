@@ -19,7 +19,7 @@ def run_program(
     file.write_text(program, encoding="utf-8")
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     command = [python, *flags, str(file)]
-    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=120)
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert not (is_silent and done.stderr), done.stderr
-    return done.stdout.splitlines()
+    result = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=120)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert not (is_silent and result.stderr), result.stderr
+    return result.stdout.splitlines()

@@ -15,7 +15,7 @@ import pytest
 import dualmode
 
 PACKAGE = Path(__file__).parents[2] / "packages" / "client"
-USES = """
+PROGRAM = """
 import asyncio, sys
 import dualmode
 assert dualmode.__file__.startswith(sys.path[0]), dualmode.__file__
@@ -46,8 +46,8 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (wheel,) = directory.glob("*.whl")
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(directory / "site")
-    named = tomllib.loads((PACKAGE / "pyproject.toml").read_text())["project"]["dependencies"]
-    assert [one.partition(">")[0] for one in named] == ["hpack", "protobuf"]
+    dependencies = tomllib.loads((PACKAGE / "pyproject.toml").read_text())["project"]["dependencies"]
+    assert [dependency.partition(">")[0] for dependency in dependencies] == ["hpack", "protobuf"]
     for package in ("hpack", "google"):
         (directory / "site" / package).symlink_to(Path(sysconfig.get_path("purelib"), package))
     return directory / "site"
@@ -57,11 +57,11 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.plain  # The wheel is built from a source checkout.
 def test_the_client_package_works_standalone(installed: Path) -> None:
     with dualmode.Member() as member:
-        program = f"import sys; sys.path.insert(0, {str(installed)!r})\n{USES}"
+        program = f"import sys; sys.path.insert(0, {str(installed)!r})\n{PROGRAM}"
         command = [sys.executable, "-I", "-S", "-c", program, member.url]
-        done = subprocess.run(command, cwd=installed, capture_output=True, text=True, timeout=60)
-    assert done.returncode == 0, done.stderr
-    assert done.stdout == "Member is not part of dualmode-client; install the dualmode package\n"
+        result = subprocess.run(command, cwd=installed, capture_output=True, text=True, timeout=60)
+    assert result.returncode == 0, result.stderr
+    assert result.stdout == "Member is not part of dualmode-client; install the dualmode package\n"
 
 
 def test_it_shares_no_file_with_the_full_package(installed):

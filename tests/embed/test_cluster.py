@@ -13,18 +13,18 @@ import dualmode
 pytestmark = pytest.mark.slow
 
 
-def turn_users_on(cluster: dualmode.Cluster, **options: str) -> None:
+def enable_authentication(cluster: dualmode.Cluster, **options: str) -> None:
     with cluster.client(**options) as etcd:
         etcd.users.add("root", "x")
         etcd.users.add_role("root")
-        etcd.users.give_role("root", "root")
+        etcd.users.grant_role("root", "root")
         etcd.users.enable()
 
 
 @pytest.mark.parametrize("options", [{}, {"auto_tls": True}], ids=["plain", "tls"])
 def test_leader_lookup_and_restart_work_with_authentication_enabled(options: Any) -> None:
     with dualmode.Cluster(**options) as cluster:
-        turn_users_on(cluster)
+        enable_authentication(cluster)
         lost = cluster.leader
         lost.kill()
         assert cluster.leader is not lost
@@ -35,14 +35,14 @@ def test_leader_lookup_and_restart_work_with_authentication_enabled(options: Any
 
 
 def test_leader_lookup_works_with_a_certificate_for_an_unknown_user(tmp_path: Path) -> None:
-    authority = trustme.CA()
-    issued = authority.issue_cert("etcd.example.org", common_name="stranger")
+    ca = trustme.CA()
+    issued = ca.issue_cert("etcd.example.org", common_name="stranger")
     issued.private_key_pem.write_to_path(tmp_path / "key.pem")
     issued.cert_chain_pems[0].write_to_path(tmp_path / "server.pem")
-    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    ca.cert_pem.write_to_path(tmp_path / "ca.pem")
     files = {"cert_file": tmp_path / "server.pem", "key_file": tmp_path / "key.pem"}
     with dualmode.Cluster(**files, trusted_ca_file=tmp_path / "ca.pem", client_cert_auth=True) as cluster:
-        turn_users_on(cluster, server_name="etcd.example.org")
+        enable_authentication(cluster, server_name="etcd.example.org")
         lost = cluster.leader
         lost.kill()
         assert cluster.leader is not lost
@@ -53,8 +53,8 @@ def test_leader_lookup_works_with_a_certificate_for_an_unknown_user(tmp_path: Pa
 def test_start_does_not_wait_for_isolated_or_frozen_members() -> None:
     with dualmode.Cluster() as cluster:
         leader = cluster.leader
-        cut_off, other = cluster.followers
-        cluster.cut_off(cut_off)
+        isolated, other = cluster.followers
+        cluster.isolate(isolated)
         other.kill()
         cluster.start()
         with leader.client() as etcd:
@@ -86,7 +86,7 @@ def test_a_start_without_quorum_names_the_missing_members() -> None:
         with pytest.raises(dualmode.StartError, match=r"was not ready within .*: m2 is not running, m3 is not running"):
             cluster.members[0].start()
         cluster.start()
-        cluster.cut_off(lost := cluster.followers[0])
+        cluster.isolate(lost := cluster.followers[0])
         lost.kill()
         with pytest.raises(dualmode.StartError, match=r"was not ready within .*: it is isolated"):
             lost.start()
@@ -102,8 +102,8 @@ def test_a_cluster_reports_why_a_member_did_not_start() -> None:
 
 
 def test_isolating_a_member_of_another_cluster_is_refused() -> None:
-    cluster, stranger = dualmode.Cluster(1), dualmode.Member(name="m1")
+    cluster, outsider = dualmode.Cluster(1), dualmode.Member(name="m1")
     with pytest.raises(ValueError, match=r"'m1' .* is not a member of <dualmode"):
-        cluster.cut_off(stranger)
+        cluster.isolate(outsider)
     cluster.close()
-    stranger.close()
+    outsider.close()

@@ -36,13 +36,13 @@ def test_example_programs_run(installed: Path, tmp_path: Path) -> None:
 def test_example_tests_pass(installed: Path, tmp_path: Path) -> None:
     _, tests = write_examples(tmp_path)
     assert len(tests) == 2
-    said = _run(["-m", "pytest", "-q", "-p", "no:cacheprovider", *map(str, tests)], installed, tmp_path)
-    assert "4 passed" in said
+    output = _run(["-m", "pytest", "-q", "-p", "no:cacheprovider", *map(str, tests)], installed, tmp_path)
+    assert "4 passed" in output
 
 
 def _run(arguments: list[str], installed: Path, directory: Path) -> str:
     environment = {**os.environ, "PYTHONPATH": str(installed)}
     command = [sys.executable, *arguments]
-    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=240)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    result = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=240)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout

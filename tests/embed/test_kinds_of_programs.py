@@ -16,7 +16,7 @@ from tests.embed.programs import ROOT, run_program
 pytestmark = pytest.mark.slow
 
 #: A program that puts and gets a key, then prints "used".
-USES = """
+PROGRAM = """
 import dualmode
 with dualmode.Member() as member, member.client() as etcd:
     etcd.put("a", "b")
@@ -31,7 +31,7 @@ import os, signal
 del os.pidfd_open, signal.pidfd_send_signal
 """
 
-A_THOUSAND_FILES = """
+MANY_OPEN_FILES = """
 import resource
 _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
 resource.setrlimit(resource.RLIMIT_NOFILE, (min(most, 4096), most))
@@ -39,9 +39,9 @@ held = [open("/dev/null") for _ in range(1100)]
 """
 
 
-@pytest.mark.parametrize("before", [WITHOUT_PIDFD, A_THOUSAND_FILES], ids=["without pidfd", "a thousand files"])
-def test_embedding_works_without_optional_python_features(before: str, tmp_path: Path) -> None:
-    assert run_program(before + USES, tmp_path) == ["used"]
+@pytest.mark.parametrize("prelude", [WITHOUT_PIDFD, MANY_OPEN_FILES], ids=["without pidfd", "a thousand files"])
+def test_embedding_works_without_optional_python_features(prelude: str, tmp_path: Path) -> None:
+    assert run_program(prelude + PROGRAM, tmp_path) == ["used"]
 
 
 def test_a_member_without_pidfd_is_started_stopped_and_killed(tmp_path: Path) -> None:
@@ -63,11 +63,11 @@ print("ended")
 
 @pytest.mark.parametrize("flags", [["-O"], ["-OO"], ["-W", "error", "-X", "dev"]], ids=" ".join)
 def test_embedding_works_with_interpreter_flags(flags: list[str], tmp_path: Path) -> None:
-    assert run_program(USES.replace("assert ", "_ = "), tmp_path, *flags) == ["used"]
+    assert run_program(PROGRAM.replace("assert ", "_ = "), tmp_path, *flags) == ["used"]
 
 
-@pytest.mark.parametrize("end", ["sys.exit()", "os._exit(0)", "raise KeyboardInterrupt"])
-def test_a_forked_child_does_not_close_its_parents_resources(end: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("exit_statement", ["sys.exit()", "os._exit(0)", "raise KeyboardInterrupt"])
+def test_a_forked_child_does_not_close_its_parents_resources(exit_statement: str, tmp_path: Path) -> None:
     program = f"""
 import os, sys
 import dualmode
@@ -79,7 +79,7 @@ with dualmode.Cluster(1) as cluster, dualmode.Member() as member, member.client(
             if child == 0:
                 assert etcd.get("a").text == "b"
                 sys.stderr = open(os.devnull, "w")
-                {end}
+                {exit_statement}
             os.waitpid(child, 0)
             assert member.is_running and cluster.leader.is_running
             assert (etcd.get("a").text, etcd.count("door/"), etcd.leader("lead").text) == ("b", 1, "me")
@@ -130,7 +130,7 @@ with dualmode.Member() as member, member.client() as etcd:
 
 def test_a_read_only_system_with_a_tiny_temporary_directory(tmp_path: Path) -> None:
     """The file system is read-only, except for 8 MiB of temporary files."""
-    (tmp_path / "program.py").write_text(USES)
+    (tmp_path / "program.py").write_text(PROGRAM)
     (tmp_path / "disk").mkdir()
     script = f"""
 mount -t tmpfs -o size=8m tmpfs {tmp_path}/disk &&
@@ -138,10 +138,10 @@ for place in / {ROOT}; do mount --bind $place $place && mount -o remount,ro,bind
 exec env TMPDIR={tmp_path}/disk HOME=/none PYTHONPATH={ROOT} {sys.executable} {tmp_path}/program.py
 """
     command = ["unshare", "--mount", "sh", "-c", script]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
-    if done.returncode == 77 or "unshare" in done.stderr:
-        pytest.skip(f"there is no right to mount anything here: {done.stderr.strip()}")
-    assert (done.stdout, done.stderr) == ("used\n", "")
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    if result.returncode == 77 or "unshare" in result.stderr:
+        pytest.skip(f"mounting is not permitted here: {result.stderr.strip()}")
+    assert (result.stdout, result.stderr) == ("used\n", "")
 
 
 def test_an_interrupted_program_leaves_no_process(tmp_path: Path) -> None:
@@ -153,6 +153,6 @@ with dualmode.Member() as member:
     os.kill(os.getpid(), signal.SIGINT)
 """
     command = [sys.executable, "-c", program]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
-    assert "KeyboardInterrupt" in done.stderr
-    assert not Path("/proc", done.stdout.strip()).exists()
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    assert "KeyboardInterrupt" in result.stderr
+    assert not Path("/proc", result.stdout.strip()).exists()

@@ -18,5 +18,8 @@ def test_each_kind_of_program_runs(kind: Kind, tmp_path: Path) -> None:
     try:
         python = environment(kind.packages)
     except CannotInstallError as error:
-        pytest.skip(f"pip cannot bring {', '.join(kind.packages)} here: {error}")
-    assert run_program(kind.program, tmp_path, *kind.flags, python=python, is_silent=not kind.is_loud)[-1] == "used"
+        pytest.skip(f"pip cannot install {', '.join(kind.packages)} here: {error}")
+    assert (
+        run_program(kind.program, tmp_path, *kind.flags, python=python, is_silent=not kind.may_write_stderr)[-1]
+        == "used"
+    )

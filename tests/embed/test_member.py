@@ -30,7 +30,7 @@ sys.stdin.read()
 """
 
 
-def test_member_life_cycle(tmp_path: Path) -> None:
+def test_data_survives_a_stop_and_a_kill(tmp_path: Path) -> None:
     with dualmode.Member(data_dir=tmp_path / "data") as member, member.client() as etcd:
         etcd.put("hello", "world")
         member.stop()
@@ -51,7 +51,7 @@ def test_clients_do_not_delay_a_stop_and_survive_a_restart(tmp_path: Path) -> No
         etcd.put("a", "1")
         assert any(etcd._inner.cluster.link._idle.values())
         member.stop()
-        assert not any(etcd._inner.cluster.link._idle.values())  # the member would have waited for its word
+        assert not any(etcd._inner.cluster.link._idle.values())  # an idle connection would have delayed the shutdown
         member.start()
         etcd.put("a", "2")
         assert [event.text for event in (events.next(30), events.next(30)) if event is not None] == ["1", "2"]
@@ -100,7 +100,7 @@ def test_a_failed_start_reports_the_cause() -> None:
 
 @pytest.mark.parametrize("signal_before", [signal.SIGCONT, signal.SIGSTOP, signal.SIGKILL])
 def test_a_killed_program_leaves_nothing_behind(signal_before: int, tmp_path: Path) -> None:
-    (tmp_path / "trio.py").write_text("raise ImportError('what the program does not import its members do not either')")
+    (tmp_path / "trio.py").write_text("raise ImportError('members must not import from the working directory')")
     program = subprocess.Popen(
         [sys.executable, "-P", "-c", PROGRAM], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     )
@@ -109,11 +109,13 @@ def test_a_killed_program_leaves_nothing_behind(signal_before: int, tmp_path: Pa
     os.kill(int(pid), signal_before)
     program.kill()
     program.communicate()
-    wait_until(lambda: not Path(directory).exists() and not Path(f"{directory}.gone").exists(), 30, "it was cleaned up")
-    wait_until(lambda: not _runs(int(pid)), 30, "the member ended")
+    wait_until(
+        lambda: not Path(directory).exists() and not Path(f"{directory}.gone").exists(), 30, "the directory is removed"
+    )
+    wait_until(lambda: not _is_running(int(pid)), 30, "the member exits")
 
 
-def _runs(pid: int) -> bool:
+def _is_running(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except OSError:
@@ -158,8 +160,8 @@ def test_a_port_in_use_by_another_member_is_refused() -> None:
         with pytest.raises(dualmode.StartError, match="address is already in use"):
             dualmode.Member(listen_client_urls=member.url).start()
         member.stop()
-        with dualmode.Member(listen_client_urls=member.url) as other, other.client() as stranger:
-            assert stranger.count("") == 0
+        with dualmode.Member(listen_client_urls=member.url) as other, other.client() as other_client:
+            assert other_client.count("") == 0
 
 
 @pytest.mark.slow
@@ -169,7 +171,7 @@ def test_an_interrupted_start_does_not_affect_the_next_one() -> None:
 
     member = dualmode.Member()
     assert LAUNCHER._process is not None
-    LAUNCHER._process.send_signal(signal.SIGSTOP)  # it takes the request, and answers later
+    LAUNCHER._process.send_signal(signal.SIGSTOP)  # it handles the request only after it resumes
     before = signal.signal(signal.SIGALRM, interrupt)
     try:
         signal.setitimer(signal.ITIMER_REAL, 0.3)
@@ -189,8 +191,8 @@ def test_an_unsupported_python_reports_the_cause(tmp_path: Path) -> None:
     (tmp_path / "structlog.py").write_text("raise ImportError('not for this Python')")
     environment = {**os.environ, "PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}"}
     command = [sys.executable, "-c", "import dualmode; dualmode.Member().start()"]
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
-    assert done.stderr.splitlines()[-1].endswith("this Python cannot run members: ImportError: not for this Python")
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
+    assert result.stderr.splitlines()[-1].endswith("this Python cannot run members: ImportError: not for this Python")
 
 
 def test_name_and_url_come_from_the_configuration_file(tmp_path: Path) -> None:
@@ -211,7 +213,7 @@ client-transport-security:
     )
     with dualmode.Member(config_file=tmp_path / "member.yml") as member, member.client() as etcd:
         assert (member.name, member.url) == ("from-file", clients)
-        assert [one.name for one in etcd.members()] == ["from-file"]
+        assert [listed.name for listed in etcd.members()] == ["from-file"]
     for port in ports:
         port.release()
 

@@ -18,6 +18,7 @@ import dualmode
 from dualmode.embed.member import wait_until
 from tests.embed.environments import environment
 from tests.embed.examples import write_examples
+from tests.interop.processes import free_port
 from tests.interop.python_clients import CannotInstallError
 
 ROOT = Path(__file__).parents[2]
@@ -33,44 +34,44 @@ def python() -> str:
     try:
         return environment(PACKAGES)
     except CannotInstallError as error:
-        pytest.skip(f"pip cannot bring what the projects need here: {error}")
+        pytest.skip(f"pip cannot install the dependencies of the projects: {error}")
 
 
 @contextmanager
-def served(command: list[str], project: str, port: int, **variables: str) -> Iterator[str]:
+def web_server(command: list[str], project: str, port: int, **variables: str) -> Iterator[str]:
     """Run a project's web server and yield its URL."""
     url = f"http://127.0.0.1:{port}"
     environment = {"PATH": "/usr/bin:/bin", "PYTHONUNBUFFERED": "1", **variables}
     server = subprocess.Popen(command, cwd=EXAMPLES / project, env=environment, stderr=subprocess.PIPE, text=True)
     try:
         with socket.socket() as probe:
-            wait_until(lambda: server.poll() is not None or probe.connect_ex(("127.0.0.1", port)) == 0, 60, "it serves")
+            wait_until(
+                lambda: server.poll() is not None or probe.connect_ex(("127.0.0.1", port)) == 0,
+                60,
+                "the server listens",
+            )
         yield url
     finally:
         server.send_signal(signal.SIGTERM)
-        _, said = server.communicate(timeout=30)
-    assert "Traceback" not in said, said
+        _, stderr = server.communicate(timeout=30)
+    assert "Traceback" not in stderr, stderr
 
 
-def ask(url: str, method: str = "GET", data: bytes | None = None) -> tuple[int, str]:
+def http_request(url: str, method: str = "GET", data: bytes | None = None) -> tuple[int, str]:
     """Return the status and text of a response, without following redirects."""
 
-    class Stay(urllib.request.HTTPRedirectHandler):
+    class NoRedirects(urllib.request.HTTPRedirectHandler):
         def redirect_request(self, *_: object) -> None:
             return None
 
     request = urllib.request.Request(url, data, method=method)
     try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({}), Stay).open(request, timeout=30) as answer:
-            return answer.status, answer.read().decode()
+        with urllib.request.build_opener(urllib.request.ProxyHandler({}), NoRedirects).open(
+            request, timeout=30
+        ) as response:
+            return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.headers.get("Location") or error.read().decode()
-
-
-def free_port() -> int:
-    with socket.socket() as bound:
-        bound.bind(("127.0.0.1", 0))
-        return int(bound.getsockname()[1])
 
 
 @pytest.mark.slow
@@ -91,14 +92,14 @@ def test_a_service_on_fastapi_uvicorn_and_uvloop(python: str) -> None:
     with (
         dualmode.Member() as member,
         member.client() as etcd,
-        served(command, "fastapi_service", port, ETCDCTL_ENDPOINTS=member.url) as url,
+        web_server(command, "fastapi_service", port, ETCDCTL_ENDPOINTS=member.url) as url,
     ):
-        assert ask(f"{url}/flags/none/next", "POST")[0] == 404
-        assert ask(f"{url}/flags/rate?value=7", "PUT")[0] == 200
-        assert ask(f"{url}/flags/rate/next", "POST") == (200, "8")
+        assert http_request(f"{url}/flags/none/next", "POST")[0] == 404
+        assert http_request(f"{url}/flags/rate?value=7", "PUT")[0] == 200
+        assert http_request(f"{url}/flags/rate/next", "POST") == (200, "8")
         etcd.put("flags/other", "x")
         expected = {"rate": "8", "other": "x"}
-        wait_until(lambda: json.loads(ask(f"{url}/flags")[1]) == expected, 30, "it has heard of the change")
+        wait_until(lambda: json.loads(http_request(f"{url}/flags")[1]) == expected, 30, "the service sees the change")
 
 
 @pytest.mark.slow
@@ -116,20 +117,20 @@ def test_a_project_on_flask_and_gunicorn(python: str) -> None:
         "--bind",
         f"127.0.0.1:{port}",
     ]
-    with served([*command, "links:app"], "flask_project", port) as url:
-        assert ask(f"{url}/home", "PUT", b"http://example.org/") == (201, "created\n")
-        assert ask(f"{url}/home", "PUT", b"http://example.org/other") == (409, "taken\n")
+    with web_server([*command, "links:app"], "flask_project", port) as url:
+        assert http_request(f"{url}/home", "PUT", b"http://example.org/") == (201, "created\n")
+        assert http_request(f"{url}/home", "PUT", b"http://example.org/other") == (409, "taken\n")
         for _ in range(12):  # workers exit after three requests; the master's member stays
-            assert ask(f"{url}/home") == (302, "http://example.org/")
-        assert len(json.loads(ask(f"{url}/home/workers")[1])) >= 3
+            assert http_request(f"{url}/home") == (302, "http://example.org/")
+        assert len(json.loads(http_request(f"{url}/home/workers")[1])) >= 3
 
 
 @pytest.mark.slow
 def test_a_suite_with_xdist_and_async_tests(python: str, tmp_path: Path) -> None:
     command = [python, "-m", "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", "-c", str(tmp_path / "none.ini"), "."]
     (tmp_path / "none.ini").write_text("[pytest]\n")
-    done = subprocess.run(command, cwd=EXAMPLES / "pytest_suite", capture_output=True, text=True, timeout=300)
-    assert "5 passed" in done.stdout, done.stdout + done.stderr
+    result = subprocess.run(command, cwd=EXAMPLES / "pytest_suite", capture_output=True, text=True, timeout=300)
+    assert "5 passed" in result.stdout, result.stdout + result.stderr
 
 
 @pytest.mark.slow
@@ -138,5 +139,5 @@ def test_the_projects_pass_mypy(python: str, tmp_path: Path) -> None:
     files = sorted(map(str, [*EXAMPLES.rglob("*.py"), *write_examples(tmp_path)[0]]))
     options = ["--strict", "--python-executable", python, "--cache-dir", str(ROOT / "build" / "mypy-examples")]
     command = [sys.executable, "-m", "mypy", *options, *files]
-    done = subprocess.run(command, cwd=EXAMPLES / "pytest_suite", capture_output=True, text=True)
-    assert done.returncode == 0, done.stdout
+    result = subprocess.run(command, cwd=EXAMPLES / "pytest_suite", capture_output=True, text=True)
+    assert result.returncode == 0, result.stdout

@@ -18,21 +18,21 @@ def test_active_relays_close_without_logging(caplog: pytest.LogCaptureFixture) -
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
         with socket.create_connection(("127.0.0.1", port), timeout=30) as client:
-            there, _ = server.accept()
-            with there:
+            accepted, _ = server.accept()
+            with accepted:
                 client.sendall(b"a")
-                assert there.recv(1) == b"a"
+                assert accepted.recv(1) == b"a"
                 relays.close()
                 assert client.recv(1) == b""
     assert [record.message for record in caplog.records] == []
 
 
 def test_a_connections_origin_is_looked_up_only_during_a_partition(monkeypatch: pytest.MonkeyPatch) -> None:
-    asked: list[str] = []
+    lookup_threads: list[str] = []
     real = relays_module.connection_owners
 
     def connection_owners(pids: dict[str, int]) -> dict[tuple[int, int], str]:
-        asked.append(threading.current_thread().name)
+        lookup_threads.append(threading.current_thread().name)
         return real(pids)
 
     monkeypatch.setattr(relays_module, "connection_owners", connection_owners)
@@ -50,24 +50,24 @@ def test_a_connections_origin_is_looked_up_only_during_a_partition(monkeypatch: 
             except ConnectionError:
                 return False
 
-        def serve(there: socket.socket) -> None:
-            if there.recv(1):
-                there.sendall(b"b")
+        def serve(accepted: socket.socket) -> None:
+            if accepted.recv(1):
+                accepted.sendall(b"b")
 
-        def answer() -> None:
+        def accept_forever() -> None:
             with suppress(OSError):
                 while True:
                     threading.Thread(target=serve, args=server.accept()[:1], daemon=True).start()
 
-        threading.Thread(target=answer, daemon=True).start()
+        threading.Thread(target=accept_forever, daemon=True).start()
         with dial() as early, dial() as other:
             assert passes(other)
-            assert asked == []
+            assert lookup_threads == []
             relays.isolate("m2")  # this process
             assert not passes(early)
             with dial() as late:
                 assert not passes(late)
-            assert "dualmode relays" not in asked
+            assert "dualmode relays" not in lookup_threads
             relays.heal()
             with dial() as healed:
                 assert passes(healed)

@@ -21,12 +21,12 @@ def test_a_member_with_tls_files_requires_a_client_certificate(certificates: Cer
     with dualmode.Member(**files, trusted_ca_file=certificates.authority, client_cert_auth=True) as member:
         assert member.url.startswith("https://")
         address = member.url.partition("://")[2]
-        for wrong in (
+        for rejected in (
             dualmode.Client(address, timeout=2),
             dualmode.Client(address, timeout=2, ca_file=certificates.authority),
         ):
-            with wrong, pytest.raises(dualmode.EtcdError):
-                wrong.put("a", "b")
+            with rejected, pytest.raises(dualmode.EtcdError):
+                rejected.put("a", "b")
         with member.client() as etcd:  # the client uses the member's TLS files
             etcd.put("a", "b")
             assert etcd.count("") == 1
@@ -39,20 +39,18 @@ def test_a_cluster_with_self_signed_certificates() -> None:
         cluster.client()
     with cluster, cluster.client() as etcd:
         assert {url.partition(":")[0] for url in cluster.endpoints} == {"https"}
-        assert {url.partition(":")[0] for one in etcd.members() for url in one.peer_urls} == {"https"}
+        assert {url.partition(":")[0] for member in etcd.members() for url in member.peer_urls} == {"https"}
         etcd.put("a", "b")
-        authorities = cluster._client_files()["ca_file"]
-        written = authorities.stat().st_ino, authorities.stat().st_mtime_ns
+        ca_file = cluster._client_files()["ca_file"]
+        written = ca_file.stat().st_ino, ca_file.stat().st_mtime_ns
         with cluster.client() as other:
             assert other.count("") == 1
-        assert (
-            authorities.stat().st_ino,
-            authorities.stat().st_mtime_ns,
-        ) == written  # another thread may read it just then
+        # Another thread may be reading the file, so it must not be rewritten.
+        assert (ca_file.stat().st_ino, ca_file.stat().st_mtime_ns) == written
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "message"),
     [
         ({"client_cert_auth": True}, "client_cert_auth needs TLS"),
         ({"trusted_ca_file": "ca.pem"}, "trusted_ca_file needs TLS"),
@@ -61,8 +59,8 @@ def test_a_cluster_with_self_signed_certificates() -> None:
         ({"peer_auto_tls": True, "listen_peer_urls": ["http://127.0.0.1:1"]}, "has no URL with https"),
     ],
 )
-def test_tls_options_without_effect_are_refused(options, said: str) -> None:
-    with pytest.raises(dualmode.StartError, match=said):
+def test_tls_options_without_effect_are_refused(options, message: str) -> None:
+    with pytest.raises(dualmode.StartError, match=message):
         dualmode.Member(**options)
 
 

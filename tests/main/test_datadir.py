@@ -21,7 +21,7 @@ from dualmode.datadir import (
 )
 from dualmode.errors import StartError
 
-OURS = f'{{"format": {FORMAT}}}'
+CURRENT_MARKER = f'{{"format": {FORMAT}}}'
 
 
 def _listing(names: str = "", member: str = "", marker: str | None = None, log: bool = False, bbolt: bool = False):  # type: ignore[no-untyped-def]
@@ -37,17 +37,17 @@ def _listing(names: str = "", member: str = "", marker: str | None = None, log: 
         (_listing("proxy"), Mode.PROXY),
         (_listing("proxy fixtures"), Mode.PROXY),
         (_listing("member"), Mode.MEMBER),  # created but still empty
-        (_listing("member", "dualmode.json", OURS), Mode.MEMBER),
-        (_listing("member", "dualmode.json wal store", OURS, log=True), Mode.MEMBER),
-        (_listing("member", "dualmode.json wal store snap", OURS, log=True, bbolt=True), Mode.MEMBER),
+        (_listing("member", "dualmode.json", CURRENT_MARKER), Mode.MEMBER),
+        (_listing("member", "dualmode.json wal store", CURRENT_MARKER, log=True), Mode.MEMBER),
+        (_listing("member", "dualmode.json wal store snap", CURRENT_MARKER, log=True, bbolt=True), Mode.MEMBER),
     ],
 )
-def test_identifies(listing: Listing, mode: Mode | None) -> None:
+def test_the_mode_is_identified_from_the_directory_listing(listing: Listing, mode: Mode | None) -> None:
     assert identify(listing) is mode
 
 
 @pytest.mark.parametrize(
-    ("listing", "fault"),
+    ("listing", "message"),
     [
         (_listing("member proxy"), "invalid datadir d; both member and proxy directories exist"),
         (_listing("member", "snap wal", log=True, bbolt=True), "written by etcd.*dualmode snapshot import d NEW"),
@@ -64,8 +64,8 @@ def test_identifies(listing: Listing, mode: Mode | None) -> None:
         (_listing("member", "dualmode.json", '{"format": 0}'), "dualmode.json is damaged"),
     ],
 )
-def test_refuses(listing: Listing, fault: str) -> None:
-    with pytest.raises(StartError, match=fault):
+def test_a_foreign_or_damaged_data_dir_is_refused(listing: Listing, message: str) -> None:
+    with pytest.raises(StartError, match=message):
         identify(listing)
 
 
@@ -73,7 +73,7 @@ def test_a_data_dir_of_the_other_mode_is_refused() -> None:
     check_mode(_listing(), Mode.PROXY)
     check_mode(_listing("proxy"), Mode.PROXY)
     with pytest.raises(StartError, match="d is the data dir of a member and cannot be used by a proxy"):
-        check_mode(_listing("member", "dualmode.json", OURS), Mode.PROXY)
+        check_mode(_listing("member", "dualmode.json", CURRENT_MARKER), Mode.PROXY)
     with pytest.raises(StartError, match="d is the data dir of a proxy and cannot be used by a member"):
         check_mode(_listing("proxy"), Mode.MEMBER)
 
@@ -166,7 +166,7 @@ def test_paths_that_are_not_directories_are_refused(tmp_path: Path) -> None:
 
 
 def test_an_unwritable_data_dir_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(os, "access", lambda path, mode: False)  # tests may run as root, who may write anywhere
+    monkeypatch.setattr(os, "access", lambda path, mode: False)  # tests may run as root, which can write anywhere
     with pytest.raises(StartError, match=r"cannot write to the data dir .*Permission denied"):
         claim(tmp_path, Mode.MEMBER)
 
@@ -174,7 +174,7 @@ def test_an_unwritable_data_dir_is_refused(tmp_path: Path, monkeypatch: pytest.M
 def test_a_directory_of_an_earlier_release_gets_the_etcd_guard(tmp_path: Path) -> None:
     snap = tmp_path / "member" / "snap"
     snap.mkdir(parents=True)
-    (tmp_path / "member" / "dualmode.json").write_text(OURS)
+    (tmp_path / "member" / "dualmode.json").write_text(CURRENT_MARKER)
     claim(tmp_path, Mode.MEMBER)
     assert "dualmode snapshot export" in (snap / "db" / "README").read_text()
 

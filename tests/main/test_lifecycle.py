@@ -31,13 +31,13 @@ class Systemd:
         self._socket.bind("\0" + address[1:] if address.startswith("@") else address)
         self._socket.setblocking(False)
 
-    def heard(self) -> list[str]:
-        heard = []
+    def received(self) -> list[str]:
+        messages = []
         while True:
             try:
-                heard.append(self._socket.recv(100).decode())
+                messages.append(self._socket.recv(100).decode())
             except BlockingIOError:
-                return heard
+                return messages
 
     def close(self) -> None:
         self._socket.close()
@@ -57,13 +57,13 @@ def _run(start: Callable[[Ready], Awaitable[None]], notify: str = "") -> tuple[i
     return code, lines
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_triggers_a_graceful_shutdown(number: signal.Signals) -> None:
+@pytest.mark.parametrize("signal_number", [signal.SIGTERM, signal.SIGINT])
+def test_a_signal_triggers_a_graceful_shutdown(signal_number: signal.Signals) -> None:
     closed = []
 
     async def start(ready: Ready) -> None:
         ready()
-        os.kill(os.getpid(), number)
+        os.kill(os.getpid(), signal_number)
         try:
             await trio.sleep_forever()
         finally:
@@ -71,12 +71,12 @@ def test_a_signal_triggers_a_graceful_shutdown(number: signal.Signals) -> None:
                 await trio.lowlevel.checkpoint()
             closed.append(True)
 
-    before = signal.getsignal(number)
+    before = signal.getsignal(signal_number)
     code, lines = _run(start)
     assert (code, closed) == (0, [True])
     signals = [(line["event"], line["signal"]) for line in lines if "signal" in line]
-    assert signals == [("received signal; shutting down", number.name)]
-    assert signal.getsignal(number) == before
+    assert signals == [("received signal; shutting down", signal_number.name)]
+    assert signal.getsignal(signal_number) == before
 
 
 def test_a_mode_that_returns_exits_with_status_0() -> None:
@@ -149,18 +149,18 @@ def test_an_error_during_shutdown_is_logged() -> None:
 
 
 def test_systemd_is_notified_once_of_ready_and_stopping(systemd: Systemd) -> None:
-    heard_while_running = []
+    received_while_running = []
 
     async def start(ready: Ready) -> None:
         ready()
         ready()
-        heard_while_running.extend(systemd.heard())
+        received_while_running.extend(systemd.received())
         os.kill(os.getpid(), signal.SIGTERM)
         await trio.sleep_forever()
 
     assert _run(start, systemd.address)[0] == 0
-    assert heard_while_running == ["READY=1"]
-    assert systemd.heard() == ["STOPPING=1"]
+    assert received_while_running == ["READY=1"]
+    assert systemd.received() == ["STOPPING=1"]
 
 
 def test_systemd_is_notified_of_a_failure_before_readiness(systemd: Systemd) -> None:
@@ -168,7 +168,7 @@ def test_systemd_is_notified_of_a_failure_before_readiness(systemd: Systemd) -> 
         raise StartError("x")
 
     assert _run(start, systemd.address)[0] == 1
-    assert systemd.heard() == ["STOPPING=1"]
+    assert systemd.received() == ["STOPPING=1"]
 
 
 def test_a_failed_systemd_notification_is_not_fatal(tmp_path: Path) -> None:
@@ -215,7 +215,7 @@ def test_an_early_keyboard_interrupt_propagates_to_the_caller() -> None:
         _run(start)
 
 
-def test_first_error() -> None:
+def test_first_error_unwraps_nested_exception_groups() -> None:
     inner = ValueError("a")
     assert lifecycle.first_error(inner) is inner
     assert lifecycle.first_error(ExceptionGroup("g", [ExceptionGroup("h", [inner, TypeError()])])) is inner
@@ -228,20 +228,20 @@ def test_sighup_reloads_and_stops_nothing_even_during_a_shutdown() -> None:
         def reload(self) -> None:
             self.reloads += 1
 
-    async def hang_up() -> None:
+    async def send_sighup() -> None:
         before = files.reloads
         os.kill(os.getpid(), signal.SIGHUP)
         with trio.fail_after(20, shield=True):
             await until(lambda: files.reloads > before)
 
     async def start(ready: Ready) -> None:
-        await hang_up()
+        await send_sighup()
         await trio.lowlevel.checkpoint()
         os.kill(os.getpid(), signal.SIGTERM)
         try:
             await trio.sleep_forever()
         finally:
-            await hang_up()
+            await send_sighup()
 
     files = Files()
     reloading.register(files)

@@ -64,7 +64,7 @@ def test_the_first_word_is_the_command(argv: list[str], command: str, arguments:
 
 
 @pytest.mark.parametrize(
-    ("line", "there", "kind"),
+    ("line", "existing", "kind"),
     [
         ("", "", MemberSettings),
         ("--proxy=on", "", ProxySettings),
@@ -83,18 +83,20 @@ def test_the_first_word_is_the_command(argv: list[str], command: str, arguments:
         ("proxy", "default.etcd/member", ProxySettings),  # it has a data dir of its own
     ],
 )
-def test_mode_selection(line: str, there: str, kind: type, dualmode: Dispatcher) -> None:
-    if there:
-        (dualmode.directory / there).mkdir(parents=True)
+def test_the_mode_follows_the_command_and_the_existing_data_dir(
+    line: str, existing: str, kind: type, dualmode: Dispatcher
+) -> None:
+    if existing:
+        (dualmode.directory / existing).mkdir(parents=True)
     assert dualmode(line) == 0
     (settings,) = dualmode.started
     assert type(settings) is kind
     # The mode creates the directory after it has bound its ports.
-    assert {path.name for path in dualmode.directory.iterdir()} == ({Path(there).parts[0]} if there else set())
+    assert {path.name for path in dualmode.directory.iterdir()} == ({Path(existing).parts[0]} if existing else set())
 
 
 @pytest.mark.parametrize(
-    ("line", "there", "fault"),
+    ("line", "existing", "message"),
     [
         ("", ["d/member", "d/proxy"], "both member and proxy directories exist"),
         ("member", ["d/member", "d/proxy"], "both member and proxy directories exist"),
@@ -104,15 +106,15 @@ def test_mode_selection(line: str, there: str, kind: type, dualmode: Dispatcher)
         ("member", ["d/member/wal/0-0.wal"], "d was written by etcd"),
     ],
 )
-def test_unusable_data_dirs_are_refused(line: str, there: list[str], fault: str, dualmode: Dispatcher) -> None:
-    for path in there:
+def test_unusable_data_dirs_are_refused(line: str, existing: list[str], message: str, dualmode: Dispatcher) -> None:
+    for path in existing:
         created = dualmode.directory / path
         created.parent.mkdir(parents=True, exist_ok=True)
         (created.touch if created.name == "db" else created.mkdir)()
     before = sorted(dualmode.directory.rglob("*"))
     assert dualmode(f"{line} --data-dir=d") == 1
     assert dualmode.err.startswith("dualmode: ")
-    assert fault in dualmode.err
+    assert message in dualmode.err
     assert len(dualmode.err.splitlines()) == 1
     assert dualmode.started == []
     assert sorted(dualmode.directory.rglob("*")) == before
@@ -140,12 +142,12 @@ def test_a_single_error_is_reported_in_the_singular(dualmode: Dispatcher) -> Non
 
 
 @pytest.mark.parametrize(
-    ("line", "meant"),
+    ("line", "suggestion"),
     [("memebr", "member"), ("prxy --help", "proxy"), ("put a b", "ctl put"), ("gateway", "gateway start")],
 )
-def test_an_unknown_command_gets_a_suggestion(dualmode: Dispatcher, line: str, meant: str) -> None:
+def test_an_unknown_command_gets_a_suggestion(dualmode: Dispatcher, line: str, suggestion: str) -> None:
     assert dualmode(line) == 2
-    assert f"did you mean `dualmode {meant}`?" in dualmode.err
+    assert f"did you mean `dualmode {suggestion}`?" in dualmode.err
     assert "1 error" in dualmode.err
 
 
@@ -167,12 +169,12 @@ def test_an_error_exit_names_the_log_file(dualmode: Dispatcher) -> None:
 
 
 def test_notices_are_logged(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatch) -> None:
-    told: list[str] = []
-    monkeypatch.setattr(log.log, "warning", told.append, raising=False)
+    warnings: list[str] = []
+    monkeypatch.setattr(log.log, "warning", warnings.append, raising=False)
     (dualmode.directory / "default.etcd" / "member").mkdir(parents=True)
     (dualmode.directory / "default.etcd" / "notes").touch()
     dualmode("--enable-v2 --proxy=on", ETCD_NAEM="x")
-    assert told == [
+    assert warnings == [
         "ETCD_NAEM: unrecognized environment variable, did you mean ETCD_NAME?",
         "--enable-v2 is ignored: the v2 API is not supported, as in etcd 3.6",
         "found notes in the data directory, which dualmode did not create",
@@ -191,7 +193,7 @@ def test_a_log_setup_error_is_one_line(dualmode: Dispatcher, monkeypatch: pytest
 
 
 @pytest.mark.parametrize(
-    ("line", "word"),
+    ("line", "expected"),
     [
         ("--help", "Usage:"),
         ("-h --nmae=x", "Usage:"),
@@ -203,9 +205,9 @@ def test_a_log_setup_error_is_one_line(dualmode: Dispatcher, monkeypatch: pytest
         ("version", "dualmode Version: "),
     ],
 )
-def test_informational_commands_have_no_side_effects(line: str, word: str, dualmode: Dispatcher) -> None:
+def test_informational_commands_have_no_side_effects(line: str, expected: str, dualmode: Dispatcher) -> None:
     assert dualmode(line) == 0
-    assert word in dualmode.out
+    assert expected in dualmode.out
     assert dualmode.err == ""
     assert dualmode.started == []
     assert list(dualmode.directory.iterdir()) == []
@@ -244,7 +246,7 @@ def test_characters_that_the_terminal_cannot_encode_are_escaped(
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(screen, encoding="latin-1"))
     monkeypatch.setattr(sys, "argv", ["dualmode", "config", "--name=M\u00fcnchen \u6771\u4eac"])
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as raised:
         console()
-    assert ended.value.code == 0
+    assert raised.value.code == 0
     assert b"M\xfcnchen \\u6771\\u4eac" in screen.getvalue()

@@ -74,10 +74,10 @@ def child(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
         (["--data-dir=/dev/null/x"], 1),
     ],
 )
-def test_exit_codes(arguments: list[str], code: int, tmp_path: Path) -> None:
-    done = _run(*arguments, cwd=tmp_path)
-    assert done.returncode == code, done.stderr
-    assert "Traceback" not in done.stderr
+def test_commands_exit_with_their_status_and_leave_no_files(arguments: list[str], code: int, tmp_path: Path) -> None:
+    result = _run(*arguments, cwd=tmp_path)
+    assert result.returncode == code, result.stderr
+    assert "Traceback" not in result.stderr
     assert list(tmp_path.iterdir()) == []
 
 
@@ -88,45 +88,45 @@ def test_informational_commands_import_few_modules(arguments: list[str], tmp_pat
         f"main({arguments!r}, {{}})\n"
         "print(sorted({'trio', 'structlog', 'click', 'rich', 'yaml', 'cryptography', 'google'} & sys.modules.keys()))"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", script], cwd=tmp_path, env=_environment(), capture_output=True, text=True, check=True
     )
-    assert done.stdout.splitlines()[-1] == "[]"
+    assert result.stdout.splitlines()[-1] == "[]"
 
 
 def test_a_plain_member_loads_nothing_for_certificates_tokens_and_dns(tmp_path: Path) -> None:
     script = (
         "import sys\nimport dualmode.member.start\nprint(sorted({'cryptography', 'jwt', 'dns'} & sys.modules.keys()))"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", script], cwd=tmp_path, env=_environment(), capture_output=True, text=True, check=True
     )
-    assert done.stdout == "[]\n"
+    assert result.stdout == "[]\n"
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize("signal_number", [signal.SIGTERM, signal.SIGINT])
 def test_the_process_shuts_down_gracefully(
-    number: signal.Signals, child: subprocess.Popen[str], tmp_path: Path
+    signal_number: signal.Signals, child: subprocess.Popen[str], tmp_path: Path
 ) -> None:
     assert child.stdout is not None
     assert child.stdout.readline() == "ready\n"
-    child.send_signal(number)
+    child.send_signal(signal_number)
     out, err = child.communicate(timeout=10)
     assert (child.returncode, out) == (0, "closed\n")
     assert [json.loads(line)["msg"] for line in err.splitlines()] == ["received signal; shutting down"]
-    assert list(tmp_path.iterdir()) == []  # a data dir is made by the mode, once its ports are bound
+    assert list(tmp_path.iterdir()) == []  # the mode creates the data directory only after it has bound its ports
 
 
 def test_a_port_in_use_is_one_line(tmp_path: Path) -> None:
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        taken.listen()
-        url = f"http://127.0.0.1:{taken.getsockname()[1]}"
-        done = _run(
+    with socket.socket() as occupied:
+        occupied.bind(("127.0.0.1", 0))
+        occupied.listen()
+        url = f"http://127.0.0.1:{occupied.getsockname()[1]}"
+        result = _run(
             "member", f"--listen-client-urls={url}", f"--advertise-client-urls={url}", "--log-level=error", cwd=tmp_path
         )
-    assert done.returncode == 1
-    (line,) = done.stderr.splitlines()
+    assert result.returncode == 1
+    (line,) = result.stderr.splitlines()
     assert json.loads(line)["level"] == "fatal"
     assert url in json.loads(line)["msg"]
 
@@ -151,23 +151,23 @@ def test_the_program_is_installed() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", ["member", "proxy"])
 def test_a_port_in_use_leaves_nothing_behind(tmp_path: Path, mode: str) -> None:
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        taken.listen()
-        url = f"http://127.0.0.1:{taken.getsockname()[1]}"
+    with socket.socket() as occupied:
+        occupied.bind(("127.0.0.1", 0))
+        occupied.listen()
+        url = f"http://127.0.0.1:{occupied.getsockname()[1]}"
         flags = ["--data-dir", "new", "--listen-client-urls", url, "--advertise-client-urls", url]
-        ended = _run(mode, *flags, "--endpoints", "http://127.0.0.1:1", cwd=tmp_path)
-    assert ended.returncode == 1
-    assert "the address is already in use" in ended.stderr
+        result = _run(mode, *flags, "--endpoints", "http://127.0.0.1:1", cwd=tmp_path)
+    assert result.returncode == 1
+    assert "the address is already in use" in result.stderr
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.slow
 def test_a_member_with_inconsistent_peer_urls_does_not_start(tmp_path: Path) -> None:
     """Peers would connect to an address that has no listener."""
-    anywhere = ("--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:0")
+    client_flags = ("--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:0")
     peers = ("--listen-peer-urls=http://127.0.0.1:0", "--initial-advertise-peer-urls=http://127.0.0.1:2")
-    ended = _run("member", "--name=m", *anywhere, *peers, "--initial-cluster=m=http://127.0.0.1:3", cwd=tmp_path)
-    assert ended.returncode == 1
-    assert "--initial-cluster has m=http://127.0.0.1:3 but missing from" in ended.stderr
+    result = _run("member", "--name=m", *client_flags, *peers, "--initial-cluster=m=http://127.0.0.1:3", cwd=tmp_path)
+    assert result.returncode == 1
+    assert "--initial-cluster has m=http://127.0.0.1:3 but missing from" in result.stderr
     assert not (tmp_path / "m.etcd").exists()

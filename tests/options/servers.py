@@ -121,15 +121,15 @@ async def listening(settings: Any, mux: Mux | None = None) -> AsyncIterator[Serv
 
 async def seconds_until(condition: Callable[[], object], limit_seconds: float = 300) -> float:
     """Return how long it takes on trio's clock, to a tenth of a second, until `condition` holds."""
-    began = trio.current_time()
+    started_at = trio.current_time()
     with trio.fail_after(limit_seconds):
         while not condition():  # noqa: ASYNC110 - the code under test sets no event
             await trio.sleep(0.1)
-    return trio.current_time() - began
+    return trio.current_time() - started_at
 
 
 @dataclass
-class Visit:
+class ConnectionRecord:
     """One connection to a silent server."""
 
     received: bytes = b""
@@ -142,21 +142,21 @@ class SilentServer:
 
     greeting: bytes = b""
     url: str = ""
-    visits: list[Visit] = field(default_factory=list)
+    connections: list[ConnectionRecord] = field(default_factory=list)
 
     async def handle(self, stream: trio.SocketStream) -> None:
         """Record one connection until the client closes it."""
-        self.visits.append(visit := Visit())
+        self.connections.append(connection := ConnectionRecord())
         with suppress(trio.BrokenResourceError):
             await stream.send_all(self.greeting)
             async for data in stream:
-                visit.received += data
-        visit.is_closed = True
+                connection.received += data
+        connection.is_closed = True
 
-    async def visit(self, containing: bytes = b"") -> Visit:
+    async def wait_for_connection(self, containing: bytes = b"") -> ConnectionRecord:
         """Wait for the first connection that has sent `containing`, and return it."""
-        await seconds_until(lambda: any(containing in one.received for one in self.visits))
-        return next(one for one in self.visits if containing in one.received)
+        await seconds_until(lambda: any(containing in connection.received for connection in self.connections))
+        return next(connection for connection in self.connections if containing in connection.received)
 
 
 #: An empty SETTINGS frame and a SETTINGS acknowledgement, with which an HTTP/2 server accepts a connection.

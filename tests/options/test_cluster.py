@@ -21,6 +21,7 @@ from dualmode.client.status import CallError
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.member.cluster.corruption import CorruptionChecks
 from tests.edge.certificates import Certificates
+from tests.options.security import enable_authentication, mutual_tls
 from tests.options.servers import (
     HTTP2_GREETING,
     HTTP2_PING,
@@ -31,8 +32,6 @@ from tests.options.servers import (
     seconds_until,
     silent_server,
 )
-from tests.options.test_member import enable_authentication
-from tests.options.test_tls import mutual_tls
 from tests.peer.fakes import A, B, FakeSnapshotSource, running_peer, snapshot_message
 
 
@@ -54,7 +53,7 @@ async def member_with_silent_peer(directory: Path, *flags: str) -> AsyncIterator
         (("--initial-election-tick-advance=false", "--pre-vote=false"), "candidate", 20),
     ],
 )
-async def test_the_first_election(
+async def test_the_first_election_follows_the_tick_advance_and_pre_vote_options(
     autojump_clock: MockClock,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -74,13 +73,15 @@ async def test_the_first_election(
     assert f"became {role} at" in logged("candidate at term")[0]
 
 
-async def test_raft_read_timeout(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_raft_read_timeout_closes_a_silent_stream(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with member_with_silent_peer(tmp_path, "--raft-read-timeout=13s") as peer:
-        stream = await peer.visit(b"GET /raft/stream/")
+        stream = await peer.wait_for_connection(b"GET /raft/stream/")
         assert await seconds_until(lambda: stream.is_closed) == pytest.approx(13, abs=1)
 
 
-async def test_raft_write_timeout(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_raft_write_timeout_fails_a_snapshot_that_the_peer_does_not_read(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     timeout_seconds = member_settings(tmp_path, free_url(), "--raft-write-timeout=13s").core.peer_write_seconds
     with socket.create_server(("127.0.0.1", 0)) as never_reads:
         async with running_peer(A, tmp_path, write_seconds=timeout_seconds) as member:
@@ -92,7 +93,7 @@ async def test_raft_write_timeout(autojump_clock: MockClock, tmp_path: Path) -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_enabled", [False, True])
-async def test_corruption_check_options(
+async def test_corruption_checks_run_only_when_enabled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clock: MockClock, is_enabled: bool
 ) -> None:
     """The checks themselves are tested in tests/member/cluster/test_corruption.py."""
@@ -130,7 +131,7 @@ async def test_corruption_check_options(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_strict", [False, True])
-async def test_strict_reconfig_check(tmp_path: Path, is_strict: bool) -> None:
+async def test_strict_reconfig_check_refuses_a_member_that_would_break_quorum(tmp_path: Path, is_strict: bool) -> None:
     """Two of three members run, so a fourth that is not running would cost the cluster its quorum."""
     url, peer_urls = free_url(), {name: free_url() for name in "abc"}
     flags = (
@@ -150,7 +151,7 @@ async def test_strict_reconfig_check(tmp_path: Path, is_strict: bool) -> None:
 # --- The v3 discovery service --------------------------------------------------------------------------------
 
 
-def discovering(directory: Path, endpoint: str, *flags: str) -> Any:
+def discovery_settings(directory: Path, endpoint: str, *flags: str) -> Any:
     return member_settings(directory, free_url(), "--discovery-token=t", f"--discovery-endpoints={endpoint}", *flags)
 
 
@@ -169,7 +170,7 @@ async def test_discovery_with_tls_and_authentication(tmp_path: Path, certs: Cert
             def has_failed() -> bool:
                 return any("discovery service request failed" in line["event"] for line in lines)
 
-            async with running_member(discovering(directory, url, *own, *flags), wait=False) as ready:
+            async with running_member(discovery_settings(directory, url, *own, *flags), wait=False) as ready:
                 await seconds_until(lambda: ready.is_set() or has_failed(), 60)
                 return ready.is_set()
 
@@ -191,23 +192,25 @@ async def test_discovery_with_tls_and_authentication(tmp_path: Path, certs: Cert
         (HTTP2_GREETING, ("--discovery-request-timeout=8s",)),
     ],
 )
-async def test_discovery_timeouts(
+async def test_discovery_timeouts_close_a_connection_to_a_silent_service(
     autojump_clock: MockClock, tmp_path: Path, greeting: bytes, flags: tuple[str, ...]
 ) -> None:
     async with (
         silent_server(greeting) as service,
-        running_member(discovering(tmp_path, service.url, *flags), wait=False),
+        running_member(discovery_settings(tmp_path, service.url, *flags), wait=False),
     ):
-        visit = await service.visit()
-        assert await seconds_until(lambda: visit.is_closed) == pytest.approx(8, abs=1)
+        connection = await service.wait_for_connection()
+        assert await seconds_until(lambda: connection.is_closed) == pytest.approx(8, abs=1)
 
 
-async def test_discovery_keepalive(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_discovery_keepalive_pings_and_then_closes_a_silent_connection(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     flags = "--discovery-request-timeout=1h", "--discovery-keepalive-time=17s", "--discovery-keepalive-timeout=11s"
     async with (
         silent_server(HTTP2_GREETING) as service,
-        running_member(discovering(tmp_path, service.url, *flags), wait=False),
+        running_member(discovery_settings(tmp_path, service.url, *flags), wait=False),
     ):
-        visit = await service.visit()
-        assert await seconds_until(lambda: HTTP2_PING in visit.received) == pytest.approx(17, abs=1)
-        assert await seconds_until(lambda: visit.is_closed) == pytest.approx(11, abs=1.5)
+        connection = await service.wait_for_connection()
+        assert await seconds_until(lambda: HTTP2_PING in connection.received) == pytest.approx(17, abs=1)
+        assert await seconds_until(lambda: connection.is_closed) == pytest.approx(11, abs=1.5)

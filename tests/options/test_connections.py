@@ -53,7 +53,7 @@ def goaways(peer: H2Peer) -> list[Any]:
 
 
 @pytest.mark.parametrize("engine", ["native", "h2"])
-async def test_http2_engine(
+async def test_http2_engine_selects_the_server_implementation(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, engine: str
 ) -> None:
     receive, is_client_side = h2.connection.H2Connection.receive_data, set()
@@ -67,12 +67,14 @@ async def test_http2_engine(
         assert is_client_side == ({True, False} if engine == "h2" else {True})
 
 
-async def test_max_concurrent_streams(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_max_concurrent_streams_is_advertised_to_clients(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with connected(tmp_path, "--max-concurrent-streams=7") as (_, peer):
         assert peer.h2.remote_settings.max_concurrent_streams == 7
 
 
-async def test_max_connections_per_address(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_max_connections_per_address_closes_further_connections(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     url = free_url()
     async with (
         listening(proxy_settings(tmp_path, url, "--max-connections-per-address=1")),
@@ -84,7 +86,9 @@ async def test_max_connections_per_address(autojump_clock: MockClock, tmp_path: 
                 assert await second.receive_some() == b""
 
 
-async def test_max_connection_age_and_grace(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_an_old_connection_gets_goaway_and_is_closed_after_the_grace_period(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with connected(tmp_path, "--max-connection-age=20s", "--max-connection-age-grace=7s") as (_, peer):
         await start_hanging_call(peer)
         async with in_background(lambda: read_until_closed(peer)):
@@ -92,14 +96,16 @@ async def test_max_connection_age_and_grace(autojump_clock: MockClock, tmp_path:
             assert await seconds_until(lambda: peer.is_ended) == pytest.approx(7, abs=1.5)
 
 
-async def test_drain_timeout(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_drain_timeout_closes_a_connection_with_a_hanging_call(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with connected(tmp_path, "--drain-timeout=17s") as (serving, peer):
         await start_hanging_call(peer)
         async with in_background(lambda: read_until_closed(peer)), in_background(serving.close):
             assert await seconds_until(lambda: peer.is_ended) == pytest.approx(17, abs=1)
 
 
-async def test_grpc_keepalive_interval_and_timeout(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_grpc_keepalive_pings_and_then_closes_a_silent_connection(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with connected(tmp_path, "--grpc-keepalive-interval=9s", "--grpc-keepalive-timeout=4s") as (_, peer):
         await start_hanging_call(peer)
         received = bytearray()
@@ -123,7 +129,7 @@ async def test_grpc_keepalive_interval_and_timeout(autojump_clock: MockClock, tm
         (("--grpc-keepalive-min-time=1s", "--permit-without-stream"), False, False),
     ],
 )
-async def test_a_client_that_pings_every_two_seconds(
+async def test_the_keepalive_policy_disconnects_a_client_that_pings_too_often(
     autojump_clock: MockClock, tmp_path: Path, flags: tuple[str, ...], has_call: bool, is_disconnected: bool
 ) -> None:
     async with connected(tmp_path, *flags) as (_, peer):
@@ -138,7 +144,7 @@ async def test_a_client_that_pings_every_two_seconds(
         assert [event.additional_data for event in goaways(peer)] == [b"too_many_pings"] * is_disconnected
 
 
-async def test_socket_reuse_port(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_socket_reuse_port_lets_two_servers_share_a_port(autojump_clock: MockClock, tmp_path: Path) -> None:
     url = free_url()
     shared = proxy_settings(tmp_path, url, "--socket-reuse-port")
     async with listening(shared), listening(shared):

@@ -6,7 +6,6 @@ import base64
 import os
 import re
 from pathlib import Path
-from typing import Any
 
 import pytest
 import trio
@@ -18,6 +17,7 @@ from dualmode.api import healthpb
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from tests.edge.peers import dial, read_all
+from tests.options.security import auth_call, enable_authentication
 from tests.options.servers import address_of, free_url, member_client
 
 
@@ -55,20 +55,7 @@ async def advance(clock: trio.testing.MockClock, seconds: float) -> None:
     await trio.testing.wait_all_tasks_blocked()
 
 
-async def auth_call(etcd: EtcdClient, method: str, **fields: Any) -> Any:
-    stem = method if method.startswith("Auth") else f"Auth{method}"
-    request = getattr(pb, f"{stem}Request")(**fields)
-    return await etcd.call(f"/etcdserverpb.Auth/{method}", request, getattr(pb, f"{stem}Response"))
-
-
-async def enable_authentication(etcd: EtcdClient) -> None:
-    """Enable authentication with the user `root` and the password `secret`."""
-    await auth_call(etcd, "UserAdd", name="root", password="secret")
-    await auth_call(etcd, "UserGrantRole", user="root", role="root")
-    await auth_call(etcd, "AuthEnable")
-
-
-async def test_request_and_response_limits(tmp_path: Path) -> None:
+async def test_request_and_response_limits_are_enforced(tmp_path: Path) -> None:
     flags = "--max-txn-ops=3", "--max-request-bytes=2000", "--max-range-keys=2", "--max-range-bytes=1000"
     async with member_client(tmp_path, *flags) as etcd:
         puts = [pb.RequestOp(request_put=pb.PutRequest(key=bytes([key]))) for key in b"abcd"]
@@ -87,7 +74,9 @@ async def test_request_and_response_limits(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_changed", [False, True])
-async def test_http_endpoints(tmp_path: Path, is_changed: bool) -> None:
+async def test_metrics_status_page_and_host_whitelist_options_change_the_http_endpoints(
+    tmp_path: Path, is_changed: bool
+) -> None:
     url = free_url()
     flags = "--metrics=extensive", "--enable-status-page=false", "--host-whitelist=localhost"
     async with member_client(tmp_path, *flags * is_changed, url=url) as etcd:
@@ -98,7 +87,7 @@ async def test_http_endpoints(tmp_path: Path, is_changed: bool) -> None:
 
 
 @pytest.mark.parametrize("is_unsafe", [False, True])
-async def test_unsafe_no_fsync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_unsafe: bool) -> None:
+async def test_unsafe_no_fsync_skips_syncs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_unsafe: bool) -> None:
     synced: list[int] = []
     async with member_client(tmp_path, f"--unsafe-no-fsync={is_unsafe}") as etcd:
         monkeypatch.setattr(os, "fdatasync", synced.append)
@@ -106,27 +95,33 @@ async def test_unsafe_no_fsync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, 
     assert (len(synced) < 10) is is_unsafe
 
 
-async def test_wal_segment_bytes(tmp_path: Path) -> None:
+async def test_wal_segment_bytes_sets_the_size_of_a_segment(tmp_path: Path) -> None:
     async with member_client(tmp_path, "--wal-segment-bytes=5000000"):
         assert len(read_wal(tmp_path)) == 5_000_000
 
 
 @pytest.mark.parametrize(("duration", "warns"), [("1ns", True), ("1h", False)])
-async def test_warning_apply_duration(tmp_path: Path, duration: str, warns: bool) -> None:
+async def test_warning_apply_duration_decides_which_requests_are_logged_as_slow(
+    tmp_path: Path, duration: str, warns: bool
+) -> None:
     async with member_client(tmp_path, f"--warning-apply-duration={duration}") as etcd:
         with capture_logs() as lines:
             await etcd.put(b"k", b"v")
     assert any(line["event"] == "apply request took too long" for line in lines) is warns
 
 
-async def test_auto_compaction_by_revision(tmp_path: Path, clock: trio.testing.MockClock) -> None:
+async def test_auto_compaction_by_revision_keeps_the_given_number_of_revisions(
+    tmp_path: Path, clock: trio.testing.MockClock
+) -> None:
     async with member_client(tmp_path, "--auto-compaction-mode=revision", "--auto-compaction-retention=3") as etcd:
         last = await write_revisions(etcd, 10)
         await advance(clock, 300)
         assert [await is_compacted(etcd, last - age) for age in (4, 3)] == [True, False]
 
 
-async def test_periodic_auto_compaction(tmp_path: Path, clock: trio.testing.MockClock) -> None:
+async def test_periodic_auto_compaction_keeps_the_given_number_of_hours(
+    tmp_path: Path, clock: trio.testing.MockClock
+) -> None:
     async with member_client(tmp_path, "--auto-compaction-retention=1") as etcd:
         last = await write_revisions(etcd, 3)
         found = []
@@ -138,7 +133,7 @@ async def test_periodic_auto_compaction(tmp_path: Path, clock: trio.testing.Mock
 
 
 @pytest.mark.slow
-async def test_compaction_batch_limit_and_sleep_interval(tmp_path: Path, clock: trio.testing.MockClock) -> None:
+async def test_compaction_removes_one_batch_per_sleep_interval(tmp_path: Path, clock: trio.testing.MockClock) -> None:
     url = free_url()
 
     async def removed_records() -> float:
@@ -155,7 +150,9 @@ async def test_compaction_batch_limit_and_sleep_interval(tmp_path: Path, clock: 
             assert await removed_records() == first + 5 * steps
 
 
-async def test_watch_progress_notify_interval(tmp_path: Path, clock: trio.testing.MockClock) -> None:
+async def test_an_idle_watch_gets_progress_notifications_at_the_given_interval(
+    tmp_path: Path, clock: trio.testing.MockClock
+) -> None:
     async with member_client(tmp_path, "--watch-progress-notify-interval=100s") as etcd:
         with await etcd.watch(b"k", progress_notify=True) as watch:
             for _ in range(2):  # The first interval may have begun before the watch.
@@ -164,7 +161,7 @@ async def test_watch_progress_notify_interval(tmp_path: Path, clock: trio.testin
                 assert not (await watch.receive()).events
 
 
-async def test_auth_token_ttl_and_bcrypt_cost(tmp_path: Path, clock: trio.testing.MockClock) -> None:
+async def test_auth_token_ttl_and_bcrypt_cost_are_applied(tmp_path: Path, clock: trio.testing.MockClock) -> None:
     async with member_client(tmp_path, "--auth-token-ttl=1000", "--bcrypt-cost=5") as etcd:
         await enable_authentication(etcd)
         etcd.metadata = (("token", (await auth_call(etcd, "Authenticate", name="root", password="secret")).token),)
@@ -177,7 +174,9 @@ async def test_auth_token_ttl_and_bcrypt_cost(tmp_path: Path, clock: trio.testin
 
 
 @pytest.mark.parametrize("stops", [False, True])
-async def test_stop_grpc_service_on_defrag(tmp_path: Path, stops: bool) -> None:
+async def test_stop_grpc_service_on_defrag_reports_not_serving_during_defragmentation(
+    tmp_path: Path, stops: bool
+) -> None:
     response = healthpb.HealthCheckResponse
     async with member_client(tmp_path, f"--stop-grpc-service-on-defrag={stops}") as etcd:
         with await etcd.channel.stream("/grpc.health.v1.Health/Watch") as stream:
@@ -192,7 +191,7 @@ async def test_stop_grpc_service_on_defrag(tmp_path: Path, stops: bool) -> None:
     assert [response.FromString(status).status for status in statuses] == expected
 
 
-async def test_max_learners(tmp_path: Path) -> None:
+async def test_max_learners_refuses_further_learners(tmp_path: Path) -> None:
     async with member_client(tmp_path, "--max-learners=2") as etcd:
 
         async def add_learner() -> None:

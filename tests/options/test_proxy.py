@@ -51,49 +51,57 @@ async def responders(etcd: EtcdClient) -> Counter[int]:
     return Counter([(await etcd.range(b"k")).header.member_id for _ in range(4)])
 
 
-async def test_proxy_dial_timeout(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_proxy_dial_timeout_closes_a_connection_to_a_silent_member(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with (
         silent_server() as member,
         proxy_client(tmp_path, f"--endpoints={member.url}", "--proxy-dial-timeout=9000"),
     ):
-        visit = await member.visit()
-        assert await seconds_until(lambda: visit.is_closed) == pytest.approx(9, abs=0.5)
+        connection = await member.wait_for_connection()
+        assert await seconds_until(lambda: connection.is_closed) == pytest.approx(9, abs=0.5)
 
 
-async def test_dial_keepalive_time_and_timeout(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_dial_keepalive_pings_and_then_closes_a_silent_connection(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     flags = "--dial-keepalive-time=1s", "--dial-keepalive-timeout=3s"
     async with silent_server(HTTP2_GREETING) as member, proxy_client(tmp_path, f"--endpoints={member.url}", *flags):
-        visit = await member.visit()
-        assert await seconds_until(lambda: HTTP2_PING in visit.received) == pytest.approx(1, abs=0.7)
-        assert await seconds_until(lambda: visit.is_closed) == pytest.approx(3, abs=0.7)
+        connection = await member.wait_for_connection()
+        assert await seconds_until(lambda: HTTP2_PING in connection.received) == pytest.approx(1, abs=0.7)
+        assert await seconds_until(lambda: connection.is_closed) == pytest.approx(3, abs=0.7)
 
 
-async def test_proxy_write_timeout(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_proxy_write_timeout_fails_a_request_that_the_member_does_not_read(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with (
         silent_server(HTTP2_GREETING) as member,
         proxy_client(tmp_path, f"--endpoints={member.url}", "--proxy-write-timeout=1000") as etcd,
     ):
         await trio.sleep(4)  # After its probe has timed out, the proxy uses its only endpoint anyway.
-        began = trio.current_time()
+        started_at = trio.current_time()
         with pytest.raises(CallError, match="accepted no data"):
             await etcd.put(b"k", bytes(200_000))  # more than the flow-control window
         # An upload that has to wait gets a connection of its own, whose probe also takes 3 s to time out.
-        assert trio.current_time() - began == pytest.approx(3 + 1, abs=0.5)
+        assert trio.current_time() - started_at == pytest.approx(3 + 1, abs=0.5)
 
 
-async def test_proxy_read_timeout(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_proxy_read_timeout_fails_a_request_without_a_response(autojump_clock: MockClock, tmp_path: Path) -> None:
     url = free_url()
     async with (
         listening(proxy_settings(tmp_path, url), stub_member(1)),
         proxy_client(tmp_path, f"--endpoints={url}", "--proxy-read-timeout=7000") as etcd,
     ):
-        began = trio.current_time()
+        started_at = trio.current_time()
         with trio.fail_after(60), pytest.raises(CallError, match="did not respond"):
             await etcd.put(b"k", b"v")
-        assert trio.current_time() - began == pytest.approx(7, abs=0.7)
+        assert trio.current_time() - started_at == pytest.approx(7, abs=0.7)
 
 
-async def test_proxy_failure_wait(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_proxy_failure_wait_delays_the_reuse_of_a_failed_endpoint(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     first, second = free_url(), free_url()
     flags = f"--endpoints={first},{second}", "--endpoint-policy=round-robin", "--proxy-failure-wait=30000"
     async with listening(proxy_settings(tmp_path, first), stub_member(1)), proxy_client(tmp_path, *flags) as etcd:

@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from tests.edge.certificates import Certificates, revocation_list, write_pair
 from tests.edge.peers import dial_tls, get
+from tests.options.security import mutual_tls
 from tests.options.servers import (
     address_of,
     free_url,
@@ -27,7 +28,7 @@ from tests.options.servers import (
 )
 
 
-def context_of(certs: Certificates, pair: tuple[str, str] | None = None) -> ssl.SSLContext:
+def client_context(certs: Certificates, pair: tuple[str, str] | None = None) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=certs.ca)
     context.load_cert_chain(*(pair or (certs.client_cert, certs.client_key)))
     return context
@@ -37,11 +38,6 @@ def issue(certs: Certificates, directory: Path, host: str, common_name: str) -> 
     pair = str(directory / f"{common_name}.pem"), str(directory / f"{common_name}-key.pem")
     write_pair(certs.authority.issue_cert(host, common_name=common_name), *pair)
     return pair
-
-
-def mutual_tls(certs: Certificates, prefix: str = "") -> tuple[str, ...]:
-    names = f"cert-file={certs.cert}", f"key-file={certs.key}", f"trusted-ca-file={certs.ca}", "client-cert-auth"
-    return tuple(f"--{prefix}{name}" for name in names)
 
 
 async def is_served(url: str, context: ssl.SSLContext) -> bool:
@@ -67,10 +63,10 @@ async def peer_listener(directory: Path, certs: Certificates, *flags: str) -> As
 
 
 @pytest.mark.parametrize("flag", ["--client-cert-allowed-cn=bob", "--client-cert-allowed-hostname=bob.example"])
-async def test_allowed_client_names(tmp_path: Path, certs: Certificates, flag: str) -> None:
+async def test_only_clients_with_an_allowed_name_are_served(tmp_path: Path, certs: Certificates, flag: str) -> None:
     async with client_listener(tmp_path, certs, flag) as url:
-        assert await is_served(url, context_of(certs, issue(certs, tmp_path, "bob.example", "bob")))
-        assert not await is_served(url, context_of(certs, issue(certs, tmp_path, "eve.example", "eve")))
+        assert await is_served(url, client_context(certs, issue(certs, tmp_path, "bob.example", "bob")))
+        assert not await is_served(url, client_context(certs, issue(certs, tmp_path, "eve.example", "eve")))
 
 
 @pytest.mark.parametrize(
@@ -81,26 +77,28 @@ async def test_allowed_client_names(tmp_path: Path, certs: Certificates, flag: s
         (("--tls-max-version=TLS1.2",), [True, False]),
     ],
 )
-async def test_tls_versions(tmp_path: Path, certs: Certificates, flags: tuple[str, ...], accepted: list[bool]) -> None:
-    found = []
+async def test_only_tls_versions_within_the_limits_are_accepted(
+    tmp_path: Path, certs: Certificates, flags: tuple[str, ...], accepted: list[bool]
+) -> None:
+    served = []
     async with client_listener(tmp_path, certs, *flags) as url:
         for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
-            context = context_of(certs)
+            context = client_context(certs)
             context.minimum_version = context.maximum_version = version
-            found.append(await is_served(url, context))
-    assert found == accepted
+            served.append(await is_served(url, context))
+    assert served == accepted
 
 
-async def test_cipher_suites(tmp_path: Path, certs: Certificates) -> None:
+async def test_only_the_listed_cipher_suites_are_accepted(tmp_path: Path, certs: Certificates) -> None:
     async with client_listener(tmp_path, certs, "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256") as url:
         for cipher, is_allowed in (("ECDHE-ECDSA-AES128-GCM-SHA256", True), ("ECDHE-ECDSA-AES256-GCM-SHA384", False)):
-            context = context_of(certs)
+            context = client_context(certs)
             context.maximum_version = ssl.TLSVersion.TLSv1_2
             context.set_ciphers(cipher)
             assert await is_served(url, context) is is_allowed
 
 
-async def test_self_signed_cert_validity(tmp_path: Path) -> None:
+async def test_self_signed_cert_validity_is_in_years(tmp_path: Path) -> None:
     url = free_url("https")
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -113,23 +111,25 @@ async def test_self_signed_cert_validity(tmp_path: Path) -> None:
     assert round(validity / datetime.timedelta(days=365)) == 7
 
 
-async def test_peer_crl_file(tmp_path: Path, certs: Certificates) -> None:
+async def test_peer_crl_file_rejects_a_revoked_certificate(tmp_path: Path, certs: Certificates) -> None:
     valid, revoked = (issue(certs, tmp_path, "127.0.0.1", name) for name in ("valid", "revoked"))
     crl = tmp_path / "crl.pem"
     crl.write_bytes(revocation_list(certs.authority, revoked[0]).public_bytes(Encoding.PEM))
     async with peer_listener(tmp_path, certs, f"--peer-crl-file={crl}") as url:
-        assert await is_served(url, context_of(certs, valid))
-        assert not await is_served(url, context_of(certs, revoked))
+        assert await is_served(url, client_context(certs, valid))
+        assert not await is_served(url, client_context(certs, revoked))
 
 
-@pytest.mark.parametrize("skips", [False, True])
-async def test_peer_skip_client_san_verification(tmp_path: Path, certs: Certificates, skips: bool) -> None:
+@pytest.mark.parametrize("is_skipped", [False, True])
+async def test_a_peer_with_another_address_is_served_only_if_san_verification_is_skipped(
+    tmp_path: Path, certs: Certificates, is_skipped: bool
+) -> None:
     other_address = issue(certs, tmp_path, "127.0.0.9", "behind-nat")
-    async with peer_listener(tmp_path, certs, f"--peer-skip-client-san-verification={skips}") as url:
-        assert await is_served(url, context_of(certs, other_address)) is skips
+    async with peer_listener(tmp_path, certs, f"--peer-skip-client-san-verification={is_skipped}") as url:
+        assert await is_served(url, client_context(certs, other_address)) is is_skipped
 
 
-async def test_peer_client_cert_file(tmp_path: Path, certs: Certificates) -> None:
+async def test_peer_client_cert_file_is_presented_to_other_members(tmp_path: Path, certs: Certificates) -> None:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=certs.ca)
     context.load_cert_chain(certs.cert, certs.key)
     context.verify_mode = ssl.CERT_REQUIRED

@@ -11,7 +11,7 @@ import pytest
 
 import dualmode
 
-USES = """
+BASIC_PROJECT = """
 def test_first(etcd):
     etcd.put("a", "1")
     etcd.users.add("ann", "secret")
@@ -25,7 +25,7 @@ def test_third(etcd):
     assert etcd.count("") == 0
 """
 #: Runs on asyncio and on trio, through anyio's plugin.
-USES_LOOPS = """
+ASYNC_PROJECT = """
 import pytest
 pytestmark = pytest.mark.anyio
 
@@ -43,17 +43,17 @@ async def test_second(async_etcd):
         assert await async_etcd.count("") == 1
 """
 #: State that one test leaves for the next, and project fixtures built on the plugin's.
-USES_MORE = """
+STATEFUL_PROJECT = """
 import pytest
 
-def test_turns_users_on(etcd_cluster):
+def test_enables_authentication(etcd_cluster):
     with etcd_cluster.client() as etcd:
         etcd.users.add("root", "x")
         etcd.users.add_role("root")
-        etcd.users.give_role("root", "root")
+        etcd.users.grant_role("root", "root")
         etcd.users.enable()
 
-def test_behind_it(etcd_cluster):
+def test_after_it(etcd_cluster):
     with etcd_cluster.client() as etcd:
         assert etcd.count("") == 0
 
@@ -72,7 +72,7 @@ async def test_through_a_fixture(seeded):
     assert await seeded.count("") == 1
 
 @pytest.mark.anyio
-async def test_beside_it(seeded, async_etcd):
+async def test_with_both_fixtures(seeded, async_etcd):
     assert await async_etcd.count("") == 1
 
 def test_plain(etcd_member):
@@ -87,14 +87,14 @@ class TestOptions:
         assert etcd_member.url.startswith("https:")
 """
 #: Tests that close or remove the shared members.
-USES_UP = """
+CLOSING_PROJECT = """
 import time
 
 def test_closes_it(etcd_member):
     with etcd_member, etcd_member.client() as etcd:
         etcd.put("a", "b")
 
-def test_behind_it(etcd):
+def test_after_it(etcd):
     assert etcd.count("") == 0
 
 def test_closes_all(etcd_cluster):
@@ -104,20 +104,20 @@ def test_closes_all(etcd_cluster):
 def test_removes_one(etcd_cluster):
     name = etcd_cluster.followers[0].name
     with etcd_cluster.client() as etcd:
-        found = next(one.id for one in etcd.members() if one.name == name)
+        found = next(member.id for member in etcd.members() if member.name == name)
         while len(etcd.members()) == 3:
             try:
                 etcd.remove_member(found)
-            except Exception as error:  # for five seconds the members do not trust each other yet
+            except Exception as error:  # membership changes are refused for the first five seconds
                 assert "unhealthy" in str(error)
                 time.sleep(0.1)
 
-def test_behind_them(etcd_cluster):
+def test_after_them(etcd_cluster):
     with etcd_cluster.client() as etcd:
         assert (len(etcd.members()), etcd.count("")) == (3, 0)
 """
 #: Tests that leave alarms or membership changes, which deleting keys does not undo.
-USES_SPACE = """
+ALARM_PROJECT = """
 import pytest, dualmode
 
 @pytest.fixture(scope="session")
@@ -132,25 +132,25 @@ def fill(etcd):
 def test_fills_it(etcd):
     fill(etcd)
 
-def test_behind_it(etcd):
+def test_after_it(etcd):
     etcd.put("a", "b")
 
 def test_fills_all(etcd_cluster):
     with etcd_cluster.client() as etcd:
         fill(etcd)
 
-def test_behind_them(etcd_cluster):
+def test_after_them(etcd_cluster):
     with etcd_cluster.client() as etcd:
         etcd.put("a", "b")
 
 def test_adds_a_learner(etcd):
     etcd.add_member("http://127.0.0.1:1", learner=True)
 
-def test_behind_the_learner(etcd):
+def test_after_the_learner(etcd):
     assert len(etcd.members()) == 1
 """
 #: A project with its own `etcd` fixture, in which the plugin must import nothing.
-USES_NOTHING = """
+OWN_FIXTURE_PROJECT = """
 import sys, pytest
 
 @pytest.fixture
@@ -164,28 +164,36 @@ def test_it(etcd):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("text", "count"), [(USES, 3), (USES_LOOPS, 4), (USES_MORE, 6), (USES_UP, 5), (USES_SPACE, 6), (USES_NOTHING, 1)]
+    ("text", "count"),
+    [
+        (BASIC_PROJECT, 3),
+        (ASYNC_PROJECT, 4),
+        (STATEFUL_PROJECT, 6),
+        (CLOSING_PROJECT, 5),
+        (ALARM_PROJECT, 6),
+        (OWN_FIXTURE_PROJECT, 1),
+    ],
 )
 def test_a_project_that_uses_the_plugin_passes(text: str, count: int, tmp_path: Path) -> None:
-    said = _run(text, tmp_path)
-    assert f"{count} passed" in said, said
+    output = _run_pytest(text, tmp_path)
+    assert f"{count} passed" in output, output
 
 
 @pytest.mark.slow
 def test_the_plugin_can_use_an_already_running_etcd(tmp_path: Path) -> None:
     with dualmode.Member() as member, member.client() as etcd:
-        said = _run(USES, tmp_path, "--etcd-endpoints", member.url)
-        assert "2 passed, 1 skipped" in said, said
+        output = _run_pytest(BASIC_PROJECT, tmp_path, "--etcd-endpoints", member.url)
+        assert "2 passed, 1 skipped" in output, output
         assert etcd.count("") == 0
         etcd.put("precious", "x")
-        assert "has 1 keys" in _run(USES, tmp_path, "--etcd-endpoints", member.url)
+        assert "has 1 keys" in _run_pytest(BASIC_PROJECT, tmp_path, "--etcd-endpoints", member.url)
         assert etcd.count("") == 1
 
 
-def _run(text: str, tmp_path: Path, *options: str) -> str:
+def _run_pytest(text: str, tmp_path: Path, *options: str) -> str:
     """Run the tests as a separate project and return pytest's output."""
     (tmp_path / "test_it.py").write_text(text)
-    is_registered = any(one.value == "dualmode.testing.plugin" for one in entry_points(group="pytest11"))
+    is_registered = any(entry.value == "dualmode.testing.plugin" for entry in entry_points(group="pytest11"))
     plugin = () if is_registered else ("-p", "dualmode.testing.plugin")
     command = [
         sys.executable,
@@ -200,8 +208,8 @@ def _run(text: str, tmp_path: Path, *options: str) -> str:
         *options,
         str(tmp_path),
     ]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120)
-    return done.stdout + done.stderr
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120)
+    return result.stdout + result.stderr
 
 
 HISTORY = """
@@ -284,8 +292,8 @@ def test_own_option(pytestconfig):
 
 @pytest.mark.slow
 def test_a_test_sees_no_history_of_earlier_tests(tmp_path: Path) -> None:
-    said = _run(HISTORY, tmp_path)
-    assert "2 passed" in said, said
+    output = _run_pytest(HISTORY, tmp_path)
+    assert "2 passed" in output, output
 
 
 @pytest.mark.slow
@@ -293,14 +301,16 @@ def test_a_test_sees_no_history_of_earlier_tests(tmp_path: Path) -> None:
     ("text", "count"), [(LASTING_WATCH, 3), (LASTING_WATCH_OF_ANOTHER_CLIENT, 2)], ids=["dualmode", "another client"]
 )
 def test_a_watch_continues_from_test_to_test(text: str, count: int, tmp_path: Path) -> None:
-    output = _run(text, tmp_path)
+    output = _run_pytest(text, tmp_path)
     assert f"{count} passed" in output, output
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("option", ["", "--etcd-endpoints", "--dualmode-endpoints"])
 def test_a_project_can_read_the_former_option(option: str, tmp_path: Path) -> None:
-    output = _run(READS_OPTION.format("a:1" if option else None), tmp_path, *([f"{option}=a:1"] if option else []))
+    output = _run_pytest(
+        READS_OPTION.format("a:1" if option else None), tmp_path, *([f"{option}=a:1"] if option else [])
+    )
     assert "1 passed" in output, output
 
 
@@ -310,7 +320,7 @@ def test_a_conftest_in_a_subdirectory_can_define_the_former_option(tmp_path: Pat
     conftest = "def pytest_addoption(parser):\n    parser.addoption('--etcd-endpoints', default='theirs')\n"
     (tmp_path / "sub" / "conftest.py").write_text(conftest)
     (tmp_path / "sub" / "test_sub.py").write_text(READS_OPTION.format("theirs"))
-    output = _run("", tmp_path)
+    output = _run_pytest("", tmp_path)
     assert "1 passed" in output, output
 
 
@@ -321,8 +331,8 @@ def test_a_project_that_does_not_use_the_plugin_is_unaffected(
 ) -> None:
     conftest = f"def pytest_addoption(parser):\n    parser.addoption('--etcd-endpoints', default={default!r})\n"
     (tmp_path / "conftest.py").write_text(conftest)
-    said = _run(UNRELATED, tmp_path, *options)
-    assert "2 passed, 1 skipped" in said, said
+    output = _run_pytest(UNRELATED, tmp_path, *options)
+    assert "2 passed, 1 skipped" in output, output
 
 
 @pytest.mark.slow
@@ -332,5 +342,5 @@ def test_a_project_may_have_a_required_option(options: tuple[str, ...], tmp_path
     (tmp_path / "conftest.py").write_text(conftest.format("'--stage', required=True"))
     (tmp_path / "sub").mkdir()
     (tmp_path / "sub" / "conftest.py").write_text(conftest.format("'--other'"))
-    output = _run(READS_OPTION.format("a:1" if options else None), tmp_path, "--stage=test", *options)
+    output = _run_pytest(READS_OPTION.format("a:1" if options else None), tmp_path, "--stage=test", *options)
     assert "1 passed" in output, output
