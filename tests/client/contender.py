@@ -54,9 +54,9 @@ class Contender:
         claim = create(name, *arguments, ttl=TTL_SECONDS, on_lost=lambda: self._report("lost", claim.key))
         return claim
 
-    def _report(self, what: str, key: bytes, at: float | None = None) -> None:
+    def _report(self, action: str, key: bytes, timestamp: float | None = None) -> None:
         if key:
-            os.write(self._log, f"{what} {key.decode()} {os.getpid()} {at or time.monotonic()}\n".encode())
+            os.write(self._log, f"{action} {key.decode()} {os.getpid()} {timestamp or time.monotonic()}\n".encode())
 
     async def _step(self, step: Callable[[], Any]) -> Any:
         result = await self._in_thread(step) if self._style == "thread pool" else step()

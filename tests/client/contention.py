@@ -2,7 +2,7 @@
 
     python -m tests.client.contention --processes 20 --seconds 600
 
-The three members use mutual TLS and authentication. The processes take turns at the three drivers. A process has one
+The three members use mutual TLS and authentication. The processes are spread over the three drivers. A process has one
 worker with a new object for each acquisition, or two workers that share an object, either directly or through the jobs
 of a thread pool. Faults kill, freeze or partition a process, delete a holder's key, revoke its lease, and kill or
 isolate a member. A holder keeps attempting fenced writes after it has lost its claim, and again once the other worker
@@ -36,7 +36,7 @@ from typing import Any
 
 import dualmode
 from tests.client.contender import LIMITS, TTL_SECONDS
-from tests.client.programs import Open, blocking, on_asyncio, on_trio
+from tests.client.programs import OpenClient, blocking, on_asyncio, on_trio
 from tests.client.relay import Relay
 from tests.interop.servers import make_certificates
 
@@ -87,9 +87,9 @@ def check(history: History, allowance_seconds: float) -> tuple[list[str], Counte
             if hold.last_held_at > seen_at + (TTL_SECONDS if event.name in history.deleted else 0):
                 violations.append(f"{event.name} was held {hold.last_held_at - seen_at:.2f} s after its deletion")
             since = seen_at
-            for began, ended in history.stopped.get(hold.process, ()):
-                if began < since + TTL_SECONDS + allowance_seconds and began < hold.lost_at:
-                    since = max(since, ended)  # a process that does not run cannot be told
+            for started_at, resumed_at in history.stopped.get(hold.process, ()):
+                if started_at < since + TTL_SECONDS + allowance_seconds and started_at < hold.lost_at:
+                    since = max(since, resumed_at)  # a stopped process cannot be notified
             delay_seconds = min(hold.lost_at, hold.released_at) - since if since < math.inf else 0.0
             if delay_seconds > TTL_SECONDS + allowance_seconds:
                 violations.append(f"the loss of {event.name} was reported after {delay_seconds:.2f} s")
@@ -138,18 +138,18 @@ class Run:
     def reports(self) -> Iterator[tuple[str, str, int, float]]:
         """Yield (what happened, key, process id, time) for each complete line of the contenders' log."""
         for line in self._log.read_text().split("\n")[:-1]:
-            what, key, pid, at = line.split()
-            yield what, key, int(pid), float(at)
+            action, key, pid, timestamp = line.split()
+            yield action, key, int(pid), float(timestamp)
 
     def overlap_count(self) -> int:
         """Return how often a former holder attempted a write after the other worker had acquired the same object."""
-        return sum(what == "overlapped" for what, *_ in self.reports())
+        return sum(action == "overlapped" for action, *_ in self.reports())
 
     def holder(self) -> tuple[str, int] | None:
         """Return the key and the number of a process that believes that it holds something."""
         numbers = {process.pid: number for number, process in enumerate(self._processes)}
-        latest = {key: (what, pid) for what, key, pid, _ in self.reports() if pid in numbers}
-        holders = [(key, numbers[pid]) for key, (what, pid) in latest.items() if what == "held"]
+        latest = {key: (action, pid) for action, key, pid, _ in self.reports() if pid in numbers}
+        holders = [(key, numbers[pid]) for key, (action, pid) in latest.items() if action == "held"]
         return random.choice(holders) if holders else None
 
     def inject(self, fault: str, key: str, number: int) -> None:
@@ -166,11 +166,11 @@ class Run:
             self._kill(process)
             self._processes[number] = self._spawn(number)
         elif fault == "freeze":
-            began = time.monotonic()
+            started_at = time.monotonic()
             process.send_signal(signal.SIGSTOP)
             time.sleep(TTL_SECONDS + 1)
             process.send_signal(signal.SIGCONT)
-            self.history.stopped.setdefault(process.pid, []).append((began, time.monotonic()))
+            self.history.stopped.setdefault(process.pid, []).append((started_at, time.monotonic()))
         elif fault == "partition":
             for is_partitioned in (True, False):
                 for relay in self._relays[number]:
@@ -184,7 +184,7 @@ class Run:
             cluster.start()
 
 
-async def _record(endpoints: list[str], options: dict[str, Any], events: list[Any], open_client: Open) -> None:
+async def _record(endpoints: list[str], options: dict[str, Any], events: list[Any], open_client: OpenClient) -> None:
     async with open_client(*endpoints, **options) as client:
         async for event in client.watch("", prefix=True, from_revision=1):
             events.append((event, time.monotonic()))
@@ -222,12 +222,14 @@ def run(processes: int, seconds: float, faults: tuple[str, ...] = FAULTS, allowa
             watcher.join(120)
         history = campaign.history
         fields = {"held": "last_held_at", "lost": "lost_at", "released": "released_at"}
-        for what, key, pid, at in campaign.reports():
-            if what in fields:
-                setattr(history.holds.setdefault(key, Hold(pid)), fields[what], at)
+        for action, key, pid, timestamp in campaign.reports():
+            if action in fields:
+                setattr(history.holds.setdefault(key, Hold(pid)), fields[action], timestamp)
         overlap_count = campaign.overlap_count()
     # The earliest sighting of an event is the tightest bound on when it happened.
-    history.events = [min(sightings, key=lambda one: one[1]) for sightings in zip(*views.values(), strict=False)]
+    history.events = [
+        min(sightings, key=lambda sighting: sighting[1]) for sightings in zip(*views.values(), strict=False)
+    ]
     violations, counts, longest_seconds = check(history, allowance_seconds)
     expected = [event for event, _ in views[blocking]]
     revisions = sorted({event.revision for event in expected})

@@ -18,7 +18,7 @@ from dualmode.client.core.link import finish
 from dualmode.client.drivers.blocking import BlockingLink
 
 #: Takes the arguments of a client and returns an async context manager for it.
-Open = Callable[..., Any]
+OpenClient = Callable[..., Any]
 Program = Callable[[], Coroutine[Any, Any, None]]
 
 
@@ -32,22 +32,24 @@ async def open_blocking(*endpoints: str, **options: Any) -> AsyncIterator[dualmo
         await client.aclose()
 
 
-def on_asyncio(program: Callable[[Open], Coroutine[Any, Any, None]]) -> None:
+def on_asyncio(program: Callable[[OpenClient], Coroutine[Any, Any, None]]) -> None:
     asyncio.run(program(dualmode.AsyncClient))
 
 
-def on_trio(program: Callable[[Open], Coroutine[Any, Any, None]]) -> None:
+def on_trio(program: Callable[[OpenClient], Coroutine[Any, Any, None]]) -> None:
     trio.run(program, dualmode.AsyncClient)
 
 
-def blocking(program: Callable[[Open], Coroutine[Any, Any, None]]) -> None:
+def blocking(program: Callable[[OpenClient], Coroutine[Any, Any, None]]) -> None:
     finish(program(open_blocking))
 
 
 #: `run(program)` calls `program(open_client)` on each of the three drivers.
-everywhere = pytest.mark.parametrize("run", [on_asyncio, on_trio, blocking])
+on_every_driver = pytest.mark.parametrize("run", [on_asyncio, on_trio, blocking])
 #: `run(program)` calls `program()` on each of the two event loops.
-LOOPS = pytest.mark.parametrize("run", [lambda program: asyncio.run(program()), trio.run], ids=["asyncio", "trio"])
+on_every_loop = pytest.mark.parametrize(
+    "run", [lambda program: asyncio.run(program()), trio.run], ids=["asyncio", "trio"]
+)
 
 
 async def sleep(seconds: float) -> None:
@@ -68,7 +70,7 @@ async def until(is_true: Callable[[], object], timeout_seconds: float = 60, inte
         await sleep(interval_seconds)
 
 
-async def together(*programs: Program) -> None:
+async def run_concurrently(*programs: Program) -> None:
     """Run programs concurrently, as tasks or, on the blocking driver, as threads."""
     if trio.lowlevel.in_trio_run():
         async with trio.open_nursery() as nursery:
@@ -81,7 +83,7 @@ async def together(*programs: Program) -> None:
             list(pool.map(lambda program: finish(program()), programs))
 
 
-def in_child(work: Callable[[], object]) -> None:
+def run_in_fork(work: Callable[[], object]) -> None:
     """Run `work` in a forked child and check that it succeeds."""
     child = os.fork()
     if not child:

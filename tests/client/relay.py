@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 #: refuse: reset, and refuse new connections for a while. stall: hold the traffic for a while. drop: discard it.
 Fault = Literal["refuse", "reset", "stall", "drop"]
-#: When a fault strikes: as a connection is accepted, before the request reaches the server, before the response reaches
+#: When a fault occurs: as a connection is accepted, before the request reaches the server, before the response reaches
 #: the client, in the middle of the response, or between calls.
 Stage = Literal["connect", "request", "response", "partial", "idle"]
 FAULT_SECONDS = 0.8
@@ -47,7 +47,7 @@ class Relay:
         self.url = f"{split.scheme}://127.0.0.1:{self._port}"
         #: While set, every connection silently loses its traffic, and is useless afterwards.
         self.is_partitioned = False
-        self.has_struck = False
+        self.was_injected = False
         self._armed: tuple[Fault, Stage, bytes] | None = None
         self._pipes: set[_Pipe] = set()
         self._is_closed = False
@@ -70,10 +70,10 @@ class Relay:
 
     def inject(self, fault: Fault, stage: Stage, marker: bytes = b"") -> None:
         """Arrange one fault. The stages of a call apply to the first request that contains `marker`."""
-        self.has_struck = False
+        self.was_injected = False
         if stage == "idle":
             for pipe in self._pipes.copy():
-                self._strike(pipe, fault)
+                self._apply(pipe, fault)
         elif (fault, stage) == ("refuse", "connect"):
             self._refuse()
         else:
@@ -93,12 +93,12 @@ class Relay:
         return True
 
     def _refuse(self) -> None:
-        self.has_struck = True
+        self.was_injected = True
         if self._stop_listening():
             threading.Timer(FAULT_SECONDS, self._listen).start()
 
-    def _strike(self, pipe: _Pipe, fault: Fault) -> None:
-        self.has_struck = True
+    def _apply(self, pipe: _Pipe, fault: Fault) -> None:
+        self.was_injected = True
         if fault == "stall":
             pipe.stalled_until = time.monotonic() + FAULT_SECONDS
             return
@@ -121,7 +121,7 @@ class Relay:
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if (armed := self._armed) is not None and armed[1] == "connect":
                 self._armed = None
-                self._strike(pipe, armed[0])
+                self._apply(pipe, armed[0])
             responses = threading.Thread(target=self._copy, args=(pipe, server, client), daemon=True)
             responses.start()
             self._copy(pipe, client, server)
@@ -139,7 +139,7 @@ class Relay:
                     if stage == "partial":
                         target.sendall(data[:5])
                         data = data[5:]
-                    self._strike(pipe, fault)
+                    self._apply(pipe, fault)
                 pipe.is_dropping |= self.is_partitioned
                 time.sleep(max(0.0, pipe.stalled_until - time.monotonic()))
                 if not pipe.is_dropping:
@@ -151,7 +151,7 @@ class Relay:
         if (armed := self._armed) is not None and armed[1] != "connect" and armed[2] in data:
             self._armed = None
             if armed[1] == "request":
-                self._strike(pipe, armed[0])
+                self._apply(pipe, armed[0])
             else:
                 pipe.on_response = armed[0], armed[1]
 

@@ -8,19 +8,19 @@ from dualmode.urls import Url, parse_url
 PLAIN, SECURE, OTHER = (parse_url(text) for text in ("http://a:1", "https://b:1", "https://c:1"))
 
 
-def learned(named: list[Url], *urls: Url) -> list[Url]:
-    rule = EndpointRule(named)
+def addresses_after_discovery(configured: list[Url], *urls: Url) -> list[Url]:
+    rule = EndpointRule(configured)
     rule.learn(urls)
     return rule.addresses()
 
 
 def test_configured_endpoints_are_kept_and_come_first() -> None:
-    assert learned([PLAIN], SECURE, PLAIN) == [PLAIN, SECURE]
-    assert learned([PLAIN]) == [PLAIN]
+    assert addresses_after_discovery([PLAIN], SECURE, PLAIN) == [PLAIN, SECURE]
+    assert addresses_after_discovery([PLAIN]) == [PLAIN]
 
 
 def test_an_endpoint_configured_with_https_is_never_used_over_http() -> None:
-    assert learned([SECURE], PLAIN, OTHER) == [SECURE, OTHER]
+    assert addresses_after_discovery([SECURE], PLAIN, OTHER) == [SECURE, OTHER]
 
 
 def test_endpoints_configured_later_override_discovered_ones() -> None:

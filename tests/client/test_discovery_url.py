@@ -13,8 +13,8 @@ from tests.edge.peers import serving
 from tests.edge.toy import Whole
 
 SIZE = b'{"action":"get","node":{"key":"/T/_config/size","value":"%s","modifiedIndex":4,"createdIndex":4}}\n'
-NOBODY = b'{"action":"get","node":{"key":"/T","dir":true,"modifiedIndex":4,"createdIndex":4}}\n'
-BOTH = (
+NO_MEMBERS = b'{"action":"get","node":{"key":"/T","dir":true,"modifiedIndex":4,"createdIndex":4}}\n'
+TWO_MEMBERS = (
     b'{"action":"get","node":{"key":"/T","dir":true,"nodes":['
     b'{"key":"/T/a1","value":"one=http://a:1","modifiedIndex":6,"createdIndex":6},'
     b'{"key":"/T/b1","value":"two=https://b:2,two=https://b:3","modifiedIndex":5,"createdIndex":5}],'
@@ -23,12 +23,12 @@ BOTH = (
 MISSING = b'{"errorCode":100,"message":"Key not found","cause":"/U","index":6}\n'
 
 
-async def asked(size: bytes, members: bytes, status: int = 200) -> list[str] | PeerError:
-    def answer(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+async def look_up(size: bytes, members: bytes, status: int = 200) -> list[str] | PeerError:
+    def respond(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         text = size if head.path.endswith(b"/_config/size") else members
         link.respond(stream_id, Fields((b":status", b"%d" % status)), text)
 
-    async with serving(MuxBuilder().prefix(b"/T", Whole(answer)).build()) as (_, address):
+    async with serving(MuxBuilder().prefix(b"/T", Whole(respond)).build()) as (_, address):
         try:
             return [str(url) for url in await registered_peers(f"http://{address}/T/")]
         except PeerError as error:
@@ -36,28 +36,30 @@ async def asked(size: bytes, members: bytes, status: int = 200) -> list[str] | P
 
 
 @pytest.mark.parametrize(
-    ("size", "members", "found"),
+    ("size", "members", "expected"),
     [
-        (b"3", BOTH, ["https://b:2", "https://b:3", "http://a:1"]),
-        (b"1", BOTH, ["https://b:2", "https://b:3"]),  # the other member registered too late
-        (b"3", NOBODY, []),
+        (b"3", TWO_MEMBERS, ["https://b:2", "https://b:3", "http://a:1"]),
+        (b"1", TWO_MEMBERS, ["https://b:2", "https://b:3"]),  # the other member registered too late
+        (b"3", NO_MEMBERS, []),
     ],
 )
-async def test_the_first_members_are_the_cluster(size: bytes, members: bytes, found: list[str]) -> None:
-    assert await asked(SIZE % size, members) == found
+async def test_the_first_members_are_the_cluster(size: bytes, members: bytes, expected: list[str]) -> None:
+    assert await look_up(SIZE % size, members) == expected
 
 
 @pytest.mark.parametrize(
-    ("size", "members", "status", "told"),
+    ("size", "members", "status", "message"),
     [
         (MISSING, MISSING, 404, "Key not found"),
         (b"<html>", b"<html>", 200, "not a discovery URL"),
-        (SIZE % b"many", BOTH, 200, "does not describe a cluster"),
-        (SIZE % b"3", BOTH.replace(b"http://a", b"ftp://a"), 200, "does not describe a cluster"),
+        (SIZE % b"many", TWO_MEMBERS, 200, "does not describe a cluster"),
+        (SIZE % b"3", TWO_MEMBERS.replace(b"http://a", b"ftp://a"), 200, "does not describe a cluster"),
     ],
 )
-async def test_an_invalid_discovery_response_is_reported(size: bytes, members: bytes, status: int, told: str) -> None:
-    assert told in str(await asked(size, members, status))
+async def test_an_invalid_discovery_response_is_reported(
+    size: bytes, members: bytes, status: int, message: str
+) -> None:
+    assert message in str(await look_up(size, members, status))
 
 
 async def test_a_refused_connection_is_reported() -> None:

@@ -13,12 +13,12 @@ from tests.interop.servers import Certificates, Server
 pytestmark = pytest.mark.interop
 
 
-async def test_unary_calls(etcd: Server) -> None:
+async def test_unary_calls_return_responses_and_errors(etcd: Server) -> None:
     async with open_channel(etcd.url) as channel:
         put = pb.PutRequest(key=b"client", value=b"1").SerializeToString()
         first = pb.PutResponse.FromString(await channel.unary("/etcdserverpb.KV/Put", put, timeout=5))
-        answer = await channel.unary("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"client").SerializeToString())
-        found = pb.RangeResponse.FromString(answer)
+        response = await channel.unary("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"client").SerializeToString())
+        found = pb.RangeResponse.FromString(response)
         assert [kv.value for kv in found.kvs] == [b"1"]
         assert found.header.revision >= first.header.revision
         with pytest.raises(CallError) as raised:
@@ -47,7 +47,7 @@ async def test_a_watch_sees_what_other_tasks_put(etcd: Server) -> None:
             await stream.close_send()
 
 
-async def test_a_large_response(etcd: Server) -> None:
+async def test_a_response_of_several_megabytes_is_received(etcd: Server) -> None:
     async with open_channel(etcd.url) as channel:
         value = b"v" * 1_000_000
         for number in range(8):
@@ -59,10 +59,10 @@ async def test_a_large_response(etcd: Server) -> None:
 
 
 async def test_tls_with_a_client_certificate(tls_etcd: Server, certificates: Certificates) -> None:
-    mine = ClientTlsOptions(
+    client_tls = ClientTlsOptions(
         str(certificates.authority), str(certificates.client_certificate), str(certificates.client_key)
     )
-    async with open_channel(tls_etcd.url, mine) as channel:
+    async with open_channel(tls_etcd.url, client_tls) as channel:
         await channel.unary("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"a").SerializeToString(), timeout=5)
     async with open_channel(tls_etcd.url, ClientTlsOptions(str(certificates.authority))) as channel:
         with pytest.raises(CallError) as raised:

@@ -12,7 +12,7 @@ from tests.interop.servers import Server
 pytestmark = pytest.mark.interop
 
 
-async def test_keys(etcd: Server) -> None:
+async def test_key_operations_work(etcd: Server) -> None:
     async with open_channel(etcd.url) as channel:
         client = EtcdClient(channel, timeout=10)
         assert await client.get(b"c/none") is None
@@ -33,7 +33,7 @@ async def test_keys(etcd: Server) -> None:
         assert (await client.delete(b"c/", b"c0")).deleted == 2
 
 
-async def test_leases(etcd: Server) -> None:
+async def test_lease_operations_work(etcd: Server) -> None:
     async with open_channel(etcd.url) as channel:
         client = EtcdClient(channel, timeout=10)
         lease = await client.grant(60)
@@ -45,7 +45,7 @@ async def test_leases(etcd: Server) -> None:
         assert await client.get(b"l/a") is None
 
 
-async def test_watch_and_cluster(etcd: Server) -> None:
+async def test_watch_and_cluster_operations_work(etcd: Server) -> None:
     async with open_channel(etcd.url) as channel:
         client = EtcdClient(channel)
         with await client.watch(b"w/", b"w0") as watch:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 import dualmode
-from tests.client.programs import Open, everywhere
+from tests.client.programs import OpenClient, on_every_driver
 from tests.interop.clusters.cluster import Cluster
 from tests.interop.secure_cluster import secure_cluster
 
@@ -21,7 +21,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-@everywhere
+@on_every_driver
 @pytest.mark.parametrize("node", ["follower", "proxy"])
 def test_the_recipes_work_within_the_permissions_of_a_namespace(run, cluster: Cluster, node: str) -> None:
     tls = cluster.tls
@@ -32,7 +32,7 @@ def test_the_recipes_work_within_the_permissions_of_a_namespace(run, cluster: Cl
     async def copy(stm: dualmode.AsyncSTM) -> None:
         stm.put("keys/b", (await stm.get("keys/a")).value)
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(url, namespace="app/", **options) as client, client.mirror("keys/") as mirror:
             async with client.lock("lock", ttl=600) as lock:
                 assert await client.transact(lock.condition, then=[dualmode.Put("keys/a", lock.key)])

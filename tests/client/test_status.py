@@ -47,7 +47,7 @@ def test_the_end_of_a_response_maps_to_its_status(
         (77, Code.INTERNAL),
     ],
 )
-def test_resets(error_code: int, code: Code) -> None:
+def test_a_stream_reset_maps_to_its_grpc_status(error_code: int, code: Code) -> None:
     assert from_reset(error_code, True).code is code
     assert not from_reset(error_code, False).may_have_left
 

@@ -9,7 +9,7 @@ import dualmode
 from dualmode import Delete, Get, Key, Put
 from dualmode.client.core.endpoints import call_seconds
 
-WRONG = pytest.mark.parametrize("wrong", [5, 0, None, 1.5, True, ["a"], object()])
+INVALID_VALUES = pytest.mark.parametrize("invalid", [5, 0, None, 1.5, True, ["a"], object()])
 
 
 @pytest.fixture(scope="module")
@@ -21,38 +21,38 @@ def client() -> Iterator[dualmode.Client]:
             yield client
 
 
-@WRONG
+@INVALID_VALUES
 @pytest.mark.parametrize(
     "use",
     [
-        lambda etcd, wrong: etcd.put(wrong, "a"),
-        lambda etcd, wrong: etcd.put("a", wrong),
-        lambda etcd, wrong: etcd.get(wrong),
-        lambda etcd, wrong: etcd.get_prefix(wrong),
-        lambda etcd, wrong: etcd.get_range("a", wrong),
-        lambda etcd, wrong: etcd.count(wrong),
-        lambda etcd, wrong: etcd.delete(wrong),
-        lambda etcd, wrong: etcd.delete_prefix(wrong),
-        lambda etcd, wrong: etcd.watch(wrong, prefix=True),
-        lambda etcd, wrong: etcd.lock(wrong).__enter__(),
-        lambda etcd, wrong: etcd.campaign("a", wrong).__enter__(),
-        lambda etcd, wrong: etcd.leader(wrong),
-        lambda etcd, wrong: etcd.users.grant_permission("role", wrong, prefix=True),
-        lambda etcd, wrong: Put("a", wrong),
-        lambda etcd, wrong: Get(wrong, prefix=True),
-        lambda etcd, wrong: Delete(wrong, prefix=True),
-        lambda etcd, wrong: Key("a").value == wrong,
+        lambda etcd, invalid: etcd.put(invalid, "a"),
+        lambda etcd, invalid: etcd.put("a", invalid),
+        lambda etcd, invalid: etcd.get(invalid),
+        lambda etcd, invalid: etcd.get_prefix(invalid),
+        lambda etcd, invalid: etcd.get_range("a", invalid),
+        lambda etcd, invalid: etcd.count(invalid),
+        lambda etcd, invalid: etcd.delete(invalid),
+        lambda etcd, invalid: etcd.delete_prefix(invalid),
+        lambda etcd, invalid: etcd.watch(invalid, prefix=True),
+        lambda etcd, invalid: etcd.lock(invalid).__enter__(),
+        lambda etcd, invalid: etcd.campaign("a", invalid).__enter__(),
+        lambda etcd, invalid: etcd.leader(invalid),
+        lambda etcd, invalid: etcd.users.grant_permission("role", invalid, prefix=True),
+        lambda etcd, invalid: Put("a", invalid),
+        lambda etcd, invalid: Get(invalid, prefix=True),
+        lambda etcd, invalid: Delete(invalid, prefix=True),
+        lambda etcd, invalid: Key("a").value == invalid,
     ],
 )
-def test_values_other_than_text_or_bytes_are_refused(use, wrong, client: dualmode.Client) -> None:
+def test_values_other_than_text_or_bytes_are_refused(use, invalid, client: dualmode.Client) -> None:
     with pytest.raises(TypeError, match="text or bytes"):
-        use(client, wrong)
+        use(client, invalid)
 
 
-@pytest.mark.parametrize("wrong", ["1", 1.5, None])
-def test_a_revision_can_only_be_compared_with_an_integer(wrong) -> None:
+@pytest.mark.parametrize("invalid", ["1", 1.5, None])
+def test_a_revision_can_only_be_compared_with_an_integer(invalid) -> None:
     with pytest.raises(TypeError):
-        _ = Key("a").mod_revision == wrong
+        _ = Key("a").mod_revision == invalid
 
 
 @pytest.mark.parametrize("value", [b"\x00\xff", bytearray(b"\x00\xff"), memoryview(b"\x00\xff")])

@@ -19,7 +19,7 @@ from dualmode.client.drivers.on_asyncio import _Flag
 from dualmode.client.status import CallError, lost
 from dualmode.main import main
 from dualmode.urls import parse_address
-from tests.client.programs import Open, everywhere
+from tests.client.programs import OpenClient, on_every_driver
 from tests.interop.servers import Certificates, Server
 
 
@@ -39,12 +39,12 @@ def address_of(listener: socket.socket) -> str:
 
 
 @pytest.mark.slow
-@everywhere
+@on_every_driver
 @pytest.mark.parametrize("kind", ["get", "put", "snapshot", "watch", "lock"])
 def test_a_frozen_first_endpoint_is_skipped(
     run, etcd: Server, silent: socket.socket, tmp_path: Path, kind: str
 ) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(address_of(silent), etcd.target, timeout=30) as client:
             calls = {
                 "get": lambda: client.get("left"),
@@ -69,13 +69,13 @@ class FakeLink:
         return _Flag()
 
 
-class FrozenBesideOne:
+class LinkWithFrozenServer:
     """A link to one frozen server and one that responds."""
 
     is_closed = False
 
     async def pause(self, seconds: float) -> None:
-        raise AssertionError("a write that may have been done is not repeated")
+        raise AssertionError("a write that may have been applied must not be retried")
 
     async def unary(self, server: Endpoint, path: str, message: bytes, metadata: object, *_: object) -> bytes:
         if server.url.port == 1:
@@ -85,7 +85,7 @@ class FrozenBesideOne:
 
 def test_an_endpoint_is_skipped_after_a_failed_write() -> None:
     endpoints = [Endpoint(parse_address(f"http://127.0.0.1:{port}"), None) for port in (1, 2)]
-    cluster = Cluster(FrozenBesideOne(), endpoints, "", "", 60)
+    cluster = Cluster(LinkWithFrozenServer(), endpoints, "", "", 60)
     with pytest.raises(CallError, match="SETTINGS"):
         asyncio.run(cluster.call_raw("/write", b""))
     assert asyncio.run(cluster.call_raw("/write", b"")) == b"done"
@@ -94,13 +94,13 @@ def test_an_endpoint_is_skipped_after_a_failed_write() -> None:
 @pytest.mark.slow
 def test_one_shot_streams_fail_over_and_refresh_their_token(etcd: Server, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        nobody = address_of(listener)
+        closed_address = address_of(listener)
     with dualmode.Client(etcd.target) as client:
-        kept = client.lease(60, keep_alive=False).grant().id
-    with dualmode.Client(nobody, etcd.target) as client:
+        lease_id = client.lease(60, keep_alive=False).grant().id
+    with dualmode.Client(closed_address, etcd.target) as client:
         assert client.snapshot(tmp_path / "data") > 0
-    with dualmode.Client(nobody, etcd.target) as client:
-        assert client.refresh_lease(kept) == 60
+    with dualmode.Client(closed_address, etcd.target) as client:
+        assert client.refresh_lease(lease_id) == 60
     with dualmode.Member(bcrypt_cost=4) as member:
         with member.client() as client:
             lease = client.lease(600, keep_alive=False).grant()
@@ -141,7 +141,7 @@ def test_calls_wait_for_one_connection_together(
     assert 1 <= connections < 5  # a slow machine may need another round
 
 
-class ServerThatForgot(FakeLink):
+class LinkThatRejectsOldTokens(FakeLink):
     """A link to a server that rejects earlier tokens and is slow to check passwords."""
 
     is_closed = False
@@ -171,14 +171,14 @@ class ServerThatForgot(FakeLink):
 def test_no_call_is_sent_without_a_token_during_a_login() -> None:
     async def program() -> list[bytes]:
         endpoint = Endpoint(parse_address("http://127.0.0.1:1"), None)
-        cluster = Cluster(ServerThatForgot(), [endpoint], "root", "secret", 10)
+        cluster = Cluster(LinkThatRejectsOldTokens(), [endpoint], "root", "secret", 10)
         cluster._token = (("token", "old"),)
         return await asyncio.gather(*[cluster.call_raw(path, b"") for path in ("/lost", "/known")])
 
     assert asyncio.run(program()) == [b"done", b"done"]
 
 
-class ServerThatRefusesItsOwnTokens(FakeLink):
+class LinkWithExpiredTokens(FakeLink):
     """A link to a server whose tokens are already expired when it issues them."""
 
     is_closed = False
@@ -198,14 +198,14 @@ class ServerThatRefusesItsOwnTokens(FakeLink):
 
 def test_repeated_logins_back_off() -> None:
     """Each login costs the server a password check."""
-    link = ServerThatRefusesItsOwnTokens()
+    link = LinkWithExpiredTokens()
     cluster = Cluster(link, [Endpoint(parse_address("http://127.0.0.1:1"), None)], "root", "secret", 0.5)
     with pytest.raises(CallError, match="invalid auth token"):
         asyncio.run(cluster.call_raw("/any", b""))
     assert link.logins < 20
 
 
-class MachinesThatAreOff:
+class UnreachableLink:
     """A link to unreachable machines, with a clock that advances while it waits for a connection."""
 
     is_closed = False
@@ -235,7 +235,7 @@ class MachinesThatAreOff:
 
 @pytest.mark.parametrize("endpoints", [1, 2, 5])
 def test_all_attempts_share_one_timeout(monkeypatch: pytest.MonkeyPatch, endpoints: int) -> None:
-    link = MachinesThatAreOff()
+    link = UnreachableLink()
     monkeypatch.setattr("dualmode.client.core.cluster.monotonic", link.monotonic)
     servers = [Endpoint(parse_address(f"http://127.0.0.1:{port}"), None) for port in range(1, endpoints + 1)]
     with pytest.raises(CallError, match="no answer in time"):
@@ -250,17 +250,17 @@ def unreachable() -> Iterator[str]:
         full.bind(("127.0.0.1", 0))
         full.listen(0)
         for _ in range(2):
-            one = waiting.enter_context(socket.socket())
-            one.setblocking(False)
-            one.connect_ex(full.getsockname())
+            connection = waiting.enter_context(socket.socket())
+            connection.setblocking(False)
+            connection.connect_ex(full.getsockname())
         yield f"127.0.0.1:{full.getsockname()[1]}"
 
 
-@everywhere
+@on_every_driver
 def test_an_unreachable_host_is_skipped(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
-        with unreachable() as off:
-            async with open_client(off, etcd.target) as client:
+    async def program(open_client: OpenClient) -> None:
+        with unreachable() as address:
+            async with open_client(address, etcd.target) as client:
                 assert await client.count("none") == 0
 
     run(program)

@@ -10,7 +10,7 @@ import dualmode
 from dualmode.client.core.cluster_guard import ClusterGuard
 from dualmode.embed.ports import Port
 from dualmode.urls import parse_url
-from tests.client.programs import Open, everywhere, on_asyncio, until
+from tests.client.programs import OpenClient, on_asyncio, on_every_driver, until
 from tests.client.relay import Relay
 from tests.interop.servers import Server, start_etcd
 
@@ -18,13 +18,13 @@ A, B, C = (parse_url(f"http://{name}:1") for name in "abc")
 
 
 @pytest.fixture(scope="module")
-def ours() -> Iterator[dualmode.Member]:
+def own_member() -> Iterator[dualmode.Member]:
     with dualmode.Member() as member:
         yield member
 
 
 @pytest.fixture
-def other() -> Iterator[dualmode.Member]:
+def other_member() -> Iterator[dualmode.Member]:
     with dualmode.Member(bcrypt_cost=4) as member:
         yield member
 
@@ -51,63 +51,65 @@ async def is_refused(client: dualmode.AsyncClient) -> bool:
 
 
 @pytest.mark.slow
-@everywhere
-def test_an_advertised_address_of_another_cluster_is_never_used(run, other: dualmode.Member) -> None:
+@on_every_driver
+def test_an_advertised_address_of_another_cluster_is_never_used(run, other_member: dualmode.Member) -> None:
     port = Port()
     url = port.url("http")
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(url, timeout=60) as client:
-            assert await client.sync_endpoints() == [url, other.url]
+            assert await client.sync_endpoints() == [url, other_member.url]
             member.kill()
             await until(lambda: is_refused(client))
             member.start()
             await client.put("order", "2")
 
-    with dualmode.Member(listen_client_urls=url, advertise_client_urls=[url, other.url]) as member:
+    with dualmode.Member(listen_client_urls=url, advertise_client_urls=[url, other_member.url]) as member:
         run(program)
     port.release()
-    assert revision_of(other) == 1
+    assert revision_of(other_member) == 1
 
 
 @pytest.mark.slow
-@everywhere
+@on_every_driver
 def test_an_endpoint_that_is_reused_by_another_cluster_is_skipped(
-    run, ours: dualmode.Member, other: dualmode.Member
+    run, own_member: dualmode.Member, other_member: dualmode.Member
 ) -> None:
-    async def program(open_client: Open) -> None:
-        async with open_client(relay.url, ours.url, timeout=60) as client, client.watch("reused") as events:
+    async def program(open_client: OpenClient) -> None:
+        async with open_client(relay.url, own_member.url, timeout=60) as client, client.watch("reused") as events:
             await client.put("reused", "1")
             assert (await events.next(60)).text == "1"
-            relay.redirect(other.url)
+            relay.redirect(other_member.url)
             relay.inject("reset", "idle")
             assert (await client.get("reused")).text == "1"
             await client.put("reused", "2")
             assert (await events.next(60)).text == "2"
 
-    with Relay(ours.url) as relay:
+    with Relay(own_member.url) as relay:
         run(program)
-    assert revision_of(other) == 1
+    assert revision_of(other_member) == 1
 
 
 @pytest.mark.slow
-def test_another_event_loop_keeps_the_cluster(other: dualmode.Member) -> None:
+def test_another_event_loop_keeps_the_cluster(other_member: dualmode.Member) -> None:
     with dualmode.Member() as member:
-        client = dualmode.AsyncClient(member.url, other.url, timeout=60)
+        client = dualmode.AsyncClient(member.url, other_member.url, timeout=60)
         on_asyncio(lambda _: client.put("a", "1"))
     on_asyncio(lambda _: until(lambda: is_refused(client)))
-    assert revision_of(other) == 1
+    assert revision_of(other_member) == 1
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("program", ["dualmode", "etcd"])
-def test_another_cluster_with_authentication_gets_no_password(program: str, other: dualmode.Member, tmp_path) -> None:
+def test_another_cluster_with_authentication_gets_no_password(
+    program: str, other_member: dualmode.Member, tmp_path
+) -> None:
     with (
         dualmode.Member(bcrypt_cost=4) as member,
-        other if program == "dualmode" else start_etcd(tmp_path) as stranger,
-        Relay(stranger.url) as relay,
+        other_member if program == "dualmode" else start_etcd(tmp_path) as foreign,
+        Relay(foreign.url) as relay,
     ):
-        for url in (member.url, stranger.url):
+        for url in (member.url, foreign.url):
             with dualmode.Client(url, timeout=60) as client:
                 enable_authentication(client)
         client = dualmode.AsyncClient(member.url, relay.url, user="root", password="secret", timeout=60)
@@ -115,39 +117,41 @@ def test_another_cluster_with_authentication_gets_no_password(program: str, othe
         member.kill()
         relay.inject("stall", "request", b"secret")
         on_asyncio(lambda _: until(lambda: is_refused(client)))  # the new loop has to log in
-        assert not relay.has_struck
+        assert not relay.was_injected
 
 
 @pytest.mark.slow
-@everywhere
+@on_every_driver
 def test_a_client_follows_its_configured_endpoints_to_a_replacement(
-    run, ours: dualmode.Member, other: dualmode.Member, caplog: pytest.LogCaptureFixture
+    run, own_member: dualmode.Member, other_member: dualmode.Member, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(first.url, second.url, timeout=60) as client, client.watch("replaced") as events:
             await client.put("replaced", "1")
             await events.next(60)
             for relay in (first, second):
-                relay.redirect(other.url)
+                relay.redirect(other_member.url)
             first.inject("reset", "idle")
             assert await client.get("replaced") is None
             with pytest.raises(dualmode.CompactedError, match="restored or replaced"):
                 await events.next(60)
 
-    with Relay(ours.url) as first, Relay(ours.url) as second:
+    with Relay(own_member.url) as first, Relay(own_member.url) as second:
         run(program)
     assert "now lead to cluster" in caplog.text
 
 
 @pytest.mark.slow
-@everywhere
-def test_a_member_list_is_followed_only_from_an_advertised_address(run, etcd: Server, ours: dualmode.Member) -> None:
-    async def program(open_client: Open) -> None:
+@on_every_driver
+def test_a_member_list_is_followed_only_from_an_advertised_address(
+    run, etcd: Server, own_member: dualmode.Member
+) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(relay.url, timeout=60) as client:
             assert await client.sync_endpoints() == [relay.url]
-        by_name = ours.url.replace("127.0.0.1", "localhost")
+        by_name = own_member.url.replace("127.0.0.1", "localhost")
         async with open_client(by_name, timeout=60) as client:
-            assert await client.sync_endpoints() == [by_name, ours.url]
+            assert await client.sync_endpoints() == [by_name, own_member.url]
 
     with Relay(etcd.url) as relay:
         run(program)

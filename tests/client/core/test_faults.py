@@ -15,14 +15,14 @@ import pytest
 import dualmode
 from dualmode.client.core import cluster, session
 from dualmode.client.recipes import leases
-from tests.client.programs import Open, everywhere, together, until
+from tests.client.programs import OpenClient, on_every_driver, run_concurrently, until
 from tests.client.relay import Fault, Relay, Stage
 
 pytestmark = pytest.mark.slow
 
 #: Receives a client that uses the relay, a client that bypasses it, a unique key, and the function that arms the fault.
 Scenario = Callable[[Any, Any, str, Fault, Stage, Callable[[bytes], None]], Awaitable[None]]
-PATIENCE_SECONDS = 60
+TIMEOUT_SECONDS = 60
 
 
 @pytest.fixture(autouse=True)
@@ -37,27 +37,29 @@ def short_timers(monkeypatch: pytest.MonkeyPatch) -> None:
 def under_every_fault(run: Callable[..., None], url: str, scenario: Scenario) -> None:
     """Run a scenario for all faults and stages concurrently. The client has one endpoint, whose connection fails."""
 
-    async def one(open_client: Open, direct: Any, fault: Fault, stage: Stage) -> None:
+    async def run_one(open_client: OpenClient, direct: Any, fault: Fault, stage: Stage) -> None:
         try:
             with Relay(url) as relay:
-                async with open_client(relay.url, timeout=PATIENCE_SECONDS) as client:
+                async with open_client(relay.url, timeout=TIMEOUT_SECONDS) as client:
                     key = f"faults/{os.urandom(8).hex()}"
                     await scenario(client, direct, key, fault, stage, partial(relay.inject, fault, stage))
-                assert relay.has_struck
+                assert relay.was_injected
         except BaseException as error:
             error.add_note(f"with the fault {fault!r} at the stage {stage!r}")
             raise
 
-    async def program(open_client: Open) -> None:
-        async with open_client(url, timeout=PATIENCE_SECONDS) as direct:
+    async def program(open_client: OpenClient) -> None:
+        async with open_client(url, timeout=TIMEOUT_SECONDS) as direct:
             combinations = itertools.product(get_args(Fault), get_args(Stage))
-            await together(*(partial(one, open_client, direct, *combination) for combination in combinations))
+            await run_concurrently(
+                *(partial(run_one, open_client, direct, *combination) for combination in combinations)
+            )
 
     run(program)
 
 
-@everywhere
-def test_a_read_succeeds(run, url: str) -> None:
+@on_every_driver
+def test_a_read_succeeds_despite_any_fault(run, url: str) -> None:
     async def scenario(client: Any, direct: Any, key: str, fault: Fault, stage: Stage, inject: Any) -> None:
         await direct.put(key, "x")
         if stage != "connect":
@@ -68,7 +70,7 @@ def test_a_read_succeeds(run, url: str) -> None:
     under_every_fault(run, url, scenario)
 
 
-@everywhere
+@on_every_driver
 def test_a_write_is_retried_only_if_it_was_never_sent(run, url: str) -> None:
     async def scenario(client: Any, direct: Any, key: str, fault: Fault, stage: Stage, inject: Any) -> None:
         if stage != "connect":
@@ -90,25 +92,25 @@ def test_a_write_is_retried_only_if_it_was_never_sent(run, url: str) -> None:
     under_every_fault(run, url, scenario)
 
 
-@everywhere
+@on_every_driver
 def test_a_watch_neither_misses_nor_repeats_an_event(run, url: str) -> None:
     async def scenario(client: Any, direct: Any, key: str, fault: Fault, stage: Stage, inject: Any) -> None:
         first = await direct.put(key, "0")
         if stage != "idle":
             inject(key.encode())
         async with client.watch(key, from_revision=first.revision) as events:
-            assert (await events.next(PATIENCE_SECONDS)).text == "0"
+            assert (await events.next(TIMEOUT_SECONDS)).text == "0"
             if stage == "idle":
                 inject(b"")
             for value in "123":
                 await direct.put(key, value)
-            assert [(await events.next(PATIENCE_SECONDS)).text for _ in range(3)] == list("123")
+            assert [(await events.next(TIMEOUT_SECONDS)).text for _ in range(3)] == list("123")
 
     under_every_fault(run, url, scenario)
 
 
-@everywhere
-def test_a_lease_stays_alive(run, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@on_every_driver
+def test_a_lease_stays_alive_despite_any_fault(run, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(leases, "RENEWALS_PER_TTL", 150)
 
     async def scenario(client: Any, direct: Any, key: str, fault: Fault, stage: Stage, inject: Any) -> None:
@@ -128,38 +130,38 @@ def test_a_lease_stays_alive(run, url: str, monkeypatch: pytest.MonkeyPatch) -> 
     under_every_fault(run, url, scenario)
 
 
-@everywhere
+@on_every_driver
 def test_an_endpoint_that_stays_silent_is_abandoned(run, url: str) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         with Relay(url) as relay:
-            async with open_client(relay.url, url, timeout=PATIENCE_SECONDS) as client:
+            async with open_client(relay.url, url, timeout=TIMEOUT_SECONDS) as client:
                 key = f"faults/{os.urandom(8).hex()}"
                 async with client.watch(key) as events:
                     await client.get(key)
                     relay.is_partitioned = True
                     await client.put(key, "x")
-                    assert (await events.next(PATIENCE_SECONDS)).text == "x"
+                    assert (await events.next(TIMEOUT_SECONDS)).text == "x"
                 assert client.endpoints[0] == url
 
     run(program)
 
 
-@everywhere
+@on_every_driver
 def test_the_timeout_covers_logging_in_and_connecting(run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Every longer wait is made to last an hour, so only the call's own timeout can end it."""
     monkeypatch.setattr(cluster, "_FIRST_CONNECT_SECONDS", 3600.0)
     monkeypatch.setattr(session, "_OPTIONS", session._OPTIONS._replace(settings_timeout_seconds=3600.0))
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         with socket.create_server(("127.0.0.1", 0)) as silent:
             address = f"localhost:{silent.getsockname()[1]}"
             for options in ({}, {"user": "root", "password": "x"}):
                 async with open_client(address, timeout=3600, **options) as client:
                     for call in (partial(client.put, "a", "b"), partial(client.refresh_lease, 1)):
-                        began = time.monotonic()
+                        started_at = time.monotonic()
                         with pytest.raises(dualmode.EtcdError):
                             await call(timeout=0.1)
-                        assert time.monotonic() - began < PATIENCE_SECONDS
+                        assert time.monotonic() - started_at < TIMEOUT_SECONDS
 
     run(program)
 

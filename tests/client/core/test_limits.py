@@ -21,10 +21,10 @@ def member() -> Iterator[dualmode.Member]:
 @pytest.mark.slow
 def test_a_rate_limited_client_waits_and_retries(member: dualmode.Member) -> None:
     with member.client() as etcd:
-        began = time.monotonic()
+        started_at = time.monotonic()
         for _ in range(2 * PER_SECOND):
             etcd.get("a")
-        assert time.monotonic() - began > 0.9, "one second's worth at once, the rest in another"
+        assert time.monotonic() - started_at > 0.9, "the burst allowance covers only the first half of the calls"
         watch = etcd.watch("a", from_revision=1)
         etcd.put("a", "1")
         assert next(iter(watch)).text == "1"

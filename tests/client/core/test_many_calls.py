@@ -12,7 +12,7 @@ import pytest
 import trio
 
 import dualmode
-from tests.client.programs import LOOPS, Program
+from tests.client.programs import Program, on_every_loop
 
 CALLS = 10
 
@@ -28,8 +28,8 @@ class Tasks:
         group = await self._group.__aenter__()
         return lambda work: group.create_task(work())
 
-    async def __aexit__(self, *fault: object) -> None:
-        await self._group.__aexit__(*fault)
+    async def __aexit__(self, *exc_info: object) -> None:
+        await self._group.__aexit__(*exc_info)
 
 
 @pytest.fixture(scope="module")
@@ -38,24 +38,24 @@ def member() -> Iterator[dualmode.Member]:
         yield member
 
 
-@LOOPS
+@on_every_loop
 def test_every_call_gets_a_response(run: Callable[[Program], None], member: dualmode.Member) -> None:
-    answers = []
+    counts = []
 
     async def program() -> None:
         async with member.async_client() as client, Tasks() as start:
 
             async def call() -> None:
-                answers.append(await client.count("a"))
+                counts.append(await client.count("a"))
 
             for _ in range(CALLS * 30):
                 start(call)
 
     run(program)
-    assert answers == [0] * CALLS * 30
+    assert counts == [0] * CALLS * 30
 
 
-@LOOPS
+@on_every_loop
 def test_watches_leave_streams_free_for_calls(run: Callable[[Program], None], member: dualmode.Member) -> None:
     async def program() -> None:
         async with member.async_client(timeout=5) as client, AsyncExitStack() as watches:

@@ -20,7 +20,7 @@ from dualmode.errors import Code
 from dualmode.urls import parse_address
 
 
-def answer(request: bytes, context: Any) -> bytes:
+def echo(request: bytes, context: Any) -> bytes:
     """Echo the token and the request, unless the request asks for an error or a delay."""
     if request.startswith(b"refuse "):
         context.abort(grpc.StatusCode.NOT_FOUND, request.removeprefix(b"refuse ").decode())
@@ -31,14 +31,14 @@ def answer(request: bytes, context: Any) -> bytes:
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
-    served = grpc.server(ThreadPoolExecutor(2), options=[("grpc.max_receive_message_length", 2**24)])
-    served.add_generic_rpc_handlers(
-        (grpc.method_handlers_generic_handler("test.Test", {"Echo": grpc.unary_unary_rpc_method_handler(answer)}),)
+    grpc_server = grpc.server(ThreadPoolExecutor(2), options=[("grpc.max_receive_message_length", 2**24)])
+    grpc_server.add_generic_rpc_handlers(
+        (grpc.method_handlers_generic_handler("test.Test", {"Echo": grpc.unary_unary_rpc_method_handler(echo)}),)
     )
-    port = served.add_insecure_port("127.0.0.1:0")
-    served.start()
+    port = grpc_server.add_insecure_port("127.0.0.1:0")
+    grpc_server.start()
     yield Server(parse_address(f"http://127.0.0.1:{port}"), None)
-    served.stop(None).wait()
+    grpc_server.stop(None).wait()
 
 
 def call(server: Server, message: bytes, token: str = "", timeout: float = 20.0) -> bytes:
@@ -47,26 +47,26 @@ def call(server: Server, message: bytes, token: str = "", timeout: float = 20.0)
 
 
 @pytest.mark.parametrize("size", [0, 1, 16_384, 65_535, 65_536, 5_000_000])
-def test_messages_of_all_sizes(server: Server, size: int) -> None:
+def test_messages_of_all_sizes_are_echoed(server: Server, size: int) -> None:
     """The larger messages exhaust the server's window several times."""
     message = bytes(range(256)) * (size // 256) + bytes(size % 256)
     assert call(server, message) == message
 
 
-def test_metadata(server: Server) -> None:
+def test_metadata_reaches_the_server(server: Server) -> None:
     assert call(server, b"!", token="t" * 300) == b"t" * 300 + b"!"
 
 
-def test_errors_of_the_server(server: Server) -> None:
-    with pytest.raises(CallError) as refused:
+def test_a_server_error_keeps_its_code_and_message(server: Server) -> None:
+    with pytest.raises(CallError) as raised:
         call(server, "refuse größer als 100%".encode())
-    assert (refused.value.code, refused.value.message) == (Code.NOT_FOUND, "größer als 100%")
+    assert (raised.value.code, raised.value.message) == (Code.NOT_FOUND, "größer als 100%")
 
 
-def test_a_deadline(server: Server) -> None:
-    with pytest.raises(CallError) as late:
+def test_a_slow_call_exceeds_its_deadline(server: Server) -> None:
+    with pytest.raises(CallError) as raised:
         call(server, b"wait", timeout=0.1)
-    assert late.value.code == Code.DEADLINE_EXCEEDED
+    assert raised.value.code == Code.DEADLINE_EXCEEDED
 
 
 def test_a_lost_call_reports_whether_it_may_have_been_sent() -> None:
@@ -74,31 +74,31 @@ def test_a_lost_call_reports_whether_it_may_have_been_sent() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         server = Server(parse_address(f"http://127.0.0.1:{listener.getsockname()[1]}"), None)
 
-        def hang_up() -> None:
+        def disconnect_after_request() -> None:
             connection, _ = listener.accept()
             with connection:
                 connection.sendall(b"\0\0\0\4\0\0\0\0\0")  # the server's SETTINGS
                 while b"Echo" not in connection.recv(65536):
                     pass
 
-        thread = threading.Thread(target=hang_up)
+        thread = threading.Thread(target=disconnect_after_request)
         thread.start()
         with pytest.raises(CallError) as lost:
             call(server, b"x")
         thread.join()
     assert (lost.value.code, lost.value.may_have_left) == (Code.UNAVAILABLE, True)
-    with pytest.raises(CallError) as refused:
+    with pytest.raises(CallError) as raised:
         call(server, b"x")
-    assert (refused.value.code, refused.value.may_have_left) == (Code.UNAVAILABLE, False)
+    assert (raised.value.code, raised.value.may_have_left) == (Code.UNAVAILABLE, False)
 
 
 def test_a_silent_disconnect_suggests_https() -> None:
     """A server that expects TLS behaves this way."""
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
         address = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        called = pool.submit(call, Server(parse_address(address), None), b"")
+        future = pool.submit(call, Server(parse_address(address), None), b"")
         sock = listener.accept()[0]
         sock.recv(100_000)
         sock.close()
         with pytest.raises(CallError, match="it may require https://"):
-            called.result(20)
+            future.result(20)

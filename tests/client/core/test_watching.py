@@ -19,23 +19,23 @@ import trio
 
 import dualmode
 from dualmode.client.core import watching
-from tests.client.programs import LOOPS, Program, in_child, until
+from tests.client.programs import Program, on_every_loop, run_in_fork, until
 from tests.client.relay import Relay
 from tests.interop.servers import DUALMODE, Server
 
-#: The latency that `far_etcd` adds in each direction.
-WIRE_SECONDS = 0.02
+#: The latency that `distant_etcd` adds in each direction.
+LATENCY_SECONDS = 0.02
 
 
 @pytest.fixture
-def far_etcd(etcd: Server) -> Iterator[str]:
+def distant_etcd(etcd: Server) -> Iterator[str]:
     """The address of the shared etcd behind a relay that adds latency."""
     with socket.create_server(("127.0.0.1", 0)) as listener, ExitStack() as opened:
 
-        def carry(source: socket.socket, target: socket.socket) -> None:
+        def forward(source: socket.socket, target: socket.socket) -> None:
             with suppress(OSError):
                 while data := source.recv(65536):
-                    time.sleep(WIRE_SECONDS)
+                    time.sleep(LATENCY_SECONDS)
                     target.sendall(data)
                 target.shutdown(socket.SHUT_RDWR)
 
@@ -46,7 +46,7 @@ def far_etcd(etcd: Server) -> Iterator[str]:
                     host, _, port = etcd.target.rpartition("://")[2].partition(":")
                     far = opened.enter_context(socket.create_connection((host, int(port))))
                     for pair in ((near, far), (far, near)):
-                        threading.Thread(target=carry, args=pair, daemon=True).start()
+                        threading.Thread(target=forward, args=pair, daemon=True).start()
 
         threading.Thread(target=accept, daemon=True).start()
         yield f"127.0.0.1:{listener.getsockname()[1]}"
@@ -56,15 +56,17 @@ def far_etcd(etcd: Server) -> Iterator[str]:
 def test_a_closed_client_ends_its_watches(etcd: Server) -> None:
     client = dualmode.Client(etcd.target)
     readers = [client.watch("ending"), client.observe("ending")]
-    ended: list[object] = []
-    threads = [threading.Thread(target=lambda one=one: ended.append(list(one)), daemon=True) for one in readers]
-    for one in threads:
-        one.start()
+    finished: list[object] = []
+    threads = [
+        threading.Thread(target=lambda reader=reader: finished.append(list(reader)), daemon=True) for reader in readers
+    ]
+    for thread in threads:
+        thread.start()
     client.put("ending", "x")
     client.close()
-    for one in threads:
-        one.join(30)
-    assert len(ended) == 2
+    for thread in threads:
+        thread.join(30)
+    assert len(finished) == 2
     with pytest.raises(dualmode.EtcdError, match="the client is closed"):
         client.watch("ending")
 
@@ -73,9 +75,9 @@ def test_a_closed_client_ends_its_watches_on_asyncio(etcd: Server) -> None:
     async def program() -> None:
         client = dualmode.AsyncClient(etcd.target)
         readers = [client.watch("ending"), client.observe("ending")]
-        for one in readers:
-            await one.__aenter__()
-        tasks = [asyncio.create_task(one.next()) for one in readers]
+        for reader in readers:
+            await reader.__aenter__()
+        tasks = [asyncio.create_task(reader.next()) for reader in readers]
         await asyncio.sleep(0)
         await client.aclose()
         async with asyncio.timeout(30):
@@ -106,7 +108,7 @@ def test_closing_a_watch_wakes_all_its_readers(etcd: Server) -> None:
             for number in range(2):
                 await client.put(f"job/{number}", "x")
                 await asyncio.wait(workers, return_when=asyncio.FIRST_COMPLETED)
-                workers = [one for one in workers if not one.done()]
+                workers = [worker for worker in workers if not worker.done()]
             jobs.close()
             async with asyncio.timeout(30):
                 assert await asyncio.gather(*workers) == [None] * len(workers)
@@ -115,7 +117,7 @@ def test_closing_a_watch_wakes_all_its_readers(etcd: Server) -> None:
 
 
 @pytest.mark.parametrize("message", [None, "timeout"])
-def test_a_cancelled_task_ends_though_its_timeout_runs_out_too(etcd: Server, message: str | None) -> None:
+def test_a_task_is_cancelled_even_if_its_timeout_expires_at_the_same_time(etcd: Server, message: str | None) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client, client.watch("silent") as events:
 
@@ -125,7 +127,7 @@ def test_a_cancelled_task_ends_though_its_timeout_runs_out_too(etcd: Server, mes
                         await events.next(timeout=0.05)
                     except TimeoutError:
                         asyncio.get_running_loop().call_later(0.05, task.cancel, message)
-                        time.sleep(0.1)  # noqa: ASYNC251 - a busy loop: both timers are due in one turn of it
+                        time.sleep(0.1)  # noqa: ASYNC251 - makes both timers due in one loop iteration
 
             task = asyncio.create_task(poll())
             await asyncio.wait({task}, timeout=30)
@@ -140,8 +142,8 @@ def test_tasks_that_begin_a_watch_together_share_its_events(etcd: Server) -> Non
             start = (await client.put("together/0", "x")).revision
             await client.transact(then=[dualmode.Put(f"together/{number}", "x") for number in range(1, 4)])
             jobs = client.watch("together/", prefix=True, from_revision=start)
-            told = await asyncio.gather(*[jobs.next(timeout=30) for _ in range(4)])
-            assert sorted(event.name for event in told if event) == [f"together/{number}" for number in range(4)]
+            received = await asyncio.gather(*[jobs.next(timeout=30) for _ in range(4)])
+            assert sorted(event.name for event in received if event) == [f"together/{number}" for number in range(4)]
             await client.put("together/4", "x")
             assert (await jobs.next(timeout=30)).name == "together/4"
 
@@ -149,16 +151,16 @@ def test_tasks_that_begin_a_watch_together_share_its_events(etcd: Server) -> Non
 
 
 def test_threads_share_the_events_of_a_watch(etcd: Server) -> None:
-    told: list[str] = []
+    received: list[str] = []
     with dualmode.Client(etcd.target) as client, client.watch("threads/", prefix=True) as jobs:
-        threads = [threading.Thread(target=lambda: told.append(jobs.next(timeout=30).name)) for _ in range(20)]
+        threads = [threading.Thread(target=lambda: received.append(jobs.next(timeout=30).name)) for _ in range(20)]
         for thread in threads:
             thread.start()
         for start in range(0, 20, 4):
             client.transact(then=[dualmode.Put(f"threads/{number}", "x") for number in range(start, start + 4)])
         for thread in threads:
             thread.join()
-    assert sorted(told) == sorted(f"threads/{number}" for number in range(20))
+    assert sorted(received) == sorted(f"threads/{number}" for number in range(20))
 
 
 def test_an_exception_from_a_signal_handler_loses_no_events(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -190,22 +192,22 @@ def test_a_forked_child_takes_no_events_from_its_parent(etcd: Server) -> None:
             while (event := events.next(timeout=30)) is not None and event.name != "forked/1":
                 pass
 
-        in_child(read)
+        run_in_fork(read)
         reader.join()
-        in_child(events.close)
+        run_in_fork(events.close)
         client.put("forked/2", "x")
         assert [events.next(timeout=30).name] == ["forked/2"]
 
 
-@LOOPS
-@pytest.mark.parametrize("timeout", [0, WIRE_SECONDS])
-def test_a_reader_that_polls_receives_events(timeout: float, run: Callable[[Program], None], far_etcd: str) -> None:
+@on_every_loop
+@pytest.mark.parametrize("timeout", [0, LATENCY_SECONDS])
+def test_a_reader_that_polls_receives_events(timeout: float, run: Callable[[Program], None], distant_etcd: str) -> None:
     async def program() -> None:
-        async with dualmode.AsyncClient(far_etcd) as client:
+        async with dualmode.AsyncClient(distant_etcd) as client:
             events = client.watch("far", from_revision=(await client.put("far", "x")).revision)
-            give_up_at = time.monotonic() + 20
+            deadline = time.monotonic() + 20
             event = None
-            while event is None and time.monotonic() < give_up_at:
+            while event is None and time.monotonic() < deadline:
                 with suppress(TimeoutError):
                     event = await events.next(timeout)
             assert event is not None
@@ -213,7 +215,7 @@ def test_a_reader_that_polls_receives_events(timeout: float, run: Callable[[Prog
     run(program)
 
 
-@LOOPS
+@on_every_loop
 def test_a_watch_keeps_waiting_for_a_silent_server(run: Callable[[Program], None]) -> None:
     async def program() -> None:
         with socket.create_server(("127.0.0.1", 0)) as silent:
@@ -224,7 +226,7 @@ def test_a_watch_keeps_waiting_for_a_silent_server(run: Callable[[Program], None
     run(program)
 
 
-@LOOPS
+@on_every_loop
 def test_a_forked_child_cannot_use_its_parents_async_client(run: Callable[[Program], None], etcd: Server) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client, client.watch("foreign") as events:
@@ -239,14 +241,14 @@ def test_a_forked_child_cannot_use_its_parents_async_client(run: Callable[[Progr
                 warnings.simplefilter("ignore")  # trio warns that two loops handle signals
                 run(use)
 
-            await client.cluster.link.in_thread(lambda: in_child(run_in_child))
+            await client.cluster.link.in_thread(lambda: run_in_fork(run_in_child))
             await client.put("foreign", "x")
             assert (await events.next(timeout=30)).text == "x"
 
     run(program)
 
 
-@LOOPS
+@on_every_loop
 def test_a_thread_may_close_a_watch_that_a_task_reads(run: Callable[[Program], None], etcd: Server) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client, client.watch("closed") as events:

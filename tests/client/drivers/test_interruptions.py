@@ -18,10 +18,10 @@ from tests.interop.servers import Server
 def alarm(error: Exception) -> Iterator[None]:
     """Raise `error` from a signal handler after a short delay."""
 
-    def ring(*_: object) -> None:
+    def handle_alarm(*_: object) -> None:
         raise error
 
-    before = signal.signal(signal.SIGALRM, ring)
+    before = signal.signal(signal.SIGALRM, handle_alarm)
     signal.setitimer(signal.ITIMER_REAL, 0.2)
     try:
         yield
@@ -30,7 +30,7 @@ def alarm(error: Exception) -> Iterator[None]:
         signal.signal(signal.SIGALRM, before)
 
 
-def ask_who_is_silent(client: dualmode.Client) -> None:
+def call_silent_server(client: dualmode.Client) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         dualmode.Client(f"127.0.0.1:{server.getsockname()[1]}").get("a")
 
@@ -38,9 +38,9 @@ def ask_who_is_silent(client: dualmode.Client) -> None:
 WAITS: dict[str, Callable[[dualmode.Client], object]] = {
     "a watch": lambda client: client.watch("silence").next(timeout=5),
     "a lock": lambda client: client.lock("interrupted").acquire(timeout=5),
-    "a call": ask_who_is_silent,
+    "a call": call_silent_server,
     "a lease": lambda client: client.lease(60).grant().wait_lost(timeout=5),
-    "a member": lambda client: wait_until(lambda: client.watch("silence").next(timeout=5), 5, "it has come"),
+    "a member": lambda client: wait_until(lambda: client.watch("silence").next(timeout=5), 5, "an event arrives"),
 }
 
 

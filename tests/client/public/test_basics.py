@@ -10,7 +10,7 @@ import pytest
 
 import dualmode
 from dualmode import Delete, Get, Key, Put
-from tests.client.programs import LOOPS, Program
+from tests.client.programs import Program, on_every_loop
 from tests.interop.servers import Certificates, Server
 
 
@@ -22,15 +22,15 @@ def test_basic_operations_of_the_blocking_client(etcd: Server) -> None:
         found = client.get("sync/a", revision=first.revision)
         assert found is not None
         assert (found.name, found.text, found.create_revision) == ("sync/a", "1", first.revision)
-        assert [one.value for one in client.get_prefix("sync/")] == [b"1", b"\xff"]
+        assert [kv.value for kv in client.get_prefix("sync/")] == [b"1", b"\xff"]
         assert client.get_prefix("sync/", limit=1).total == 2
 
-        done = client.transact(
+        result = client.transact(
             [Key("sync/a").value == "1", Key("sync/c").is_missing],
             then=[Put("sync/a", "2", previous=True), Get("sync/", prefix=True), Delete("sync/b")],
         )
-        assert done.succeeded
-        put, listed, deleted = done.responses
+        assert result.succeeded
+        put, listed, deleted = result.responses
         assert isinstance(put, dualmode.client.values.PutResult)
         assert put.previous == found
         assert len(listed) == 2
@@ -41,9 +41,9 @@ def test_basic_operations_of_the_blocking_client(etcd: Server) -> None:
             assert [next(events).text, next(events).text] == ["1", "2"]
             with pytest.raises(TimeoutError):
                 events.next(timeout=0.05)
-        with pytest.raises(dualmode.EtcdError) as refused:
+        with pytest.raises(dualmode.EtcdError) as raised:
             client.get("sync/a", revision=10**9)
-        assert refused.value.code is dualmode.Code.OUT_OF_RANGE
+        assert raised.value.code is dualmode.Code.OUT_OF_RANGE
 
 
 def test_threads_share_a_client(etcd: Server) -> None:
@@ -75,7 +75,7 @@ def test_a_lock_has_one_holder(etcd: Server) -> None:
             assert leader.text == "me"
 
 
-@LOOPS
+@on_every_loop
 def test_basic_operations_of_the_asynchronous_client(run: Callable[[Program], None], etcd: Server) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client:
@@ -95,7 +95,7 @@ def test_basic_operations_of_the_asynchronous_client(run: Callable[[Program], No
     run(program)
 
 
-@LOOPS
+@on_every_loop
 def test_an_error_propagates_unchanged(run: Callable[[Program], None], etcd: Server) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client:
@@ -105,7 +105,7 @@ def test_an_error_propagates_unchanged(run: Callable[[Program], None], etcd: Ser
         run(program)
 
 
-def test_over_tls(tls_etcd: Server, certificates: Certificates) -> None:
+def test_the_client_connects_with_mutual_tls(tls_etcd: Server, certificates: Certificates) -> None:
     files = {"cert_file": certificates.client_certificate, "key_file": certificates.client_key}
     with dualmode.Client(tls_etcd.target, ca_file=certificates.authority, **files) as client:
         client.put("tls", "1")
@@ -127,7 +127,7 @@ def test_a_watch_resumes_after_its_member_restarts() -> None:
 def test_an_unreachable_server_is_unavailable() -> None:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
-        nobody = f"127.0.0.1:{bound.getsockname()[1]}"
-        with dualmode.Client(nobody, timeout=0.2) as client, pytest.raises(dualmode.EtcdError) as refused:
+        closed_address = f"127.0.0.1:{bound.getsockname()[1]}"
+        with dualmode.Client(closed_address, timeout=0.2) as client, pytest.raises(dualmode.EtcdError) as raised:
             client.get("a")
-    assert refused.value.code is dualmode.Code.UNAVAILABLE
+    assert raised.value.code is dualmode.Code.UNAVAILABLE

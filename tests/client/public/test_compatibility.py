@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import dualmode
-from tests.client.programs import LOOPS, Open, everywhere
+from tests.client.programs import OpenClient, on_every_driver, on_every_loop
 from tests.interop.servers import Server
 from tools import public_api
 from tools.api_page import page
@@ -45,22 +45,22 @@ def test_the_check_finds_each_kind_of_break(current: dict[str, Any], problem: st
     assert problem in found
 
 
-@everywhere
+@on_every_driver
 def test_none_stands_for_the_default(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             async with client.watch("none", from_revision=None, without=None) as events:
                 await client.put("none", "1", lease=None)
                 assert (await events.next(30)).text == "1"
             assert (await client.get("none", revision=None)).text == "1"
-            assert [one.text for one in await client.get_prefix("none", revision=None, limit=None)] == ["1"]
-            assert [one.text async for one in client.scan("none", revision=None)] == ["1"]
+            assert [kv.text for kv in await client.get_prefix("none", revision=None, limit=None)] == ["1"]
+            assert [kv.text async for kv in client.scan("none", revision=None)] == ["1"]
             await client.delete("none")
 
     run(program)
 
 
-@LOOPS
+@on_every_loop
 def test_locks_and_leases_decorate_coroutine_functions_before_a_loop_runs(run, etcd: Server) -> None:
     client = dualmode.AsyncClient(etcd.target)
 
@@ -112,8 +112,8 @@ def test_the_old_names_of_renamed_methods_work(etcd: Server) -> None:
 
 
 def test_the_manual_names_every_public_name() -> None:
-    named = set(re.findall(r"`(\w+)`", (DOCS / "python-api.md").read_text(encoding="utf-8")))
-    assert named >= set(dualmode.__all__)
+    documented = set(re.findall(r"`(\w+)`", (DOCS / "python-api.md").read_text(encoding="utf-8")))
+    assert documented >= set(dualmode.__all__)
 
 
 def test_the_api_reference_is_generated_from_the_docstrings() -> None:
@@ -129,14 +129,16 @@ UNPAIRED = {"close", "aclose", "cluster", "again", "give_up", "start"}
 @pytest.mark.parametrize("name", [name for name in dualmode.__all__ if f"Async{name}" in dualmode.__all__])
 def test_blocking_and_asynchronous_classes_have_the_same_methods(name: str) -> None:
     classes = getattr(dualmode, name), getattr(dualmode, f"Async{name}")
-    blocking, asynchronous = ({one for one in dir(kind) if not one.startswith("_")} - UNPAIRED for kind in classes)
+    blocking, asynchronous = (
+        {attribute for attribute in dir(kind) if not attribute.startswith("_")} - UNPAIRED for kind in classes
+    )
     assert blocking == asynchronous
     for method in asynchronous:
-        ours, theirs = (getattr(kind, method) for kind in classes)
-        assert ours.__doc__ == theirs.__doc__, method
-        if callable(ours):
-            assert _parameters(ours) == _parameters(theirs), method
+        blocking_method, async_method = (getattr(kind, method) for kind in classes)
+        assert blocking_method.__doc__ == async_method.__doc__, method
+        if callable(blocking_method):
+            assert _parameters(blocking_method) == _parameters(async_method), method
 
 
 def _parameters(function: Any) -> list[tuple[str, object]]:
-    return [(one.name, one.default) for one in inspect.signature(function).parameters.values()]
+    return [(parameter.name, parameter.default) for parameter in inspect.signature(function).parameters.values()]

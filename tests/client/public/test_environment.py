@@ -23,7 +23,7 @@ from dualmode.client.public.environment import options_of
         ({"COMMAND_TIMEOUT": "7s"}, {"timeout": 3}, (), {"timeout": 3}),
     ],
 )
-def test_variables(
+def test_etcdctl_variables_become_client_arguments_unless_overridden(
     variables: dict[str, str], arguments: dict[str, object], endpoints: tuple[str, ...], options: dict[str, object]
 ) -> None:
     environment = {f"ETCDCTL_{name}": value for name, value in variables.items()}

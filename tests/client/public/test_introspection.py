@@ -52,5 +52,5 @@ def test_mirror_lookups_with_str_keys_pass_strict_type_checking(tmp_path: Path) 
     pytest.importorskip("mypy")
     (program := tmp_path / "lookups.py").write_text(LOOKUPS)
     command = [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", str(program)]
-    done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, timeout=600)
-    assert done.returncode == 0, done.stdout
+    result = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, timeout=600)
+    assert result.returncode == 0, result.stdout

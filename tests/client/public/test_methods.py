@@ -14,13 +14,13 @@ from traceback import format_exception
 import pytest
 
 import dualmode
-from tests.client.programs import Open, everywhere, on_asyncio, on_trio
+from tests.client.programs import OpenClient, on_asyncio, on_every_driver, on_trio
 from tests.interop.servers import Server
 
 
-@everywhere
-def test_keys(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+@on_every_driver
+def test_conditional_writes_sorting_and_argument_checks(run, etcd: Server) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             await client.delete_prefix("reach/")
             assert await client.put_if_missing("reach/a", "1")
@@ -31,7 +31,7 @@ def test_keys(run, etcd: Server) -> None:
             for number in (2, 1, 3):
                 await client.put(f"reach/{number}", str(-number))
             newest = await client.get_prefix("reach/", sort_by="mod_revision", descending=True, limit=2)
-            assert [one.name for one in newest] == ["reach/3", "reach/1"]
+            assert [kv.name for kv in newest] == ["reach/3", "reach/1"]
             with pytest.raises(ValueError, match="sorted by"):
                 await client.get_prefix("reach/", sort_by="size")
             with pytest.raises(ValueError, match="without"):
@@ -40,16 +40,16 @@ def test_keys(run, etcd: Server) -> None:
     run(program)
 
 
-@everywhere
+@on_every_driver
 @pytest.mark.parametrize("timeout", [None, float("inf")])
 def test_an_unbounded_range_without_a_timeout(run, timeout, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target, timeout=timeout) as client:
             await client.delete_prefix("")
             for key in ("a", "b", b"\xff\xff"):
                 await client.put(key, "x")
-            assert [one.key for one in await client.get_range("", "b")] == [b"a"]
-            assert [one.key for one in await client.get_range("b", "\0")] == [b"b", b"\xff\xff"]
+            assert [kv.key for kv in await client.get_range("", "b")] == [b"a"]
+            assert [kv.key for kv in await client.get_range("b", "\0")] == [b"b", b"\xff\xff"]
             async with client.watch("a") as events:
                 await client.put("a", "y")
                 assert (await events.next()).text == "y"
@@ -57,27 +57,27 @@ def test_an_unbounded_range_without_a_timeout(run, timeout, etcd: Server) -> Non
     run(program)
 
 
-@everywhere
+@on_every_driver
 def test_all_pages_are_read_at_one_revision(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             await client.delete_prefix("pages/")
             for number in range(7):
                 await client.put(f"pages/{number}", "old")
-            found = []
-            async for one in client.scan("pages/", page_size=3):
-                found.append((one.name, one.text))
+            result = []
+            async for kv in client.scan("pages/", page_size=3):
+                result.append((kv.name, kv.text))
                 await client.put("pages/5", "new")
-                await client.put(f"pages/9{len(found)}", "new")
-            assert found == [(f"pages/{number}", "old") for number in range(7)]
-            assert [one async for one in client.scan("none/")] == []
+                await client.put(f"pages/9{len(result)}", "new")
+            assert result == [(f"pages/{number}", "old") for number in range(7)]
+            assert [kv async for kv in client.scan("none/")] == []
 
     run(program)
 
 
-@everywhere
+@on_every_driver
 def test_put_if_missing_attaches_the_key_to_its_lease(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             lease = client.lease(60, keep_alive=False)
             await lease.grant()
@@ -88,9 +88,9 @@ def test_put_if_missing_attaches_the_key_to_its_lease(run, etcd: Server) -> None
     run(program)
 
 
-@everywhere
-def test_leases_by_their_id(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+@on_every_driver
+def test_a_lease_can_be_inspected_refreshed_and_revoked_by_its_id(run, etcd: Server) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             lease = client.lease(60, keep_alive=False)
             with pytest.raises(RuntimeError, match="not been granted"):
@@ -106,34 +106,34 @@ def test_leases_by_their_id(run, etcd: Server) -> None:
             await client.revoke_lease(lease.id)
             assert await client.get("leased") is None
             assert await client.lease_info(lease) is None
-            with pytest.raises(dualmode.EtcdError) as ended:
+            with pytest.raises(dualmode.EtcdError) as raised:
                 await client.refresh_lease(lease)
-            assert ended.value.code is dualmode.Code.NOT_FOUND
+            assert raised.value.code is dualmode.Code.NOT_FOUND
 
     run(program)
 
 
-@everywhere
+@on_every_driver
 def test_a_revoked_lease_is_reported_to_the_lock_holder(run, etcd: Server, caplog: pytest.LogCaptureFixture) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         lost = []
         async with open_client(etcd.target) as client:
-            async with client.lock("losing", ttl=2, on_lost=lambda: lost.append("told")) as lock:
+            async with client.lock("losing", ttl=2, on_lost=lambda: lost.append("lost")) as lock:
                 await client.revoke_lease(lock.lease)
                 assert await lock.wait_lost(30)
                 assert not lock.is_held
                 async with client.lock("losing") as other:
                     assert not await other.wait_lost(0.01)
             assert not await other.wait_lost()  # it was released
-        assert lost == ["told"]
+        assert lost == ["lost"]
 
     run(program)
     assert any("is lost" in record.message and record.name == "dualmode.client" for record in caplog.records)
 
 
-@everywhere
+@on_every_driver
 def test_an_election_is_observed(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client, client.observe("observed") as leaders:
             async with client.campaign("observed", "first") as leadership:
                 assert (await leaders.next(30)).text == "first"
@@ -151,9 +151,9 @@ def test_an_election_is_observed(run, etcd: Server) -> None:
     run(program)
 
 
-@everywhere
+@on_every_driver
 def test_a_lock_works_without_a_with_block(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             lock, other = client.lock("free"), client.lock("free")
             for _ in range(2):
@@ -168,9 +168,9 @@ def test_a_lock_works_without_a_with_block(run, etcd: Server) -> None:
     run(program)
 
 
-@everywhere
+@on_every_driver
 def test_maintenance_methods(run, etcd: Server, tmp_path: Path) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             await client.put("saved", "x" * 100_000)
             sizes.append(await client.snapshot(tmp_path / "data.db"))
@@ -185,10 +185,10 @@ def test_maintenance_methods(run, etcd: Server, tmp_path: Path) -> None:
     assert [(path.name, path.stat().st_size) for path in tmp_path.iterdir()] == [("data.db", sizes[0])]
 
 
-@everywhere
+@on_every_driver
 def test_each_call_is_traced(run, etcd: Server) -> None:
     calls: list[dualmode.Call] = []
-    ends: list[str] = []
+    outcomes: list[str] = []
 
     @contextmanager
     def trace(call: dualmode.Call) -> Iterator[None]:
@@ -196,12 +196,12 @@ def test_each_call_is_traced(run, etcd: Server) -> None:
         calls.append(call)
         try:
             yield
-            ends.append("well")
+            outcomes.append("OK")
         except dualmode.EtcdError as error:
-            ends.append(error.code.name)
+            outcomes.append(error.code.name)
             raise
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target, trace=trace) as client:
             await client.put("a", "b")
             with pytest.raises(dualmode.EtcdError):
@@ -209,12 +209,12 @@ def test_each_call_is_traced(run, etcd: Server) -> None:
 
     run(program)
     assert [call.method for call in calls] == ["/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range"]
-    assert (calls[0].endpoint, ends) == (etcd.url, ["well", "OUT_OF_RANGE"])
+    assert (calls[0].endpoint, outcomes) == (etcd.url, ["OK", "OUT_OF_RANGE"])
 
 
 @pytest.mark.parametrize("run", [on_asyncio, on_trio])
 def test_a_closed_client_reopens_in_another_with_block(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         client = open_client(etcd.target)
         for _ in range(2):
             async with client:
@@ -234,14 +234,14 @@ def test_a_closed_blocking_client_reopens_in_another_with_block(etcd: Server) ->
             client.put("a", "c")
 
 
-@everywhere
+@on_every_driver
 def test_a_scan_may_be_left_early(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             for number in range(3):
                 await client.put(f"early/{number}", "")
-            async for one in client.scan("early/", page_size=2):
-                assert one.name == "early/0"
+            async for kv in client.scan("early/", page_size=2):
+                assert kv.name == "early/0"
                 break
             gc.collect()
 
@@ -255,10 +255,10 @@ def test_a_scan_may_be_left_early(run, etcd: Server) -> None:
 def test_an_asynchronous_client_works_without_a_with_block(run, etcd: Server) -> None:
     client = dualmode.AsyncClient(etcd.target)
 
-    async def use(_: Open) -> None:
+    async def use(_: OpenClient) -> None:
         await client.put("a", "b")
 
-    async def close(_: Open) -> None:
+    async def close(_: OpenClient) -> None:
         await client.put("a", "b")
         await client.aclose()
         with pytest.raises(dualmode.EtcdError, match="closed"):
@@ -319,10 +319,10 @@ def test_a_traceback_has_a_remedy_and_no_internal_frames(etcd: Server) -> None:
         client.compact(revision)
         with pytest.raises(dualmode.CompactedError) as raised:
             client.get("a", revision=1)
-        said = "".join(format_exception(raised.value))
-        assert "\ndualmode.CompactedError: rpc error: code = OutOfRange" in said
-        assert said.endswith("Read at a newer revision, or without one.\n")
-        assert said.count("/dualmode/client/") <= 2
+        traceback = "".join(format_exception(raised.value))
+        assert "\ndualmode.CompactedError: rpc error: code = OutOfRange" in traceback
+        assert traceback.endswith("Read at a newer revision, or without one.\n")
+        assert traceback.count("/dualmode/client/") <= 2
 
 
 @pytest.mark.parametrize(
@@ -334,10 +334,10 @@ def test_a_traceback_has_a_remedy_and_no_internal_frames(etcd: Server) -> None:
     ],
 )
 def test_an_error_can_be_passed_between_processes(error: dualmode.EtcdError) -> None:
-    found = pickle.loads(pickle.dumps(error))
-    assert (type(found), found.code, found.message) == (type(error), error.code, error.message)
-    assert getattr(found, "revision", 0) == getattr(error, "revision", 0)
-    assert found.retry_after_seconds == error.retry_after_seconds
+    result = pickle.loads(pickle.dumps(error))
+    assert (type(result), result.code, result.message) == (type(error), error.code, error.message)
+    assert getattr(result, "revision", 0) == getattr(error, "revision", 0)
+    assert result.retry_after_seconds == error.retry_after_seconds
 
 
 def test_retries_are_logged(caplog: pytest.LogCaptureFixture) -> None:
@@ -355,9 +355,9 @@ def test_retries_are_logged(caplog: pytest.LogCaptureFixture) -> None:
 def test_public_objects_have_informative_reprs() -> None:
     member = dualmode.Member()
     client = dualmode.Client("h:1")
-    shown = [
-        repr(one)
-        for one in (
+    reprs = [
+        repr(public)
+        for public in (
             client,
             member,
             client.lock("door"),
@@ -366,8 +366,8 @@ def test_public_objects_have_informative_reprs() -> None:
             dualmode.Key("a").exists,
         )
     ]
-    assert shown[0] == "<dualmode.Client of http://h:1>"
-    assert shown[1] == f"<dualmode.Member 'default' at {member.url}, not running>"
-    assert shown[2:4] == ["<dualmode.Lock 'door', not held>", "<dualmode.Lease 0 of 10 s, not granted>"]
-    assert all("a" in one for one in shown[4:])
+    assert reprs[0] == "<dualmode.Client of http://h:1>"
+    assert reprs[1] == f"<dualmode.Member 'default' at {member.url}, not running>"
+    assert reprs[2:4] == ["<dualmode.Lock 'door', not held>", "<dualmode.Lease 0 of 10 s, not granted>"]
+    assert all("a" in text for text in reprs[4:])
     member.close()

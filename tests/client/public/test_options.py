@@ -18,7 +18,7 @@ import dualmode
 from dualmode import Delete, Get, Key, Put, Txn
 from dualmode.client.core.endpoints import servers_of, synchronized
 from dualmode.embed.member import wait_until
-from tests.client.programs import Open, everywhere
+from tests.client.programs import OpenClient, on_every_driver
 from tests.interop.servers import Server
 
 
@@ -30,31 +30,31 @@ def client(url: str) -> Iterator[dualmode.Client]:
 
 
 def names(keys: Any) -> str:
-    return "".join(one.name for one in keys)
+    return "".join(kv.name for kv in keys)
 
 
-def test_key_ranges(client: dualmode.Client) -> None:
+def test_watches_deletions_and_transactions_accept_key_ranges(client: dualmode.Client) -> None:
     with client.watch("b", end="d") as events:
         client.transact(then=[Put(name, "1") for name in "abcde"])
         assert names([events.next(30), events.next(30)]) == "bc"
         assert names(client.delete_range("a", "c", previous=True).previous) == "ab"
         assert events.next(30).is_delete
     assert not client.transact(Key("a", end="d").is_missing)
-    done = client.transact(Key("", prefix=True).value == "1", then=[Delete("e", end="\0"), Get("a", end="z")])
-    assert (done.responses[0].deleted, names(done.responses[1])) == (1, "cd")
+    result = client.transact(Key("", prefix=True).value == "1", then=[Delete("e", end="\0"), Get("a", end="z")])
+    assert (result.responses[0].deleted, names(result.responses[1])) == (1, "cd")
     with pytest.raises(ValueError, match="cannot be combined"):
         client.watch("a", prefix=True, end="b")
     with pytest.raises(ValueError, match="empty `end`"):
         client.delete_range("a", "")
 
 
-def test_nested_transactions(client: dualmode.Client) -> None:
+def test_a_nested_transaction_returns_its_own_result(client: dualmode.Client) -> None:
     client.put("a", "1")
     inner = Txn(Key("a").value == "2", then=[Put("b", "no")], otherwise=[Put("b", "yes"), Get("a")])
-    done = client.transact(Key("a").exists, then=[inner])
-    (nested,) = done.responses
-    assert (bool(done), bool(nested), nested.revision) == (True, False, done.revision)
-    assert (nested.responses[0].revision, names(nested.responses[1])) == (done.revision, "a")
+    result = client.transact(Key("a").exists, then=[inner])
+    (nested,) = result.responses
+    assert (bool(result), bool(nested), nested.revision) == (True, False, result.revision)
+    assert (nested.responses[0].revision, names(nested.responses[1])) == (result.revision, "a")
     assert client.get("b").text == "yes"
 
 
@@ -70,16 +70,16 @@ def test_ignore_lease_keeps_the_lease(client: dualmode.Client) -> None:
         assert client.get("a").lease == 0
 
 
-@everywhere
+@on_every_driver
 def test_a_namespace_confines_every_call(run, url: str) -> None:
     root = f"space-{os.urandom(4).hex()}"
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(url) as plain, open_client(url, namespace=f"{root}/") as client:
             assert await client.count("") == 0
             async with client.lease(60) as lease, client.watch("", prefix=True, previous=True) as events:
-                for neighbour in (".", "0"):  # these sort just before and after the namespace
-                    await plain.put(root + neighbour, "x", lease=lease)
+                for suffix in (".", "0"):  # these sort just before and after the namespace
+                    await plain.put(root + suffix, "x", lease=lease)
                 await client.put("a", "1", lease=lease)
                 assert (await client.put("a", "2", lease=lease, previous=True)).previous.key == b"a"
                 assert [(await events.next(30)).key, (await events.next(30)).previous.key] == [b"a", b"a"]
@@ -138,7 +138,7 @@ def test_endpoints_follow_the_membership_and_the_leader_can_be_moved() -> None:
     with dualmode.Cluster() as cluster:
         first, target = cluster.followers
         with first.client(timeout=60) as client, first.client(timeout=60, auto_sync_interval=0.5) as syncing:
-            member = next(one for one in client.members() if one.name == target.name)
+            member = next(peer for peer in client.members() if peer.name == target.name)
             with pytest.raises(dualmode.EtcdError, match="not leader"):
                 client.move_leader(member)
             assert sorted(client.sync_endpoints()) == sorted(cluster.endpoints)
@@ -150,7 +150,7 @@ def test_endpoints_follow_the_membership_and_the_leader_can_be_moved() -> None:
             cluster.isolate(first)
             with first.client() as isolated:
                 wait_until(lambda: not isolated.status().leader_id, 60, "the member kept its leader")
-            syncing.put("a", "2")  # the isolated member refuses it, so even a write moves on
+            syncing.put("a", "2")  # the isolated member refuses the write, so it is retried elsewhere
             assert syncing.endpoints[0] != first.url
 
 
@@ -158,15 +158,17 @@ def test_synchronized_endpoints_never_lose_tls_or_the_configured_ones() -> None:
     configured = servers_of(("https://seed:1",), "", "", "", "", False)
     advertised = ["http://plain:1", "https://0.0.0.0:1", "unixs://socket", "nonsense", "https://a:1", "https://a:1"]
     found = synchronized(configured, configured, advertised)
-    assert [(str(one.url), one.tls) for one in found] == [(f"https://{h}:1", found[0].tls) for h in ("seed", "a")]
-    assert [one.url.host for one in synchronized(found[::-1], configured, ["https://b:1"])] == ["seed", "b"]
+    assert [(str(server.url), server.tls) for server in found] == [
+        (f"https://{h}:1", found[0].tls) for h in ("seed", "a")
+    ]
+    assert [server.url.host for server in synchronized(found[::-1], configured, ["https://b:1"])] == ["seed", "b"]
 
 
 def test_one_async_client_serves_several_loops_at_once(etcd: Server) -> None:
     client = dualmode.AsyncClient(etcd.target, timeout=60)
     lock, barrier, inside = client.lock("loops"), threading.Barrier(4), []
 
-    async def view() -> None:
+    async def use_client() -> None:
         await client.put("loops", "x")
         await asyncio.to_thread(barrier.wait, 60)
         async with lock:
@@ -175,7 +177,7 @@ def test_one_async_client_serves_several_loops_at_once(etcd: Server) -> None:
             inside.pop()
 
     with ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda _: asyncio.run(view()), range(8)))
+        list(pool.map(lambda _: asyncio.run(use_client()), range(8)))
 
 
 WITHOUT_POSIX = """
@@ -212,5 +214,5 @@ except dualmode.EtcdError as error:
 
 
 def test_the_clients_need_no_call_that_windows_lacks(etcd: Server) -> None:
-    done = subprocess.run([sys.executable, "-c", WITHOUT_POSIX, etcd.target], capture_output=True, timeout=120)
-    assert (done.stdout.split(), done.stderr) == ([b"blocking", b"asyncio", b"True"], b"")
+    result = subprocess.run([sys.executable, "-c", WITHOUT_POSIX, etcd.target], capture_output=True, timeout=120)
+    assert (result.stdout.split(), result.stderr) == ([b"blocking", b"asyncio", b"True"], b"")

@@ -14,10 +14,10 @@ import trio
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.client.programs import LOOPS, Program
+from tests.client.programs import Program, on_every_loop
 
 #: Longer than any test runs, so that a test cannot pass by waiting for a lease to expire.
-TTL = 60
+TTL_SECONDS = 60
 
 
 @pytest.fixture(scope="module")
@@ -33,23 +33,23 @@ def etcd(member: dualmode.Member) -> Iterator[dualmode.Client]:
         yield etcd
 
 
-async def give_up(work: Callable[[], Awaitable[object]], when: Callable[[], bool]) -> None:
+async def cancel_when(work: Callable[[], Awaitable[object]], condition: Callable[[], bool]) -> None:
     """Cancel `work`, on whichever loop is running, as soon as the condition is true."""
     if trio.lowlevel.in_trio_run():
         with trio.CancelScope() as scope:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(work)
-                await trio.to_thread.run_sync(wait_until, when, 30, "it began")
+                await trio.to_thread.run_sync(wait_until, condition, 30, "the work has started")
                 scope.cancel()
         return
     task = asyncio.ensure_future(work())
-    await asyncio.to_thread(wait_until, when, 30, "it began")
+    await asyncio.to_thread(wait_until, condition, 30, "the work has started")
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
 
 
-@LOOPS
+@on_every_loop
 @pytest.mark.parametrize("kind", ["lock", "campaign"])
 def test_a_cancelled_wait_leaves_the_queue(
     kind: str, run: Callable[[Program], None], member: dualmode.Member, etcd: dualmode.Client
@@ -57,22 +57,24 @@ def test_a_cancelled_wait_leaves_the_queue(
     async def program() -> None:
         async with member.async_client() as client:
 
-            def turn() -> dualmode.AsyncLock | dualmode.AsyncLeadership:
-                return client.lock("a", ttl=TTL) if kind == "lock" else client.campaign("a", "me", ttl=TTL)
+            def new_claim() -> dualmode.AsyncLock | dualmode.AsyncLeadership:
+                return (
+                    client.lock("a", ttl=TTL_SECONDS) if kind == "lock" else client.campaign("a", "me", ttl=TTL_SECONDS)
+                )
 
             async def wait() -> None:
-                async with turn():
-                    raise AssertionError("it was held by another")
+                async with new_claim():
+                    raise AssertionError("acquired although another claim holds it")
 
-            async with turn():
-                await give_up(wait, lambda: etcd.count("a/") == 2)
+            async with new_claim():
+                await cancel_when(wait, lambda: etcd.count("a/") == 2)
                 assert etcd.count("a/") == 1
             assert len(await client.leases()) == 0
 
     run(program)
 
 
-@LOOPS
+@on_every_loop
 def test_a_cancelled_block_releases_what_it_held(
     run: Callable[[Program], None], member: dualmode.Member, etcd: dualmode.Client
 ) -> None:
@@ -80,17 +82,21 @@ def test_a_cancelled_block_releases_what_it_held(
         async with member.async_client() as client:
 
             async def hold() -> None:
-                async with client.lock("a", ttl=TTL), client.lease(TTL) as lease, client.campaign("b", "me", ttl=TTL):
+                async with (
+                    client.lock("a", ttl=TTL_SECONDS),
+                    client.lease(TTL_SECONDS) as lease,
+                    client.campaign("b", "me", ttl=TTL_SECONDS),
+                ):
                     await client.put("held", "x", lease=lease)
                     await client.watch("a").next()
 
-            await give_up(hold, lambda: etcd.count("held") == 1)
+            await cancel_when(hold, lambda: etcd.count("held") == 1)
             assert (etcd.count(""), etcd.leases()) == (0, [])
 
     run(program)
 
 
-@LOOPS
+@on_every_loop
 def test_a_lock_is_released_before_its_cancelled_client_closes(
     run: Callable[[Program], None], member: dualmode.Member, etcd: dualmode.Client
 ) -> None:
@@ -98,10 +104,10 @@ def test_a_lock_is_released_before_its_cancelled_client_closes(
 
     async def program() -> None:
         async def hold() -> None:
-            async with member.async_client() as client, client.lock("a", ttl=TTL):
+            async with member.async_client() as client, client.lock("a", ttl=TTL_SECONDS):
                 await client.watch("b").next()
 
-        await give_up(hold, lambda: etcd.count("a/") == 1)
+        await cancel_when(hold, lambda: etcd.count("a/") == 1)
         assert (etcd.count(""), etcd.leases()) == (0, [])
 
     run(program)
@@ -109,21 +115,21 @@ def test_a_lock_is_released_before_its_cancelled_client_closes(
 
 def test_an_interrupted_wait_leaves_the_queue(etcd: dualmode.Client) -> None:
     def interrupt() -> None:
-        wait_until(lambda: etcd.count("a/") == 2, 30, "somebody waits")
+        wait_until(lambda: etcd.count("a/") == 2, 30, "the second claim is queued")
         os.kill(os.getpid(), signal.SIGINT)
 
-    with etcd.lock("a", ttl=TTL):
+    with etcd.lock("a", ttl=TTL_SECONDS):
         thread = threading.Thread(target=interrupt)
         thread.start()
-        with pytest.raises(KeyboardInterrupt), etcd.lock("a", ttl=TTL):
+        with pytest.raises(KeyboardInterrupt), etcd.lock("a", ttl=TTL_SECONDS):
             pass
         thread.join()
         assert etcd.count("a/") == 1
 
 
 def test_a_wait_that_times_out_leaves_the_queue(etcd: dualmode.Client) -> None:
-    with etcd.lock("a", ttl=TTL) as held:
-        other = etcd.lock("a", ttl=TTL)
+    with etcd.lock("a", ttl=TTL_SECONDS) as held:
+        other = etcd.lock("a", ttl=TTL_SECONDS)
         assert not other.acquire(timeout=0.01)
         assert not other.acquire(blocking=False)
         with pytest.raises(TimeoutError):
@@ -131,7 +137,7 @@ def test_a_wait_that_times_out_leaves_the_queue(etcd: dualmode.Client) -> None:
         assert (etcd.count("a/"), etcd.leases()) == (1, [held.lease.id])
 
 
-@LOOPS
+@on_every_loop
 def test_a_watch_that_is_left_with_break_ends(
     run: Callable[[Program], None], member: dualmode.Member, etcd: dualmode.Client
 ) -> None:
@@ -154,11 +160,11 @@ def test_a_watch_that_is_left_with_break_ends(
 
 
 def _open_calls(client: dualmode.AsyncClient) -> int:
-    return sum(one.session.call_count for pool in client.cluster.link._shared.values() for one in pool)
+    return sum(connection.session.call_count for pool in client.cluster.link._shared.values() for connection in pool)
 
 
 def test_a_lock_leaves_no_thread_and_no_memory(etcd: dualmode.Client) -> None:
     for _ in range(20):
         with etcd.lock("a"):
             pass
-    wait_until(lambda: not etcd._inner.cluster.link._jobs, 10, "their threads ended")
+    wait_until(lambda: not etcd._inner.cluster.link._jobs, 10, "the background threads exit")

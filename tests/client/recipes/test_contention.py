@@ -10,7 +10,7 @@ from tests.client.contention import History, Hold, check
 
 
 @pytest.mark.slow
-def test_a_short_campaign() -> None:
+def test_a_short_contention_campaign_finds_no_violations() -> None:
     faults = ("delete", "kill", "partition", "kill member")
     assert contention.run(processes=4, seconds=0, faults=faults, allowance_seconds=30)
 
@@ -18,8 +18,13 @@ def test_a_short_campaign() -> None:
 def history_of(*changes: tuple[str, str | None], **holds: Hold) -> History:
     """Return a history in which one key changes each second. A value of None is a deletion."""
     events = [
-        (dualmode.Event(value is None, dualmode.KeyValue(key.encode(), (value or "").encode(), 0, at, 0, 0), None), at)
-        for at, (key, value) in enumerate(changes)
+        (
+            dualmode.Event(
+                value is None, dualmode.KeyValue(key.encode(), (value or "").encode(), 0, second, 0, 0), None
+            ),
+            second,
+        )
+        for second, (key, value) in enumerate(changes)
     ]
     return History(events, {f"lock/{name}": hold for name, hold in holds.items()})
 

@@ -15,7 +15,7 @@ import pytest
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.client.programs import Open, everywhere, on_asyncio, on_trio, together, until
+from tests.client.programs import OpenClient, on_asyncio, on_every_driver, on_trio, run_concurrently, until
 
 
 @pytest.fixture
@@ -55,13 +55,13 @@ def in_thread(work: Callable[[], Any]) -> Future[Any]:
     return result
 
 
-def lose(client: dualmode.Client, lock: Any) -> None:
+def revoke_and_wait_for_loss(client: dualmode.Client, lock: Any) -> None:
     lease = lock.lease
     client.revoke_lease(lease)
     assert lease.wait_lost(60)
 
 
-def rights(client: dualmode.Client, lock: Any) -> tuple[bool, bool]:
+def holder_status(client: dualmode.Client, lock: Any) -> tuple[bool, bool]:
     """Return whether the caller believes that it holds the lock, and whether its fenced write would succeed."""
     return lock.is_held, bool(client.transact(lock.condition))
 
@@ -69,10 +69,12 @@ def rights(client: dualmode.Client, lock: Any) -> tuple[bool, bool]:
 def test_a_former_holder_sees_nothing_of_its_successor(client: dualmode.Client, name: str) -> None:
     with client.campaign(name, "first") as lock:
         before = lock.key, lock.revision, lock.lease.id
-        lose(client, lock)
-        assert in_thread(lambda: lock.acquire() and rights(client, lock)).result(60) == (True, True)
+        revoke_and_wait_for_loss(client, lock)
+        assert in_thread(lambda: lock.acquire() and holder_status(client, lock)).result(60) == (True, True)
         assert (lock.key, lock.revision, lock.lease.id) == before
-        assert rights(client, lock) == in_thread(lambda: rights(client, lock)).result(60) == (False, False)
+        assert (
+            holder_status(client, lock) == in_thread(lambda: holder_status(client, lock)).result(60) == (False, False)
+        )
         assert lock.wait_lost(0)
         with pytest.raises(dualmode.EtcdError, match="lost or released"):
             lock.proclaim("stale")
@@ -81,7 +83,7 @@ def test_a_former_holder_sees_nothing_of_its_successor(client: dualmode.Client, 
     assert client.leader(name) is None
 
 
-def test_an_abandoned_wait_ends_at_once_and_spares_the_next(client: dualmode.Client, name: str) -> None:
+def test_an_abandoned_wait_fails_immediately_and_does_not_affect_the_next(client: dualmode.Client, name: str) -> None:
     lock = client.lock(name, ttl=600)
     with client.lock(name):
         abandoned = in_thread(lock.acquire)
@@ -90,7 +92,7 @@ def test_an_abandoned_wait_ends_at_once_and_spares_the_next(client: dualmode.Cli
         successor = in_thread(lock.acquire)
         assert abandoned.exception(60).code == dualmode.Code.NOT_FOUND
     assert successor.result(60)
-    assert rights(client, lock) == (True, True)
+    assert holder_status(client, lock) == (True, True)
     lock.release()
 
 
@@ -98,7 +100,7 @@ def test_the_jobs_of_a_pool_thread_are_separate_contenders(client: dualmode.Clie
     lock = client.lock(name)
     assert in_pool(lock.acquire)
     assert not in_pool(lambda: lock.acquire(timeout=0.01))
-    assert in_pool(lambda: rights(client, lock)) == (True, True)
+    assert in_pool(lambda: holder_status(client, lock)) == (True, True)
     in_pool(lock.release)
     assert client.count(name) == 0
 
@@ -111,16 +113,16 @@ def test_a_pool_job_cannot_use_or_release_the_lock_of_a_successor(
     acquire = getattr(lock, steps[0])
     release = lock.release if steps[1] == "release" else lambda: lock.__exit__(None, None, None)
     in_pool(acquire)
-    lose(client, lock)
+    revoke_and_wait_for_loss(client, lock)
     in_pool(acquire)
-    assert in_pool(lambda: rights(client, lock)) == (False, False)
+    assert in_pool(lambda: holder_status(client, lock)) == (False, False)
     assert "before its former holder released it" in caplog.text
     in_pool(release)  # by either of the two
-    assert (in_pool(lambda: rights(client, lock)), client.count(name)) == ((False, False), 1)
+    assert (in_pool(lambda: holder_status(client, lock)), client.count(name)) == ((False, False), 1)
     in_pool(release)
     assert client.count(name) == 0
     in_pool(acquire)
-    assert in_pool(lambda: rights(client, lock)) == (True, True)
+    assert in_pool(lambda: holder_status(client, lock)) == (True, True)
     in_pool(release)
 
 
@@ -141,11 +143,11 @@ def test_a_holder_may_acquire_again_without_releasing_a_lost_lock(client: dualmo
 
     def work() -> None:
         lock.acquire()
-        lose(client, lock)
+        revoke_and_wait_for_loss(client, lock)
         lock.acquire()
 
     in_thread(work).result(60)
-    assert rights(client, lock) == (True, True)
+    assert holder_status(client, lock) == (True, True)
     lock.release()
     assert client.count(name) == 0
 
@@ -158,11 +160,11 @@ def test_a_block_releases_only_what_its_own_thread_acquired(client: dualmode.Cli
     with lock:
         lock.release()
         assert in_thread(lock.acquire).result(60)
-    assert rights(client, lock) == (True, True)
+    assert holder_status(client, lock) == (True, True)
     lock.release()
 
 
-def test_a_retried_release_spares_the_successor(
+def test_a_retried_release_does_not_release_the_successors_lock(
     client: dualmode.Client, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     revoke = dualmode.AsyncLease.revoke
@@ -187,8 +189,8 @@ def test_a_retried_release_spares_the_successor(
 def test_a_lock_that_on_lost_acquires_again_passes_to_its_holder(client: dualmode.Client, name: str) -> None:
     with client.lock(name, on_lost=lambda: lock.acquire()) as lock:
         for _ in range(2):
-            lose(client, lock)
-            wait_until(lambda: rights(client, lock) == (True, True), 60, "the lock was not regained")
+            revoke_and_wait_for_loss(client, lock)
+            wait_until(lambda: holder_status(client, lock) == (True, True), 60, "the lock was not regained")
     assert client.count(name) == 0
 
 
@@ -200,7 +202,7 @@ def test_work_that_outlives_its_holder_cannot_use_the_next(
         async with shared_member.async_client() as client:
             lock, has_successor = client.lock(name), asyncio.Event()
 
-            async def straggle() -> list[bool]:
+            async def outlive_holder() -> list[bool]:
                 await has_successor.wait()
                 results = [bool(await client.transact(lock.condition))]
                 await lock.release()
@@ -209,14 +211,14 @@ def test_work_that_outlives_its_holder_cannot_use_the_next(
 
             if style == "block":
                 async with lock:
-                    straggler = asyncio.create_task(straggle())
+                    leftover_task = asyncio.create_task(outlive_holder())
             else:
                 await lock.acquire()
-                straggler = asyncio.create_task(straggle())
+                leftover_task = asyncio.create_task(outlive_holder())
                 await (lock.release() if style == "release" else asyncio.shield(lock.release()))
             await asyncio.create_task(lock.acquire(), context=Context())
             has_successor.set()
-            assert await straggler == [False, True]
+            assert await leftover_task == [False, True]
             await lock.release()
 
     asyncio.run(program())
@@ -226,22 +228,22 @@ def test_work_that_outlives_its_holder_cannot_use_the_next(
 def test_work_that_a_former_holder_started_cannot_use_the_lock_of_a_sibling(
     run, shared_member: dualmode.Member, name: str
 ) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(shared_member.url) as client:
             lock, steps = client.lock(name), []
 
-            async def succeed() -> None:
+            async def acquire_as_successor() -> None:
                 await lock.acquire()
                 steps.append("acquired")
                 await until(lambda: len(steps) == 2)
                 await lock.release()
 
-            async def straggle() -> None:
+            async def outlive_holder() -> None:
                 await until(lambda: steps)
                 steps.append((lock.is_held, bool(await client.transact(lock.condition))))
 
             await lock.acquire()
-            await together(lock.release, succeed, straggle)
+            await run_concurrently(lock.release, acquire_as_successor, outlive_holder)
             assert steps == ["acquired", (False, False)]
 
     run(program)
@@ -292,12 +294,12 @@ def test_a_task_started_in_a_block_may_acquire_through_another_task(shared_membe
     asyncio.run(program())
 
 
-@everywhere
+@on_every_driver
 @pytest.mark.parametrize("kind", ["semaphore", "reader"])
 def test_one_shared_object_admits_several_holders(run, kind: str, url: str, name: str) -> None:
     inside, counts, keys = [], [], set()
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(url) as client:
             shared = client.semaphore(name, 3) if kind == "semaphore" else client.read_write_lock(name).read()
 
@@ -309,7 +311,7 @@ def test_one_shared_object_admits_several_holders(run, kind: str, url: str, name
                     keys.add(shared.key)
                     inside.pop()
 
-            await together(*[work] * 5)
+            await run_concurrently(*[work] * 5)
 
     run(program)
     assert (len(keys), max(counts)) == (5, 3 if kind == "semaphore" else 5)

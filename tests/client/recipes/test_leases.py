@@ -9,56 +9,56 @@ import pytest
 import dualmode
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.recipes import leases
-from tests.client.programs import Open, everywhere, until
+from tests.client.programs import OpenClient, on_every_driver, until
 from tests.interop.servers import Server
 
 
 @pytest.mark.slow
-@everywhere
+@on_every_driver
 def test_loss_is_reported_with_and_without_keep_alive(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         lost: list[str] = []
         async with open_client(etcd.target) as client:
-            unkept = client.lease(2, keep_alive=False, on_lost=lambda: lost.append("unkept"))
-            given_back = client.lease(2, keep_alive=False, on_lost=lambda: lost.append("given back"))
-            twice = client.lease(2, on_lost=lambda: lost.append("twice"))
-            async with given_back, twice:
+            not_renewed = client.lease(2, keep_alive=False, on_lost=lambda: lost.append("not renewed"))
+            revoked = client.lease(2, keep_alive=False, on_lost=lambda: lost.append("revoked"))
+            granted_twice = client.lease(2, on_lost=lambda: lost.append("twice"))
+            async with revoked, granted_twice:
                 pass
-            await unkept.grant()
-            await twice.grant()
-            assert not await twice.wait_lost(0.01)
-            await client.revoke_lease(twice)
-            assert await twice.wait_lost(30)
-            assert await unkept.wait_lost(30)
+            await not_renewed.grant()
+            await granted_twice.grant()
+            assert not await granted_twice.wait_lost(0.01)
+            await client.revoke_lease(granted_twice)
+            assert await granted_twice.wait_lost(30)
+            assert await not_renewed.wait_lost(30)
             await until(lambda: len(lost) == 2)
-        assert sorted(lost) == ["twice", "unkept"]
+        assert sorted(lost) == ["not renewed", "twice"]
 
     run(program)
 
 
-@everywhere
+@on_every_driver
 def test_on_lost_may_release_the_lock(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         done: list[str] = []
         async with open_client(etcd.target) as client:
 
-            async def give_back() -> None:
+            async def release() -> None:
                 await lock.release()
-                done.append("given back")
+                done.append("released")
 
-            lock = client.lock("given back", ttl=2, on_lost=give_back)
+            lock = client.lock("given back", ttl=2, on_lost=release)
             assert await lock.acquire()
             await client.revoke_lease(lock.lease)
             assert await lock.wait_lost(30)
             await until(lambda: done)
-        assert done == ["given back"]
+        assert done == ["released"]
 
     run(program)
 
 
-@everywhere
+@on_every_driver
 def test_revoking_before_a_grant_and_after_closing(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             assert not await client.lease(5, keep_alive=False).wait_lost(0)  # never granted
             await client.lease(5).revoke()
@@ -94,11 +94,11 @@ def test_a_late_renewal_does_not_revive_a_revoked_lease(etcd: Server, monkeypatc
         assert not lease.is_alive
 
 
-@everywhere
+@on_every_driver
 def test_a_lease_can_be_granted_again(run, etcd: Server) -> None:
     """The renewal job of the earlier grant stops later, and must not end the new one."""
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             lease = client.lease(2)
             await lease.revoke()
@@ -113,9 +113,9 @@ def test_a_lease_can_be_granted_again(run, etcd: Server) -> None:
     run(program)
 
 
-@everywhere
+@on_every_driver
 def test_on_lost_may_close_the_client(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         done: list[str] = []
         async with open_client(etcd.target) as client, open_client(etcd.target) as other:
 

@@ -21,7 +21,7 @@ import trio
 
 import dualmode
 from dualmode.client.core.link import finish
-from tests.client.programs import Open, blocking, everywhere, sleep, together, until
+from tests.client.programs import OpenClient, blocking, on_every_driver, run_concurrently, sleep, until
 
 SEEDS = int(os.environ.get("DUALMODE_LOCK_SEEDS", "3"))
 STEPS = 30
@@ -64,7 +64,7 @@ class Worker:
             if self.style != "pooled":
                 await self._run(*item)
             elif self._pool is None:
-                await together(partial(self._run, *item))
+                await run_concurrently(partial(self._run, *item))
             else:
                 self._pool.submit(finish, self._run(*item)).result()
 
@@ -114,8 +114,8 @@ class Model:
             self.trace.append(f"{action.__name__} {self._workers.index(worker)} ({worker.style}, {worker.state})")
             await action(worker)
             await self._admit_waiter()
-            for one in self._workers:
-                await self._check(one)
+            for other in self._workers:
+                await self._check(other)
         while self._in("holding", "lost", "waiting"):
             for worker in self._in("holding", "lost"):
                 await self._release(worker)
@@ -205,10 +205,10 @@ class Model:
 
 
 @pytest.mark.slow
-@everywhere
+@on_every_driver
 @pytest.mark.parametrize("kind", LIMITS)
 def test_each_worker_sees_only_its_own_acquisition(run, kind: str, shared_member: dualmode.Member) -> None:
-    async def program(seed: int, open_client: Open) -> None:
+    async def program(seed: int, open_client: OpenClient) -> None:
         rng = random.Random(f"{seed} {kind} {run.__name__}")
         styles = (("block", "call"), ("pooled",), ("block", "call", "pooled"))[seed % 3]
         with ThreadPoolExecutor(2) as pool:
@@ -216,7 +216,7 @@ def test_each_worker_sees_only_its_own_acquisition(run, kind: str, shared_member
             async with open_client(shared_member.url) as client:
                 model = Model(client, kind, rng, workers)
 
-                async def direct() -> None:
+                async def run_model() -> None:
                     try:
                         await model.run()
                     except BaseException as error:
@@ -230,9 +230,9 @@ def test_each_worker_sees_only_its_own_acquisition(run, kind: str, shared_member
                 if run is blocking:
                     for worker in workers:
                         threading.Thread(target=finish, args=(worker.serve(),), daemon=True).start()
-                    await direct()
+                    await run_model()
                 else:
-                    await together(direct, *(worker.serve for worker in workers))
+                    await run_concurrently(run_model, *(worker.serve for worker in workers))
 
     for seed in range(SEEDS):
         run(partial(program, seed))

@@ -12,7 +12,7 @@ import pytest
 import dualmode
 from dualmode.client.recipes import locks
 from dualmode.embed.member import wait_until
-from tests.client.programs import Open, everywhere, in_child
+from tests.client.programs import OpenClient, on_every_driver, run_in_fork
 from tests.client.relay import Relay
 from tests.interop.servers import Server
 
@@ -20,45 +20,45 @@ from tests.interop.servers import Server
 HELD_SECONDS = 0.02
 
 
-@everywhere
+@on_every_driver
 def test_the_condition_is_false_unless_the_lock_is_held(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
-            for turn in (client.lock("guarded"), client.campaign("guarded", "me")):
+            for claim in (client.lock("guarded"), client.campaign("guarded", "me")):
 
                 async def writes(condition: dualmode.Condition) -> bool:
                     return bool(await client.transact(condition, then=[dualmode.Put("report", "x")]))
 
-                assert not await writes(turn.condition)
-                async with turn:
-                    during = turn.condition
+                assert not await writes(claim.condition)
+                async with claim:
+                    during = claim.condition
                     assert await writes(during)
                 assert not await writes(during)
-                assert not await writes(turn.condition)
+                assert not await writes(claim.condition)
                 async with client.lock("guarded"):
-                    assert not await writes(turn.condition)
+                    assert not await writes(claim.condition)
 
     run(program)
 
 
 def test_threads_that_share_a_lock_wait_for_each_other(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
-        lock, inside, most = client.lock("shared"), [], []
+        lock, inside, holder_counts = client.lock("shared"), [], []
 
         def work() -> None:
             for _ in range(5):
                 with lock:
                     inside.append(1)
-                    most.append(len(inside))
+                    holder_counts.append(len(inside))
                     time.sleep(HELD_SECONDS)
                     inside.pop()
 
         threads = [threading.Thread(target=work) for _ in range(3)]
-        for one in threads:
-            one.start()
-        for one in threads:
-            one.join(60)
-        assert most == [1] * 15
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join(60)
+        assert holder_counts == [1] * 15
         assert client.count("shared/") == 0
         with lock:
             taken = []
@@ -72,18 +72,18 @@ def test_threads_that_share_a_lock_wait_for_each_other(etcd: Server) -> None:
 def test_tasks_that_share_a_lock_wait_for_each_other(etcd: Server) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client:
-            lock, inside, most = client.lock("shared"), [], []
+            lock, inside, holder_counts = client.lock("shared"), [], []
 
             async def work() -> None:
                 async with lock:
                     inside.append(1)
-                    most.append(len(inside))
+                    holder_counts.append(len(inside))
                     await asyncio.sleep(HELD_SECONDS)
                     inside.pop()
 
             async with asyncio.timeout(60):
                 await asyncio.gather(*(work() for _ in range(8)))
-                assert most == [1] * 8
+                assert holder_counts == [1] * 8
                 waiting = asyncio.create_task(work())
                 async with lock:
                     await asyncio.sleep(HELD_SECONDS)
@@ -96,12 +96,12 @@ def test_tasks_that_share_a_lock_wait_for_each_other(etcd: Server) -> None:
 
 def test_a_former_holder_does_not_release_the_lock_of_another_thread(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
-        lock, is_taken, may_end = client.lock("shared", ttl=2), threading.Event(), threading.Event()
+        lock, is_taken, may_release = client.lock("shared", ttl=2), threading.Event(), threading.Event()
 
         def take() -> None:
             with lock:
                 is_taken.set()
-                may_end.wait(60)
+                may_release.wait(60)
 
         other = threading.Thread(target=take)
         with lock:
@@ -110,7 +110,7 @@ def test_a_former_holder_does_not_release_the_lock_of_another_thread(etcd: Serve
             assert is_taken.wait(60)
         assert lock.is_held
         assert client.count("shared/") == 1
-        may_end.set()
+        may_release.set()
         other.join(60)
         assert client.count("shared/") == 0
 
@@ -119,12 +119,12 @@ def test_releasing_in_on_lost_does_not_affect_another_thread(etcd: Server) -> No
     with dualmode.Client(etcd.target) as client:
         is_taken, is_released = threading.Event(), threading.Event()
 
-        def give_back() -> None:
+        def release() -> None:
             assert is_taken.wait(60)
             lock.release()
             is_released.set()
 
-        lock = client.lock("lost", ttl=2, on_lost=give_back)
+        lock = client.lock("lost", ttl=2, on_lost=release)
         lock.acquire()
         client.revoke_lease(lock.lease)
 
@@ -156,45 +156,45 @@ def test_another_thread_may_release_a_lock(etcd: Server) -> None:
             assert client.count("handed over/") == 0
 
 
-def waiting_for(lock: dualmode.Lock) -> tuple[threading.Thread, list[object]]:
+def acquire_in_thread(lock: dualmode.Lock) -> tuple[threading.Thread, list[object]]:
     """Start a thread that acquires `lock`, and return it with the list that receives the outcome."""
-    told: list[object] = []
+    outcomes: list[object] = []
 
     def wait() -> None:
         try:
-            told.append(lock.acquire(timeout=60))
+            outcomes.append(lock.acquire(timeout=60))
         except dualmode.EtcdError as error:
-            told.append(error.message)
+            outcomes.append(error.message)
 
     thread = threading.Thread(target=wait, daemon=True)
     thread.start()
-    return thread, told
+    return thread, outcomes
 
 
 @pytest.mark.slow
 def test_a_waiter_survives_a_restart_and_a_compaction(tmp_path: Path) -> None:
     with dualmode.Member(data_dir=tmp_path / "data") as member, member.client() as holder, member.client() as other:
         with holder.lock("compacted"):
-            thread, told = waiting_for(other.lock("compacted"))
-            wait_until(lambda: holder.count("compacted/") == 2, 10, "it waits")
+            thread, outcomes = acquire_in_thread(other.lock("compacted"))
+            wait_until(lambda: holder.count("compacted/") == 2, 10, "the second claim is queued")
             holder.compact([holder.put("a", str(number)).revision for number in range(3)][-1])
             member.kill()
             member.start()
             holder.put("a", "b")
-            assert told == []
+            assert outcomes == []
         thread.join(30)
-        assert told == [True]
+        assert outcomes == [True]
 
 
 @pytest.mark.slow
 def test_a_waiter_stops_when_its_lease_is_revoked(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client, client.lock("displaced"):
         lock = client.lock("displaced", ttl=2)
-        thread, told = waiting_for(lock)
-        wait_until(lambda: client.count("displaced/") == 2, 10, "it waits")
+        thread, outcomes = acquire_in_thread(lock)
+        wait_until(lambda: client.count("displaced/") == 2, 10, "the second claim is queued")
         client.revoke_lease(lock.lease.id)
         thread.join(30)
-        assert told == ["the lease expired or the key was deleted while waiting in the queue"]
+        assert outcomes == ["the lease expired or the key was deleted while waiting in the queue"]
 
 
 def test_a_forked_child_waits_for_its_parent_as_others_do(etcd: Server) -> None:
@@ -218,7 +218,7 @@ def test_a_forked_child_waits_for_its_parent_as_others_do(etcd: Server) -> None:
 
         parent = threading.Thread(target=release)
         parent.start()
-        in_child(take)
+        run_in_fork(take)
         parent.join(30)
         assert not lock.is_held
 
@@ -254,12 +254,16 @@ def test_a_deadline_that_has_passed_allows_one_attempt(etcd: Server, options: di
 
 @pytest.mark.slow
 def test_a_short_timeout_returns_false_until_the_client_timeout_has_passed(monkeypatch: pytest.MonkeyPatch) -> None:
-    with dualmode.Member() as member, member.client(timeout=60) as patient, member.client(timeout=1) as impatient:
-        patient.get("connects")
+    with (
+        dualmode.Member() as member,
+        member.client(timeout=60) as long_timeout_client,
+        member.client(timeout=1) as short_timeout_client,
+    ):
+        long_timeout_client.get("connects")
         with monkeypatch.context() as patch:
             patch.setattr(locks, "_SHORTEST_CALL_SECONDS", 0.1)
             member.freeze()
-            lock, other = patient.lock("paused", ttl=600), impatient.lock("paused")
+            lock, other = long_timeout_client.lock("paused", ttl=600), short_timeout_client.lock("paused")
             assert not lock.acquire(timeout=0.1)
             with pytest.raises(dualmode.EtcdError):
                 any(other.acquire(timeout=0.1) for _ in range(50))
@@ -275,4 +279,4 @@ def test_a_key_whose_response_was_late_does_not_block_the_queue(etcd: Server) ->
         relay.inject("drop", "response", b"late response0")
         if not lock.acquire(timeout=0.01):
             assert lock.acquire(timeout=60)
-        assert (relay.has_struck, client.count("late response/")) == (True, 1)
+        assert (relay.was_injected, client.count("late response/")) == (True, 1)

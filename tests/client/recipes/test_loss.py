@@ -13,7 +13,7 @@ import pytest
 import dualmode
 from dualmode.client.core.renewals import Renewals
 from dualmode.client.recipes import leases, locks
-from tests.client.programs import Open, everywhere, sleep, until
+from tests.client.programs import OpenClient, on_every_driver, sleep, until
 from tests.client.relay import Relay
 from tests.interop.servers import Server
 
@@ -23,9 +23,9 @@ def name() -> str:
     return f"loss-{os.urandom(4).hex()}"
 
 
-@everywhere
+@on_every_driver
 def test_a_deleted_key_is_reported_without_waiting_for_the_ttl(run, url: str, name: str) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         lost: list[bool] = []
         async with open_client(url) as client:
             options: dict[str, Any] = {"ttl": 3600, "on_lost": lambda: lost.append(True)}
@@ -66,9 +66,9 @@ def test_a_deleted_key_is_reported_even_if_the_watch_fails(
 
 
 @pytest.mark.slow
-@everywhere
+@on_every_driver
 def test_a_partitioned_holder_gives_up_before_the_next_one_starts(run, url: str, name: str) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         lost: list[bool] = []
         with Relay(url) as relay:
             async with open_client(relay.url) as client, open_client(url) as other:
@@ -83,9 +83,9 @@ def test_a_partitioned_holder_gives_up_before_the_next_one_starts(run, url: str,
 
 
 @pytest.mark.slow
-@everywhere
+@on_every_driver
 def test_closing_the_client_ends_in_a_reported_loss(run, etcd: Server, name: str) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         lost: list[bool] = []
         async with open_client(etcd.target) as client:
             lock = client.lock(name, ttl=2, on_lost=lambda: lost.append(lock.is_held))
@@ -97,7 +97,7 @@ def test_closing_the_client_ends_in_a_reported_loss(run, etcd: Server, name: str
     run(program)
 
 
-@everywhere
+@on_every_driver
 def test_renewal_continues_after_an_unexpected_exception(
     run, etcd: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -114,7 +114,7 @@ def test_renewal_continues_after_an_unexpected_exception(
     monkeypatch.setattr(leases, "RENEWALS_PER_TTL", 1000)
     monkeypatch.setattr(leases, "Renewals", type("FailingOnce", (Renewals,), {"renew": fail_once}))
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client, client.lease(60):
             await until(lambda: any(outcomes))
 
@@ -146,8 +146,8 @@ with dualmode.Client(sys.argv[1]) as etcd, etcd.lock("descriptors", ttl=60) as l
 
 @pytest.mark.slow
 def test_renewal_resumes_after_the_process_has_run_out_of_descriptors(etcd: Server) -> None:
-    done = subprocess.run([sys.executable, "-c", WITHOUT_DESCRIPTORS, etcd.target], capture_output=True, timeout=120)
-    assert (done.returncode, done.stderr) == (0, b"")
+    result = subprocess.run([sys.executable, "-c", WITHOUT_DESCRIPTORS, etcd.target], capture_output=True, timeout=120)
+    assert (result.returncode, result.stderr) == (0, b"")
 
 
 @pytest.mark.slow

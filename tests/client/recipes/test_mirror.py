@@ -11,7 +11,7 @@ import dualmode
 from dualmode import Delete, Put
 from dualmode.client.recipes import mirror as mirror_module
 from dualmode.embed.member import wait_until
-from tests.client.programs import Open, everywhere, in_child, until
+from tests.client.programs import OpenClient, on_every_driver, run_in_fork, until
 from tests.client.relay import Relay
 from tests.interop.servers import Server
 
@@ -25,14 +25,14 @@ def texts(mirror: dualmode.Mirror | dualmode.AsyncMirror) -> dict[str, str]:
     return {kv.name.rpartition("/")[2]: kv.text for kv in mirror.values()}
 
 
-@everywhere
-def test_it_loads_in_pages_and_applies_whole_revisions(
+@on_every_driver
+def test_a_mirror_loads_in_pages_and_applies_revisions_atomically(
     run, url: str, prefix: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(mirror_module, "_PAGE_KEYS", 2)
     seen = []
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         def on_change(event: dualmode.Event) -> None:
             seen.append((event.name[-1], event.text, event.previous and event.previous.text, "".join(texts(mirror))))
 
@@ -54,11 +54,11 @@ def test_it_loads_in_pages_and_applies_whole_revisions(
     assert seen == [*((name, "1", None, "abc") for name in "abc"), ("a", "", "1", "bcd"), ("d", "2", None, "bcd")]
 
 
-@everywhere
-def test_it_reports_the_differences_after_a_compaction(run, url: str, prefix: str) -> None:
+@on_every_driver
+def test_a_mirror_reports_the_differences_after_a_compaction(run, url: str, prefix: str) -> None:
     seen: list[tuple[str, bool]] = []
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         with Relay(url) as relay:
             async with open_client(relay.url) as client, open_client(url) as direct:
                 await direct.transact(then=[Put(prefix + name, "1") for name in "abc"])
@@ -76,7 +76,9 @@ def test_it_reports_the_differences_after_a_compaction(run, url: str, prefix: st
     assert seen[3:6] == [("a", True), ("b", False), ("d", False)]
 
 
-def test_it_survives_a_failing_callback_and_a_fork(etcd: Server, prefix: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_mirror_survives_a_failing_callback_and_a_fork(
+    etcd: Server, prefix: str, caplog: pytest.LogCaptureFixture
+) -> None:
     with dualmode.Client(etcd.target) as client, client.mirror(prefix, on_change=lambda _: 1 / 0) as mirror:
 
         def write_and_read(value: str) -> None:
@@ -84,13 +86,13 @@ def test_it_survives_a_failing_callback_and_a_fork(etcd: Server, prefix: str, ca
             assert texts(mirror) == {"a": value}
 
         write_and_read("1")
-        in_child(lambda: write_and_read("2"))
+        run_in_fork(lambda: write_and_read("2"))
         write_and_read("3")
     assert "ZeroDivisionError" in caplog.text
 
 
 @pytest.mark.slow
-async def test_it_raises_instead_of_serving_stale_data_once_it_is_refused() -> None:
+async def test_a_mirror_raises_instead_of_serving_stale_data_once_it_is_refused() -> None:
     with dualmode.Member() as member, Relay(member.url) as relay, member.client() as admin:
         async with dualmode.AsyncClient(relay.url) as client, client.mirror("a") as mirror:
             admin.users.add("root", "x")
@@ -128,7 +130,7 @@ def test_a_forked_child_is_connected_only_once_it_has_caught_up(
         assert (texts(mirror), seen[:2]) == ({"b": "2"}, ["1", "2"])
 
     with dualmode.Client(url) as client, client.mirror(prefix, on_change=on_change) as mirror:
-        in_child(child)
+        run_in_fork(child)
         may_continue.set()
 
 
@@ -140,7 +142,7 @@ def test_the_first_read_in_a_forked_child_is_current(url: str, prefix: str, monk
         assert (mirror.get(prefix + "a").text, mirror.get(prefix + "b", 7), mirror.is_connected) == ("new", 7, True)
 
     with dualmode.Client(url) as client, client.mirror(prefix) as mirror:
-        in_child(child)
+        run_in_fork(child)
 
 
 async def test_an_asynchronous_mirror_is_disconnected_in_a_forked_child(etcd: Server, prefix: str) -> None:
@@ -150,5 +152,5 @@ async def test_an_asynchronous_mirror_is_disconnected_in_a_forked_child(etcd: Se
             len(mirror)
 
     async with dualmode.AsyncClient(etcd.target) as client, client.mirror(prefix) as mirror:
-        in_child(child)
+        run_in_fork(child)
         assert mirror.is_connected

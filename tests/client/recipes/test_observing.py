@@ -10,13 +10,13 @@ import pytest
 
 import dualmode
 from dualmode.client.recipes import observing
-from tests.client.programs import Open, everywhere
+from tests.client.programs import OpenClient, on_every_driver
 from tests.interop.servers import Server
 
 
-@everywhere
+@on_every_driver
 def test_no_proclaimed_value_is_skipped(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client, client.observe("talkative") as leaders:
             for name in ("a", "b"):
                 async with client.campaign("talkative", f"{name}0") as leadership:
@@ -28,9 +28,9 @@ def test_no_proclaimed_value_is_skipped(run, etcd: Server) -> None:
     run(program)
 
 
-@everywhere
+@on_every_driver
 def test_a_successor_is_reported_even_if_it_has_already_left(run, etcd: Server) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             leases = [await client.lease(60).grant() for _ in range(3)]
             for lease in leases:  # a queue of three, as `campaign` would create it
@@ -86,4 +86,4 @@ def test_an_exception_from_a_signal_handler_loses_no_leader(etcd: Server) -> Non
             assert seen == ["0", "1", "2"], f"interrupted at line {number}"
             if interrupting.lines_left > 0:
                 return
-    pytest.fail("it never came to its end without an interruption")
+    pytest.fail("every run was interrupted")

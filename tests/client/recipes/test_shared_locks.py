@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import dualmode
-from tests.client.programs import Open, everywhere, sleep, together, until
+from tests.client.programs import OpenClient, on_every_driver, run_concurrently, sleep, until
 from tests.interop.servers import Server
 
 
@@ -18,11 +18,11 @@ def name() -> str:
     return f"shared-{os.urandom(4).hex()}"
 
 
-@everywhere
+@on_every_driver
 def test_a_semaphore_admits_exactly_its_limit(run, url: str, name: str) -> None:
     inside, counts = [], []
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(url) as client:
 
             async def work() -> None:
@@ -33,24 +33,24 @@ def test_a_semaphore_admits_exactly_its_limit(run, url: str, name: str) -> None:
                     await sleep(0.01)
                     inside.pop()
 
-            await together(*[work] * 8)
+            await run_concurrently(*[work] * 8)
 
     run(program)
     assert (len(counts), max(counts)) == (8, 3)
 
 
-@everywhere
+@on_every_driver
 def test_a_waiter_takes_the_permit_of_any_holder(run, etcd: Server, name: str) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             oldest, newest, waiter = (client.semaphore(name, 2, ttl=600) for _ in range(3))
-            assert [await one.acquire(blocking=False) for one in (oldest, newest, waiter)] == [True, True, False]
+            assert [await claim.acquire(blocking=False) for claim in (oldest, newest, waiter)] == [True, True, False]
 
             async def release() -> None:
                 await until(partial(has_keys, client, name, 3))
                 await oldest.release()
 
-            await together(release, partial(waiter.take, 60))
+            await run_concurrently(release, partial(waiter.take, 60))
             assert (newest.is_held, waiter.is_held) == (True, True)
 
     run(program)
@@ -70,13 +70,13 @@ async def has_keys(client: Any, name: str, count: int) -> bool:
     return bool(await client.count(name) == count)
 
 
-@everywhere
+@on_every_driver
 def test_readers_share_and_do_not_overtake_a_writer(run, url: str, name: str) -> None:
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(url) as client:
             lock = client.read_write_lock(name, ttl=600)
             readers, writer = [lock.read(), lock.read()], lock.write()
-            assert [await one.acquire(blocking=False) for one in (*readers, writer)] == [True, True, False]
+            assert [await claim.acquire(blocking=False) for claim in (*readers, writer)] == [True, True, False]
             assert not await client.lock(name).acquire(blocking=False)
 
             async def release() -> None:
@@ -87,7 +87,7 @@ def test_readers_share_and_do_not_overtake_a_writer(run, url: str, name: str) ->
                 assert not writer.is_held
                 await readers[0].release()
 
-            await together(release, partial(writer.take, 60))
+            await run_concurrently(release, partial(writer.take, 60))
             assert not await lock.read().acquire(blocking=False)
             await writer.release()
             async with lock.read() as reader:

@@ -7,11 +7,11 @@ import os
 import pytest
 
 import dualmode
-from tests.client.programs import Open, everywhere, together
+from tests.client.programs import OpenClient, on_every_driver, run_concurrently
 from tests.interop.servers import Server
 
 
-@everywhere
+@on_every_driver
 def test_concurrent_increments_are_not_lost(run, url: str) -> None:
     key = f"stm/{os.urandom(4).hex()}"
     results = []
@@ -22,13 +22,13 @@ def test_concurrent_increments_are_not_lost(run, url: str) -> None:
         stm.put(key, str(value))
         return value
 
-    async def program(open_client: Open) -> None:
+    async def program(open_client: OpenClient) -> None:
         async with open_client(url, timeout=120) as client:
 
             async def work() -> None:
                 results.extend([await client.run_transaction(increment) for _ in range(4)])
 
-            await together(*[work] * 5)
+            await run_concurrently(*[work] * 5)
             assert (await client.get(key)).text == "20"
 
     run(program)

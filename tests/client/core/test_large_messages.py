@@ -9,7 +9,7 @@ import pytest
 
 import dualmode
 from dualmode.client.core import session
-from tests.client.programs import LOOPS, Program
+from tests.client.programs import Program, on_every_loop
 from tests.interop.servers import Server
 
 
@@ -20,10 +20,10 @@ def test_large_messages_do_not_wait_for_a_timer(monkeypatch: pytest.MonkeyPatch)
     with dualmode.Member() as member, member.client() as etcd:
         for number in range(4):
             etcd.put(f"long/{number}", "x" * 1_000_000)
-        assert sum(len(one.value) for one in etcd.get_prefix("long/")) == 4_000_000
+        assert sum(len(kv.value) for kv in etcd.get_prefix("long/")) == 4_000_000
 
 
-@LOOPS
+@on_every_loop
 def test_unread_watches_block_no_call(run: Callable[[Program], None], etcd: Server) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client, AsyncExitStack() as unread:
