@@ -23,15 +23,20 @@ pytestmark = pytest.mark.slow
 
 def test_each_row_reports_the_known_state_of_a_member() -> None:
     """etcd members report no status, but the leader knows their replication progress."""
-    names = ("ours", "etcd", "gone", "new")
+    names = ("dualmode", "etcd", "gone", "new")
     members = [Member(number, (), name, is_learner=name == "new") for number, name in enumerate(names, 10)]
     behind, ahead = MemberState("3.6.0", 5, 3, 2, 0), MemberState("3.6.0", 9, 3, 2, 0)
-    answers = {10: behind, 11: None, 12: "no answer", 13: ahead}
-    found = {row["name"]: row for row in rows(members, answers, 10, 10, {11: 6}, 8)}
-    assert {name: row.get("behind") for name, row in found.items()} == {"ours": 4, "etcd": 2, "gone": None, "new": 0}
-    assert {name: row["fault"] for name, row in found.items() if row["fault"]} == {"gone": "no answer"}
-    assert [row["role"] for row in found.values()] == ["leader", "follower", "follower", "learner"]
-    assert [row["id"] for row in found.values()] == ["a", "b", "c", "d"]
+    states = {10: behind, 11: None, 12: "no response", 13: ahead}
+    by_name = {row["name"]: row for row in rows(members, states, 10, 10, {11: 6}, 8)}
+    assert {name: row.get("behind") for name, row in by_name.items()} == {
+        "dualmode": 4,
+        "etcd": 2,
+        "gone": None,
+        "new": 0,
+    }
+    assert {name: row["fault"] for name, row in by_name.items() if row["fault"]} == {"gone": "no response"}
+    assert [row["role"] for row in by_name.values()] == ["leader", "follower", "follower", "learner"]
+    assert [row["id"] for row in by_name.values()] == ["a", "b", "c", "d"]
 
 
 @pytest.fixture(scope="module")
@@ -41,32 +46,33 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-def look(cluster: Cluster, page: str = "members") -> dict[str, Any]:
-    answer = httpx.get(f"http://{cluster.members['m1'].target}/status/{page}", timeout=10)
-    assert answer.status_code == 200
-    return {one["name"]: one for one in answer.json()["members"]}
+def status_rows(cluster: Cluster, page: str = "members") -> dict[str, Any]:
+    """Return the rows of m1's status endpoint by member name."""
+    response = httpx.get(f"http://{cluster.members['m1'].target}/status/{page}", timeout=10)
+    assert response.status_code == 200
+    return {row["name"]: row for row in response.json()["members"]}
 
 
 @pytest.mark.interop
 def test_a_mixed_cluster_lists_its_members_and_watches(cluster: Cluster) -> None:
-    found = look(cluster)
-    assert [one["fault"] for one in found.values()] == ["", "", ""]
-    assert {name for name, one in found.items() if "size_bytes" in one} == {"m1", "m2"}
+    found = status_rows(cluster)
+    assert [row["fault"] for row in found.values()] == ["", "", ""]
+    assert {name for name, row in found.items() if "size_bytes" in row} == {"m1", "m2"}
     with Client(cluster.members["m2"].target) as client, client.watch("a/", prefix=True):
-        watches = eventually(lambda: look(cluster, "watches")["m2"]["watches"], "the watch is listed")
-    assert [(one["key"], one["range_end"], one["count"]) for one in watches] == [("YS8=", "YTA=", 1)]
-    assert look(cluster, "watches")["m3"]["watches"] is None
+        watches = eventually(lambda: status_rows(cluster, "watches")["m2"]["watches"], "the watch is listed")
+    assert [(row["key"], row["range_end"], row["count"]) for row in watches] == [("YS8=", "YTA=", 1)]
+    assert status_rows(cluster, "watches")["m3"]["watches"] is None
 
 
 @pytest.mark.interop
 def test_a_hung_member_is_reported_promptly(cluster: Cluster) -> None:
     member = cluster.members["m2"]
     member.signal(signal.SIGSTOP)
-    began = time.monotonic()
+    started_at = time.monotonic()
     try:
-        eventually(lambda: look(cluster)["m2"]["fault"], "m2 hangs", 3)
-        assert not look(cluster)["m1"]["fault"]
-        assert time.monotonic() - began < 5, "two looks, of which none waits for long"
+        eventually(lambda: status_rows(cluster)["m2"]["fault"], "m2 hangs", 3)
+        assert not status_rows(cluster)["m1"]["fault"]
+        assert time.monotonic() - started_at < 5, "a hung member must not delay the status requests"
     finally:
         member.signal(signal.SIGCONT)
 
@@ -76,13 +82,13 @@ def test_the_endpoints_require_a_user_when_authentication_is_enabled(tmp_path: P
         for name in ("root", "reader"):
             client.users.add(name, "p")
         client.users.add_role("root")
-        client.users.give_role("root", "root")
+        client.users.grant_role("root", "root")
         client.users.enable()
         allowed = {}
         for name in ("", "reader", "root"):
             login = httpx.post(f"{server.url}/v3/auth/authenticate", json={"name": name, "password": "p"}).json()
             fields = {"authorization": login.get("token", "")} if name else {}
-            answers = [httpx.get(f"{server.url}/status/{page}", headers=fields) for page in ("members", "watches")]
-            allowed[name] = [answer.status_code for answer in answers]
+            responses = [httpx.get(f"{server.url}/status/{page}", headers=fields) for page in ("members", "watches")]
+            allowed[name] = [response.status_code for response in responses]
         assert allowed == {"": [400, 400], "reader": [200, 403], "root": [200, 200]}
         assert httpx.post(f"{server.url}/status/members").status_code == 405

@@ -20,50 +20,53 @@ def facts_with(**changes: Any) -> FakeFacts:
     return facts
 
 
-WELL = (200, b'{"health":"true","reason":""}')
+HEALTHY = (200, b'{"health":"true","reason":""}')
 
 
-def ill(reason: str) -> tuple[int, bytes]:
+def unhealthy(reason: str) -> tuple[int, bytes]:
     return 503, b'{"health":"false","reason":"%b"}' % reason.encode()
 
 
 @pytest.mark.parametrize(
-    ("changes", "query", "answer", "reads"),
+    ("changes", "query", "expected", "reads"),
     [
-        ({}, "", WELL, ["linearizable"]),
-        ({}, "serializable=true", WELL, ["serializable"]),
-        ({}, "serializable=false", WELL, ["linearizable"]),
-        ({"has_leader": False}, "", ill("RAFT NO LEADER"), []),
-        ({"has_leader": False}, "serializable=true", WELL, ["serializable"]),
-        ({"alarms": ["NOSPACE"]}, "", ill("ALARM NOSPACE"), []),
-        ({"alarms": ["CORRUPT", "NOSPACE"]}, "", ill("ALARM CORRUPT"), []),
-        ({"alarms": ["NOSPACE", "CORRUPT"]}, "exclude=NOSPACE", ill("ALARM CORRUPT"), []),
-        ({"alarms": ["NOSPACE", "CORRUPT"]}, "exclude=NOSPACE&exclude=CORRUPT", WELL, ["linearizable"]),
+        ({}, "", HEALTHY, ["linearizable"]),
+        ({}, "serializable=true", HEALTHY, ["serializable"]),
+        ({}, "serializable=false", HEALTHY, ["linearizable"]),
+        ({"has_leader": False}, "", unhealthy("RAFT NO LEADER"), []),
+        ({"has_leader": False}, "serializable=true", HEALTHY, ["serializable"]),
+        ({"alarms": ["NOSPACE"]}, "", unhealthy("ALARM NOSPACE"), []),
+        ({"alarms": ["CORRUPT", "NOSPACE"]}, "", unhealthy("ALARM CORRUPT"), []),
+        ({"alarms": ["NOSPACE", "CORRUPT"]}, "exclude=NOSPACE", unhealthy("ALARM CORRUPT"), []),
+        ({"alarms": ["NOSPACE", "CORRUPT"]}, "exclude=NOSPACE&exclude=CORRUPT", HEALTHY, ["linearizable"]),
         (
             {"linearizable_error": errors.TIMEOUT},
             "",
-            ill("RANGE ERROR:etcdserver: request timed out"),
+            unhealthy("RANGE ERROR:etcdserver: request timed out"),
             ["linearizable"],
         ),
         (
             {"serializable_error": errors.CORRUPT, "has_leader": False},
             "serializable=true",
-            ill("RANGE ERROR:etcdserver: corrupt cluster"),
+            unhealthy("RANGE ERROR:etcdserver: corrupt cluster"),
             ["serializable"],
         ),
     ],
 )
-async def test_health(changes: dict[str, Any], query: str, answer: tuple[int, bytes], reads: list[str]) -> None:
+async def test_health_reflects_the_leader_alarms_and_read_errors(
+    changes: dict[str, Any], query: str, expected: tuple[int, bytes], reads: list[str]
+) -> None:
     facts = facts_with(**changes)
     page = HealthPage(facts)
-    given = await page.respond(query_of(grpc_head(b"/health?" + query.encode())))
-    assert (given.status, given.body) == answer
-    assert given.content_type == "text/plain; charset=utf-8"
+    result = await page.respond(query_of(grpc_head(b"/health?" + query.encode())))
+    assert (result.status, result.body) == expected
+    assert result.content_type == "text/plain; charset=utf-8"
     assert facts.reads == reads
-    assert (page.successes, page.failures) == ((1, 0) if given.status == 200 else (0, 1))
+    assert (page.successes, page.failures) == ((1, 0) if result.status == 200 else (0, 1))
 
 
-async def ask(facts: FakeFacts, path: str, query: str = "") -> HttpResponse:
+async def get_check(facts: FakeFacts, path: str, query: str = "") -> HttpResponse:
+    """Return the response of a health check endpoint."""
     return await HealthChecks(facts).pages()[path](query_of(grpc_head(b"/x?" + query.encode())))
 
 
@@ -88,9 +91,9 @@ async def ask(facts: FakeFacts, path: str, query: str = "") -> HttpResponse:
     ],
 )
 async def test_passing_checks_return_200(path: str, query: str, body: str) -> None:
-    answer = await ask(FakeFacts(), path, query)
-    assert (answer.status, answer.body.decode()) == (200, body)
-    assert (b"x-content-type-options", b"nosniff") in answer.head.pairs
+    response = await get_check(FakeFacts(), path, query)
+    assert (response.status, response.body.decode()) == (200, body)
+    assert (b"x-content-type-options", b"nosniff") in response.head.pairs
 
 
 @pytest.mark.parametrize(
@@ -116,16 +119,16 @@ async def test_passing_checks_return_200(path: str, query: str, body: str) -> No
     ],
 )
 async def test_failing_checks_return_503(changes: dict[str, Any], path: str, body: str) -> None:
-    answer = await ask(facts_with(**changes), path)
-    assert (answer.status, answer.body.decode()) == (503, body)
+    response = await get_check(facts_with(**changes), path)
+    assert (response.status, response.body.decode()) == (503, body)
 
 
 @pytest.mark.parametrize("changes", [{"alarms": ["NOSPACE"]}, {"has_leader": False, "is_learner": True}])
 async def test_liveness_ignores_unrelated_failures(changes: dict[str, Any]) -> None:
-    assert (await ask(facts_with(**changes), "/livez")).status == 200
+    assert (await get_check(facts_with(**changes), "/livez")).status == 200
 
 
-async def test_results_are_counted() -> None:
+async def test_check_results_are_counted() -> None:
     facts = FakeFacts()
     checks = HealthChecks(facts)
     page = checks.pages()["/livez"]

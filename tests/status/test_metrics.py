@@ -48,9 +48,9 @@ def test_a_histogram_is_rendered() -> None:
     histogram = Histogram([0.001, 0.5])
     for value in (0.0001, 0.25, 7):
         histogram.observe(value)
-    read = samples(render(Family("a_seconds", "histogram", "A.", ("To",)), {("b",): histogram}))
+    parsed = samples(render(Family("a_seconds", "histogram", "A.", ("To",)), {("b",): histogram}))
     label = ("To", "b")
-    assert read == {
+    assert parsed == {
         ("a_seconds_bucket", (label, ("le", "0.001"))): 1,
         ("a_seconds_bucket", (label, ("le", "0.5"))): 2,
         ("a_seconds_bucket", (label, ("le", "+Inf"))): 3,
@@ -92,7 +92,7 @@ def test_any_label_and_number_round_trips(one: str, other: str, value: float) ->
         (math.nan, "NaN"),
     ],
 )
-def test_numbers(value: float, text: str) -> None:
+def test_numbers_are_formatted_as_prometheus_expects(value: float, text: str) -> None:
     assert number_text(value) == text
 
 
@@ -105,9 +105,9 @@ def test_method_counters_are_exported_from_the_start() -> None:
     page = MetricsPage()
     page.bind(rpc_bindings(table))
     labels = (("grpc_method", "Put"), ("grpc_service", "etcdserverpb.KV"), ("grpc_type", "unary"))
-    read = samples(page.response().body.decode())
-    assert len(read) == 5 + len(Code)
-    assert set(read.values()) == {0}
+    parsed = samples(page.response().body.decode())
+    assert len(parsed) == 5 + len(Code)
+    assert set(parsed.values()) == {0}
     counters = next(iter(table.entries.values())).counters
     counters.started = 5
     counters.ok = 3
@@ -115,16 +115,16 @@ def test_method_counters_are_exported_from_the_start() -> None:
     counters.ended(Code.OK)
     counters.received_bytes = 12
     counters.sent_bytes = 34
-    read = samples(page.response().body.decode())
-    assert read["grpc_server_started_total", labels] == 5
-    assert read["grpc_server_msg_sent_total", labels] == 4
-    assert read["etcd_network_client_grpc_received_bytes_total", ()] == 12
-    assert read["etcd_network_client_grpc_sent_bytes_total", ()] == 34
+    parsed = samples(page.response().body.decode())
+    assert parsed["grpc_server_started_total", labels] == 5
+    assert parsed["grpc_server_msg_sent_total", labels] == 4
+    assert parsed["etcd_network_client_grpc_received_bytes_total", ()] == 12
+    assert parsed["etcd_network_client_grpc_sent_bytes_total", ()] == 34
     code = [("grpc_code", "NotFound"), *labels]
-    assert read["grpc_server_handled_total", tuple(sorted(code))] == 1
+    assert parsed["grpc_server_handled_total", tuple(sorted(code))] == 1
 
 
-def test_names_are_known_and_bound_once() -> None:
+def test_a_metric_must_be_in_the_catalogue_and_bound_only_once() -> None:
     page = MetricsPage()
     page.bind({"etcd_mvcc_put_total": lambda: 1})
     with pytest.raises(AssertionError, match="twice"):
@@ -140,10 +140,10 @@ def test_unbound_metrics_are_not_exported() -> None:
 
 
 async def test_process_metrics_are_exported() -> None:
-    read = samples((await process_page().scrape({})).body.decode())
-    assert read["os_fd_used", ()] > 2
-    assert read["os_fd_limit", ()] >= read["os_fd_used", ()]
-    assert read["process_resident_memory_bytes", ()] > 1e6
+    parsed = samples((await process_page().scrape({})).body.decode())
+    assert parsed["os_fd_used", ()] > 2
+    assert parsed["os_fd_limit", ()] >= parsed["os_fd_used", ()]
+    assert parsed["process_resident_memory_bytes", ()] > 1e6
 
 
 def test_every_family_has_a_type_and_one_line_of_help() -> None:

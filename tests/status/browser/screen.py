@@ -21,7 +21,7 @@ _BROWSER, _DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
 needs_browser = pytest.mark.skipif(
     not (_BROWSER and _DRIVER), reason="Debian's packages chromium and chromium-driver are not installed"
 )
-_QUIET = (
+_BROWSER_FLAGS = (
     "headless",
     "disable-gpu",
     "disable-quic",
@@ -31,14 +31,14 @@ _QUIET = (
     "disable-sync",
 )
 #: Generous, so that tests do not depend on the machine's speed.
-_PATIENCE_SECONDS = 30
+_TIMEOUT_SECONDS = 30
 
 
 def start_browser(downloads: Path) -> webdriver.Chrome:
     options = webdriver.ChromeOptions()
     options.binary_location = _BROWSER or ""
     options.add_experimental_option("prefs", {"download.default_directory": str(downloads)})
-    for name in _QUIET:
+    for name in _BROWSER_FLAGS:
         options.add_argument(f"--{name}")
     if os.geteuid() == 0:
         options.add_argument("--no-sandbox")  # Chromium's sandbox refuses to run as root
@@ -63,8 +63,8 @@ _BUTTON = """
 def _shows(seen: str, text: str) -> bool:
     """Return whether `seen` contains `text` without splitting a number: "130 keys" does not contain "0 keys"."""
     before = r"(?<!\d)" if text[:1].isdigit() else ""
-    behind = r"(?!\d)" if text[-1:].isdigit() else ""
-    return re.search(before + re.escape(text) + behind, seen) is not None
+    after = r"(?!\d)" if text[-1:].isdigit() else ""
+    return re.search(before + re.escape(text) + after, seen) is not None
 
 
 class Screen:
@@ -87,16 +87,16 @@ class Screen:
     def text(self, selector: str) -> str:
         return str(self.run(_TEXT, selector))
 
-    def until(self, selector: str, *texts: str, without: str | None = None) -> str:
+    def wait_for_text(self, selector: str, *texts: str, without: str | None = None) -> str:
         """Wait until the selected elements show all `texts` and do not show `without`."""
         seen = ""
 
-        def is_there(_: object) -> bool:
+        def is_shown(_: object) -> bool:
             nonlocal seen
             seen = self.text(selector)
             return all(_shows(seen, text) for text in texts) and (without is None or not _shows(seen, without))
 
-        self._wait(is_there, lambda: f"{selector} does not show {texts} without {without!r} but {seen!r}")
+        self._wait(is_shown, lambda: f"{selector} does not show {texts} without {without!r} but {seen!r}")
         return seen
 
     def find(self, text: str, within: str = "body") -> WebElement:
@@ -106,11 +106,11 @@ class Screen:
         )
         return found
 
-    def _wait(self, look: Callable[[object], Any], fault: Callable[[], str]) -> Any:
+    def _wait(self, condition: Callable[[object], Any], describe_failure: Callable[[], str]) -> Any:
         try:
-            return WebDriverWait(self.driver, _PATIENCE_SECONDS, 0.1).until(look)
+            return WebDriverWait(self.driver, _TIMEOUT_SECONDS, 0.1).until(condition)
         except TimeoutException:
-            pytest.fail(fault())
+            pytest.fail(describe_failure())
 
     def press(self, text: str, within: str = "body") -> None:
         """Click a button, retrying if the page replaces it meanwhile."""
@@ -119,7 +119,7 @@ class Screen:
             self.find(text, within).click()
             return True
 
-        WebDriverWait(self.driver, _PATIENCE_SECONDS, 0.1, (StaleElementReferenceException,)).until(click)
+        WebDriverWait(self.driver, _TIMEOUT_SECONDS, 0.1, (StaleElementReferenceException,)).until(click)
 
     def element(self, selector: str) -> WebElement:
         """Wait for the first element that matches `selector` and return it."""

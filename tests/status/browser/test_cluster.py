@@ -24,24 +24,24 @@ def cluster() -> Iterator[dualmode.Cluster]:
 def test_a_hung_member_a_dead_member_and_lost_quorum_are_shown(browser: Screen, cluster: dualmode.Cluster) -> None:
     leader, (first, second) = cluster.leader, cluster.followers
     browser.open(leader.url)
-    browser.until("#health", "healthy")
-    browser.until("#members", "leader", "up to date")
+    browser.wait_for_text("#health", "healthy")
+    browser.wait_for_text("#members", "leader", "up to date")
     assert browser.run("return EVERY_MILLISECONDS / 1000 + STATUS_TIMEOUT_SECONDS") < 3, (
-        "until the next look, and while it lasts"
+        "the polling interval plus the status timeout"
     )
     first.freeze()
-    browser.until("#health", f"no response from {first.name}")
-    browser.until(
+    browser.wait_for_text("#health", f"no response from {first.name}")
+    browser.wait_for_text(
         "#alarms", f"{first.name} is not responding", "cannot tolerate another failure", "--replace-lost-member"
     )
     second.kill()
-    browser.until("#health", "writes are unavailable")
-    browser.until("#alarms", first.name, second.name, "2 of 3 members are needed")
-    browser.until("#tree", "")
+    browser.wait_for_text("#health", "writes are unavailable")
+    browser.wait_for_text("#alarms", first.name, second.name, "2 of 3 members are needed")
+    browser.wait_for_text("#tree", "")
     first.thaw()
-    browser.until("#health", f"no response from {second.name}")
+    browser.wait_for_text("#health", f"no response from {second.name}")
     second.start()
-    browser.until("#health", "healthy")
+    browser.wait_for_text("#health", "healthy")
     assert not browser.text("#alarms")
 
 
@@ -51,10 +51,10 @@ def test_an_alarm_shows_its_remedy(browser: Screen, cluster: dualmode.Cluster) -
     alarm = {"memberID": status["header"]["member_id"], "alarm": "NOSPACE"}
     httpx.post(f"{member.url}/v3/maintenance/alarm", json=alarm | {"action": "ACTIVATE"}).raise_for_status()
     browser.open(member.url)
-    browser.until("#health", "alarm")
-    browser.until("#alarms", f"{member.name} has reached its storage quota", "dualmode ctl alarm disarm")
+    browser.wait_for_text("#health", "alarm")
+    browser.wait_for_text("#alarms", f"{member.name} has reached its storage quota", "dualmode ctl alarm disarm")
     httpx.post(f"{member.url}/v3/maintenance/alarm", json=alarm | {"action": "DEACTIVATE"}).raise_for_status()
-    browser.until("#health", "healthy")
+    browser.wait_for_text("#health", "healthy")
 
 
 def test_a_standby_proxy_endpoint_is_not_shown_as_failed(
@@ -62,19 +62,19 @@ def test_a_standby_proxy_endpoint_is_not_shown_as_failed(
 ) -> None:
     with start_proxy(tmp_path, ",".join(cluster.endpoints)) as proxy:
         browser.open(proxy.url)
-        assert "unavailable" not in browser.until("#endpoints", "in use", "standby")
-        browser.until("#health", "healthy")
+        assert "unavailable" not in browser.wait_for_text("#endpoints", "in use", "standby")
+        browser.wait_for_text("#health", "healthy")
         assert not browser.driver.find_elements("css selector", "#endpoints .bad")
 
 
-def test_a_proxy_that_has_lost_all_members(browser: Screen, tmp_path: Path) -> None:
+def test_a_proxy_that_has_lost_all_members_shows_them_as_unavailable(browser: Screen, tmp_path: Path) -> None:
     with dualmode.Member(name="m1") as member, start_proxy(tmp_path, member.url) as proxy:
         browser.open(proxy.url)
-        browser.until("#health", "healthy")
+        browser.wait_for_text("#health", "healthy")
         assert browser.driver.title == "proxy | dualmode"
         member.kill()
-        browser.until("#health", "no response from a member")
-        browser.until("#endpoints", "unavailable", member.url)
+        browser.wait_for_text("#health", "no response from a member")
+        browser.wait_for_text("#endpoints", "unavailable", member.url)
 
 
 @pytest.mark.parametrize("flags", [("--proxy=readonly",), ("--namespace=inner/",)])
@@ -85,17 +85,17 @@ def test_the_page_works_through_a_restricted_proxy(
         client.put("inner/a", "v")
         with start_proxy(tmp_path, ",".join(cluster.endpoints), flags=flags, probe="/proxy/health") as proxy:
             browser.open(proxy.url)
-            browser.until("#health", "healthy")
-            browser.until("#members", "m1", "leader")
+            browser.wait_for_text("#health", "healthy")
+            browser.wait_for_text("#members", "m1", "leader")
             browser.press("a", "#tree") if "inner" in flags[0] else browser.press("inner/", "#tree")
             browser.press("a", "#tree")
-            browser.until("#value pre", "v")
+            browser.wait_for_text("#value pre", "v")
             client.put("inner/a", "w")
-            browser.until("#value pre", "w")
+            browser.wait_for_text("#value pre", "w")
 
 
-def test_etcd_members_behind_a_proxy(browser: Screen, tmp_path: Path) -> None:
+def test_a_proxy_shows_the_etcd_members_behind_it(browser: Screen, tmp_path: Path) -> None:
     with start_etcd(tmp_path) as etcd, start_proxy(tmp_path, etcd.url) as proxy:
         browser.open(proxy.url)
-        browser.until("#health", "healthy")
-        browser.until("#members", "etcd", "leader", "3.5.1")
+        browser.wait_for_text("#health", "healthy")
+        browser.wait_for_text("#members", "etcd", "leader", "3.5.1")

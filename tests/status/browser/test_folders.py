@@ -15,7 +15,7 @@ pytestmark = needs_browser
 
 
 def contents(client: Client) -> dict[bytes, bytes]:
-    return {one.key: one.value for one in client.get_prefix("")}
+    return {item.key: item.value for item in client.get_prefix("")}
 
 
 def test_text_is_found_in_names_and_values(screen: Screen, member: dualmode.Member, client: Client) -> None:
@@ -28,16 +28,16 @@ def test_text_is_found_in_names_and_values(screen: Screen, member: dualmode.Memb
     screen.open(member.url)
     screen.fill("#find input", "needle")
     screen.press("Find")
-    assert "in a value" in screen.until("#found", "4 keys found.")
-    assert screen.requests("/kv/range") < 40, "page by page, and pages of many keys"
+    assert "in a value" in screen.wait_for_text("#found", "4 keys found.")
+    assert screen.requests("/kv/range") < 40, "the search reads many keys per request"
     screen.press("b/needle", "#found")
-    screen.until("#value pre", "by its name")
+    screen.wait_for_text("#value pre", "by its name")
     screen.press("Back to the tree")
     screen.press("b/", "#tree")
     screen.press("Search this folder", "#value")
     screen.fill("#find input", "NEEDLE")
     screen.press("Find")
-    assert "a/1" not in screen.until("#found", "2 keys found.")
+    assert "a/1" not in screen.wait_for_text("#found", "2 keys found.")
 
 
 def test_a_folder_is_copied_renamed_and_deleted(screen: Screen, member: dualmode.Member, client: Client) -> None:
@@ -47,33 +47,35 @@ def test_a_folder_is_copied_renamed_and_deleted(screen: Screen, member: dualmode
     client.put("b/005", "theirs")
     screen.open(f"{member.url}/#folder=a/")
     screen.press("Copy to", "#value")
-    screen.until("dialog", "130 keys")
+    screen.wait_for_text("dialog", "130 keys")
     screen.fill("dialog input", "b")
     screen.press("Copy", "dialog")
-    screen.until("#value", "b/", "130 keys")
+    screen.wait_for_text("#value", "b/", "130 keys")
     copied = {key.replace(b"a/", b"b/"): value for key, value in pairs.items()} | {b"b/005": b"theirs"}
     assert contents(client) == pairs | copied
     screen.press("Rename", "#value")
     screen.fill("dialog input", "a/")
     screen.press("Rename", "dialog")
-    screen.until("dialog", "its new name already exists")
+    screen.wait_for_text("dialog", "its new name already exists")
     screen.fill("dialog input", "c/")
     screen.press("Rename", "dialog")
-    screen.until("#value", "c/", "130 keys")
+    screen.wait_for_text("#value", "c/", "130 keys")
     assert contents(client) == pairs | {key.replace(b"b/", b"c/"): value for key, value in copied.items()}
     screen.press("Delete", "#value")
-    screen.until("dialog", "Delete 130 keys in c/?", "c/000", "and 125 more")
+    screen.wait_for_text("dialog", "Delete 130 keys in c/?", "c/000", "and 125 more")
     client.put("c/005", "changed meanwhile")
     screen.press("Delete 130 keys", "dialog")
-    screen.until("dialog", "Not deleted: some keys have changed")
+    screen.wait_for_text("dialog", "Not deleted: some keys have changed")
     screen.press("Cancel", "dialog")
     screen.press("Delete", "#value")
     screen.press("Delete 130 keys", "dialog")
-    screen.until("#value", "0 keys")
+    screen.wait_for_text("#value", "0 keys")
     assert contents(client) == pairs
 
 
-def downloaded(screen: Screen) -> Path:
+def wait_for_download(screen: Screen) -> Path:
+    """Wait for an exported file and return its path."""
+
     def find(_: object) -> Path | None:
         return next(iter(screen.downloads.glob("*.json")), None)
 
@@ -89,7 +91,7 @@ def test_a_folder_is_exported_and_imported(screen: Screen, member: dualmode.Memb
     screen.open(f"{member.url}/#folder=a/")
     screen.press("Export", "#value")
     screen.press("Export", "dialog")
-    file = downloaded(screen)
+    file = wait_for_download(screen)
     assert {"key": "a/bytes", "value_base64": "AP8="} in json.loads(file.read_text())["keys"]
     client.delete("a/text")
     client.put("a/bytes", "changed")
@@ -98,8 +100,8 @@ def test_a_folder_is_exported_and_imported(screen: Screen, member: dualmode.Memb
         screen.element("dialog input[type=file]").send_keys(str(file))
         screen.choose("dialog select", existing)
         screen.press("Import", "dialog")
-        screen.until("#notice", "written")
-        screen.until("body", without="Existing keys")
+        screen.wait_for_text("#notice", "written")
+        screen.wait_for_text("body", without="Existing keys")
         assert contents(client) == {
             key.encode(): value for key, value in (pairs | {"a/bytes": bytes_, "b": b"not in it"}).items()
         }
@@ -115,7 +117,7 @@ def test_etcdctl_output_can_be_imported(
     screen.press("Import", "#value")
     screen.element("dialog input[type=file]").send_keys(str(file))
     screen.press("Import", "dialog")
-    screen.until("#notice", "1 key written")
+    screen.wait_for_text("#notice", "1 key written")
     assert contents(client) == {b"a/b": b"v"}
 
 
@@ -126,12 +128,13 @@ def test_a_folder_renamed_to_its_parent_moves_once(screen: Screen, member: dualm
     screen.press("Rename", "#value")
     screen.fill("dialog input", "a/")
     screen.press("Rename", "dialog")
-    screen.until("#value", "a/", "90 keys")
-    screen.until("body", without="New name of the folder")
+    screen.wait_for_text("#value", "a/", "90 keys")
+    screen.wait_for_text("body", without="New name of the folder")
     assert set(contents(client)) == {f"a/b/{name}".encode() for name in names}
 
 
-def imported(screen: Screen, member: dualmode.Member, file: Path, keys: list[dict[str, object]]) -> None:
+def import_keys(screen: Screen, member: dualmode.Member, file: Path, keys: list[dict[str, object]]) -> None:
+    """Write the keys to `file` and import it through the page."""
     file.write_text(json.dumps({"keys": keys}))
     screen.open(member.url)
     screen.press("Import", "#value")
@@ -143,8 +146,8 @@ def test_a_failed_import_reports_its_cause_and_progress(
     screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path
 ) -> None:
     keys = [{"key": f"a/{number:03}", "value": "v" * (150_000 if number == 95 else 1)} for number in range(100)]
-    imported(screen, member, tmp_path / "keys.json", [*keys])
-    screen.until("dialog [role=alert]", "80 keys written, then stopped", "too large")
+    import_keys(screen, member, tmp_path / "keys.json", [*keys])
+    screen.wait_for_text("dialog [role=alert]", "80 keys written, then stopped", "too large")
     assert len(contents(client)) == 80
 
 
@@ -152,6 +155,6 @@ def test_non_string_values_are_not_imported(
     screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path
 ) -> None:
     for value in ({"value": {"port": 80}}, {"value": 12345678901234567890}, {}):
-        imported(screen, member, tmp_path / "keys.json", [{"key": "fine", "value": "v"}, {"key": "a", **value}])
-        screen.until("dialog [role=alert]", "not in a supported format")
+        import_keys(screen, member, tmp_path / "keys.json", [{"key": "fine", "value": "v"}, {"key": "a", **value}])
+        screen.wait_for_text("dialog [role=alert]", "not in a supported format")
         assert contents(client) == {}

@@ -15,8 +15,8 @@ def test_prefix_usage_updates_live(screen: Screen, member: dualmode.Member, clie
     client.put("team/a", "1")
     screen.open(member.url)
     screen.element("#limits summary").click()
-    assert "full" not in screen.until("#limits", "team/", "1 of 2")
+    assert "full" not in screen.wait_for_text("#limits", "team/", "1 of 2")
     client.put("team/b", "1")
-    screen.until("#limits", "2 of 2", "full")
+    screen.wait_for_text("#limits", "2 of 2", "full")
     with pytest.raises(dualmode.EtcdError, match="2 keys under team/"):
         client.put("team/c", "1")

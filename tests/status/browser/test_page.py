@@ -32,18 +32,18 @@ def test_a_link_opens_a_key_and_back_returns_to_the_previous_one(
     screen.open(member.url)
     WebDriverWait(screen.driver, 30).until(lambda driver: driver.title == "m1 | dualmode")
     screen.press("other", "#tree")
-    screen.until("#value pre", "v")
+    screen.wait_for_text("#value pre", "v")
     screen.press("a b/", "#tree")
     screen.press("ä%23/", "#tree")
     screen.press("\\xff#?", "#tree")
-    screen.until("#value pre", "found")
+    screen.wait_for_text("#value pre", "found")
     link = screen.driver.current_url
     screen.driver.back()
     screen.driver.back()
     screen.driver.back()
-    screen.until("#value pre", "v")
+    screen.wait_for_text("#value pre", "v")
     screen.open(link)
-    screen.until("#value pre", "found")
+    screen.wait_for_text("#value pre", "found")
     assert "#?" in screen.text("#tree [aria-selected]")
 
 
@@ -53,7 +53,7 @@ def test_names_values_and_links_are_copied(screen: Screen, member: dualmode.Memb
     screen.open(f"{member.url}/#key=a/key")
     for what, copied in (("name", "a/key"), ("value", "its value"), ("link", "#key=a/key")):
         screen.press(f"Copy {what}")
-        screen.until("#value", "Copied")
+        screen.wait_for_text("#value", "Copied")
         screen.run("document.querySelector('#find input').value = ''; document.querySelector('#find input').focus()")
         screen.type(Keys.CONTROL + "v")
         assert copied in screen.run("return document.querySelector('#find input').value")
@@ -96,9 +96,9 @@ def test_the_page_is_read_only_unless_writing_is_allowed(browser: Screen) -> Non
     with dualmode.Member() as member, member.client() as client:
         client.put("a/b", "v")
         browser.open(f"{member.url}/#key=a/b")
-        browser.until("#value pre", "v")
+        browser.wait_for_text("#value pre", "v")
         buttons = browser.text("#value button")
         assert "Copy value" in buttons
         assert not {"Edit", "Rename", "Delete"} & set(buttons.split())
         browser.press("All keys")
-        assert "New key" not in browser.until("#value", "1 key")
+        assert "New key" not in browser.wait_for_text("#value", "1 key")

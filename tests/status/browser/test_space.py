@@ -25,7 +25,7 @@ def test_bars_show_the_live_and_history_bytes_that_the_user_may_read(browser: Sc
         client.put("z/1", "x" * 597)
         browser.open(member.url)
         browser.element("#space summary").click()
-        browser.until("#space", "at revision 7")
+        browser.wait_for_text("#space", "at revision 7")
         assert browser.run(_ROWS) == [
             ["all keys", "2", "800 B", "200 B", 80, 20],
             ["z/", "1", "600 B", "0 B", 60, 0],
@@ -42,11 +42,11 @@ def test_bars_show_the_live_and_history_bytes_that_the_user_may_read(browser: Sc
         client.users.grant_role("root", "root")
         client.users.enable()
         browser.open(member.url)
-        browser.until("#sign-in", "Sign in")
+        browser.wait_for_text("#sign-in", "Sign in")
         browser.fill("[name=user]", "reader")
         browser.fill("[name=password]", "secret")
         browser.press("Sign in")
-        browser.until("#tree", "a/")
+        browser.wait_for_text("#tree", "a/")
         browser.element("#space summary").click()
-        browser.until("#space", "at revision 7")
+        browser.wait_for_text("#space", "at revision 7")
         assert browser.run(_ROWS)[0] == ["all keys", "1", "200 B", "100 B", 67, 33]

@@ -20,28 +20,28 @@ def test_new_keys_appear_automatically_and_are_rendered_as_text(
     screen: Screen, member: dualmode.Member, client: Client
 ) -> None:
     screen.open(member.url)
-    screen.until("#empty", "There are no keys yet")
-    screen.until("#health", "healthy")
+    screen.wait_for_text("#empty", "There are no keys yet")
+    screen.wait_for_text("#health", "healthy")
     client.put(b"a/<b>", b"<script>document.title = 'taken over'</script>")
     screen.press("a/", "#tree")
     screen.press("<b>", "#tree")
-    screen.until("#value pre", "<script>document.title")
+    screen.wait_for_text("#value pre", "<script>document.title")
     client.put(b"a/<b>", b'{"live": true}')
-    screen.until("#value pre", '"live": true')
+    screen.wait_for_text("#value pre", '"live": true')
     assert screen.driver.title == "m1 | dualmode"
     client.delete("a/<b>")
-    screen.until("#tree", without="a/")
+    screen.wait_for_text("#tree", without="a/")
 
 
 def test_a_large_tree_loads_only_the_visible_keys(screen: Screen, member: dualmode.Member, client: Client) -> None:
     """The number of rows and requests stays small with 10,000 keys."""
     put_many(client, *(f"many/{number:06}" for number in range(10_000)), "z")
     screen.open(member.url)
-    screen.until("#tree", "z")
+    screen.wait_for_text("#tree", "z")
     screen.press("many/", "#tree")
-    screen.until("#tree", "000099")
+    screen.wait_for_text("#tree", "000099")
     screen.press("More keys")
-    screen.until("#tree", "000199")
+    screen.wait_for_text("#tree", "000199")
     assert screen.run("return document.querySelectorAll('#tree button').length") < 300
     assert screen.requests("/kv/range") < 10
 
@@ -49,9 +49,9 @@ def test_a_large_tree_loads_only_the_visible_keys(screen: Screen, member: dualmo
 def test_a_name_that_ends_in_a_slash_is_in_its_folder(screen: Screen, member: dualmode.Member, client: Client) -> None:
     put_many(client, "a/", "a/b", "/r/1", "/r/2", "//")
     screen.open(member.url)
-    assert screen.until("#tree", "a/").split() == ["▸", "//", "▸", "/r/", "▸", "a/"]
+    assert screen.wait_for_text("#tree", "a/").split() == ["▸", "//", "▸", "/r/", "▸", "a/"]
     screen.press("a/", "#tree")
-    screen.until("#tree", "(empty name)", "b")
+    screen.wait_for_text("#tree", "(empty name)", "b")
 
 
 def test_one_changed_key_costs_one_request(screen: Screen, member: dualmode.Member, client: Client) -> None:
@@ -59,50 +59,50 @@ def test_one_changed_key_costs_one_request(screen: Screen, member: dualmode.Memb
     screen.open(member.url)
     screen.press("r/", "#tree")
     screen.press("129/", "#tree")
-    screen.until("#value", "105 keys")
+    screen.wait_for_text("#value", "105 keys")
     before = {kind: screen.requests(kind) for kind in ("/kv/range", "/kv/txn")}
     client.put("r/129/new", "v")
-    screen.until("#value", "106 keys")
+    screen.wait_for_text("#value", "106 keys")
     assert screen.requests("/kv/txn") - before["/kv/txn"] <= 2
-    assert screen.requests("/kv/range") - before["/kv/range"] <= 2, "where a row has come"
-    screen.until("#tree", "128/")
+    assert screen.requests("/kv/range") - before["/kv/range"] <= 2, "a new row needs at most two range requests"
+    screen.wait_for_text("#tree", "128/")
     client.delete_prefix("r/128/")
-    screen.until("#tree", without="128/")
+    screen.wait_for_text("#tree", without="128/")
 
 
 def test_the_scroll_position_is_preserved(screen: Screen, member: dualmode.Member, client: Client) -> None:
     put_many(client, *(f"k{number}" for number in range(100, 190)))
     screen.open(member.url)
     screen.press("k100", "#tree")
-    screen.until("#value pre", "v")
-    place = "const tree = document.getElementById('tree');"
-    before = screen.run(f"{place} tree.scrollTop = 1500; return tree.scrollTop")
+    screen.wait_for_text("#value pre", "v")
+    find_tree = "const tree = document.getElementById('tree');"
+    before = screen.run(f"{find_tree} tree.scrollTop = 1500; return tree.scrollTop")
     assert before > 100
     client.put("z", "v")
-    screen.until("#tree", "z")
-    assert screen.run(f"{place} return tree.scrollTop") == before
+    screen.wait_for_text("#tree", "z")
+    assert screen.run(f"{find_tree} return tree.scrollTop") == before
 
 
-def test_keyboard_navigation(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_the_tree_can_be_navigated_with_the_keyboard(screen: Screen, member: dualmode.Member, client: Client) -> None:
     """Arrow keys move through the tree, Tab moves to the value pane, and a slash focuses the search box."""
     put_many(client, *(f"f/k{number}" for number in range(100, 200)), "z")
     screen.open(member.url)
-    screen.until("#tree", "f/")
+    screen.wait_for_text("#tree", "f/")
     focused = "return document.activeElement.textContent"
     screen.run("document.querySelector('#tree button').focus()")
     screen.type(Keys.ARROW_RIGHT)
-    screen.until("#tree", "k100")
+    screen.wait_for_text("#tree", "k100")
     screen.type(Keys.ARROW_DOWN, Keys.ARROW_DOWN)
     assert screen.run(focused) == "k101"
     screen.type(Keys.ENTER)
-    screen.until("#value h3", "f/k101")
+    screen.wait_for_text("#value h3", "f/k101")
     screen.type(Keys.TAB)
     assert screen.run("return document.getElementById('value').contains(document.activeElement)")
     screen.type(Keys.SHIFT + Keys.TAB)
     screen.type(Keys.ARROW_LEFT)
     assert screen.run(focused) == "▾ f/"
     screen.type(Keys.ARROW_LEFT)
-    screen.until("#tree", without="k100")
+    screen.wait_for_text("#tree", without="k100")
     assert screen.run(focused) == "▸ f/"
     screen.type("/")
     assert screen.run("return document.activeElement.name") == "text"
@@ -114,18 +114,18 @@ def test_a_slow_response_does_not_replace_a_newer_selection(
     client.put("slow", "the first choice")
     client.put("quick", "the second choice")
     screen.open(member.url)
-    screen.until("#tree", "slow")
+    screen.wait_for_text("#tree", "slow")
     screen.run(
         """const call = fetch;
         window.fetch = async (path, options) => {
-            const answer = await call(path, options);
-            if (options.body?.includes(btoa('slow'))) await new Promise(done => { window.letGo = done; });
-            return answer;
+            const response = await call(path, options);
+            if (options.body?.includes(btoa('slow'))) await new Promise(done => { window.releaseResponse = done; });
+            return response;
         };"""
     )
     screen.press("slow", "#tree")
     screen.press("quick", "#tree")
-    screen.until("#value pre", "the second choice")
-    screen.run("letGo()")
+    screen.wait_for_text("#value pre", "the second choice")
+    screen.run("releaseResponse()")
     screen.run("return new Promise(done => setTimeout(done, 100))")
     assert "the second choice" in screen.text("#value pre")

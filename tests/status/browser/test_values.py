@@ -20,7 +20,7 @@ def test_json_is_pretty_printed_without_losing_precision(
 ) -> None:
     client.put("k", '{"id":12345678901234567890,"n":1.0,"twice":1,"twice":2,"none":[],"text":"a\\"{b"}')
     screen.open(f"{member.url}/#key=k")
-    shown = screen.until("#value pre", "12345678901234567890")
+    shown = screen.wait_for_text("#value pre", "12345678901234567890")
     assert shown.split("\n")[1:-1] == [
         '  "id": 12345678901234567890,',
         '  "n": 1.0,',
@@ -35,7 +35,8 @@ def test_binary_values_are_shown_as_a_hex_dump(screen: Screen, member: dualmode.
     client.put("k", b"\x00\xffplain text")
     screen.open(f"{member.url}/#key=k")
     assert (
-        screen.until("#value pre", "plain") == "000000  00 ff 70 6c 61 69 6e 20  74 65 78 74              ··plain text"
+        screen.wait_for_text("#value pre", "plain")
+        == "000000  00 ff 70 6c 61 69 6e 20  74 65 78 74              ··plain text"
     )
     assert "Edit" not in screen.text("#value button").split()
 
@@ -53,9 +54,9 @@ def message(*fields: tuple[int, int | str | bytes]) -> bytes:
 
 
 def test_kubernetes_objects_are_shown_as_yaml(screen: Screen, member: dualmode.Member, client: Client) -> None:
-    made_at = message((1, 1766000000), (2, 0))
+    created_at = message((1, 1766000000), (2, 0))
     labels = [(11, message((1, "app"), (2, "web"))), (11, message((1, "canary"), (2, "true")))]
-    metadata = message((1, "web-1"), (2, ""), (3, "shop"), (8, made_at), *labels)
+    metadata = message((1, "web-1"), (2, ""), (3, "shop"), (8, created_at), *labels)
     port = message((1, "http"), (3, 8080))
     probe = message((1, message((2, message((1, "/healthz"), (2, message((1, 0), (2, 8080), (3, ""))))))), (2, 5))
     container = message((1, "web"), (2, "nginx:1.27"), (4, "a\nb"), (6, port), (10, probe))
@@ -64,7 +65,7 @@ def test_kubernetes_objects_are_shown_as_yaml(screen: Screen, member: dualmode.M
     client.put("message", message((1, b"\x01\xff"), (2, 2**64 - 1), (3, message((1, "inner text"))), (3, "twice")))
     screen.open(f"{member.url}/#key=pod")
     assert (
-        screen.until("#value pre", "kind: Pod")
+        screen.wait_for_text("#value pre", "kind: Pod")
         == """\
 apiVersion: v1
 kind: Pod
@@ -97,7 +98,7 @@ spec:
     )
     screen.press("message", "#tree")
     shown = "field 1: 0x01ff\nfield 2: -1\nfield 3:\n- field 1: inner text\n- twice"
-    assert screen.until("#value pre", "inner text") == shown
+    assert screen.wait_for_text("#value pre", "inner text") == shown
 
 
 def test_the_view_follows_the_key_across_a_restart(browser: Screen) -> None:
@@ -105,15 +106,15 @@ def test_the_view_follows_the_key_across_a_restart(browser: Screen) -> None:
         with member.client() as client:
             client.put("k", "old")
         browser.open(f"{member.url}/#key=k")
-        browser.until("#value pre", "old")
+        browser.wait_for_text("#value pre", "old")
         member.kill()
-        browser.until("#health", "no response from m1")
-        browser.until("#alarms", "Check that it is running")
+        browser.wait_for_text("#health", "no response from m1")
+        browser.wait_for_text("#alarms", "Check that it is running")
         member.start()
         with member.client() as client:
             client.put("k", "new")
-        browser.until("#value pre", "new")
-        browser.until("#health", "healthy")
+        browser.wait_for_text("#value pre", "new")
+        browser.wait_for_text("#health", "healthy")
         assert not browser.text("#alarms")
 
 
@@ -127,16 +128,16 @@ def test_an_old_version_stays_displayed_and_can_be_restored(
         client.put("k", f"v{number}\nsame")
     screen.open(f"{member.url}/#key=k")
     screen.press("version 1", "#value ol")
-    screen.until("#value", "This is an old version", "v1")
+    screen.wait_for_text("#value", "This is an old version", "v1")
     client.put("k", "v4\nsame")
-    screen.until("#value ol", "version 4")
+    screen.wait_for_text("#value ol", "version 4")
     assert "v1" in screen.text("#value pre")
     screen.press("version 2", "#value ol")
     screen.press("Changes")
-    assert screen.until("#value pre", "v2").split("\n") == ["- v1", "+ v2", "  same"]
+    assert screen.wait_for_text("#value pre", "v2").split("\n") == ["- v1", "+ v2", "  same"]
     screen.press("Restore")
-    screen.until("#value ol", "version 5")
-    screen.until("#value pre", "v2", without="+")
+    screen.wait_for_text("#value ol", "version 5")
+    screen.wait_for_text("#value pre", "v2", without="+")
     assert client.get("k").text == "v2\nsame"
 
 
@@ -149,9 +150,9 @@ def test_a_deleted_key_can_be_restored(screen: Screen, member: dualmode.Member, 
     for number in range(20):
         client.put("other", str(number))
     screen.open(f"{member.url}/#key=k")
-    screen.until("#value", "has been deleted", "precious")
+    screen.wait_for_text("#value", "has been deleted", "precious")
     screen.press("Restore")
-    screen.until("#value", "version 1", without="has been deleted")
+    screen.wait_for_text("#value", "version 1", without="has been deleted")
     assert client.get("k").text == "precious"
 
 
@@ -160,15 +161,16 @@ def test_compacted_history_is_labelled(screen: Screen, member: dualmode.Member, 
         client.put("k", str(number))
     client.compact(client.status().revision)
     screen.open(f"{member.url}/#key=k")
-    screen.until("#value", "Earlier versions have been compacted")
+    screen.wait_for_text("#value", "Earlier versions have been compacted")
     screen.open(f"{member.url}/#key=never-there")
-    screen.until("#value", "There is no such key")
+    screen.wait_for_text("#value", "There is no such key")
 
 
 # --- Editing -------------------------------------------------------------------------------------------------------
 
 
-def edit(screen: Screen, url: str) -> None:
+def open_editor(screen: Screen, url: str) -> None:
+    """Open the key `k` and start editing it."""
     screen.open(f"{url}/#key=k")
     screen.press("Edit")
 
@@ -186,34 +188,34 @@ def test_editing_changes_only_the_edited_text(
     screen: Screen, member: dualmode.Member, client: Client, value: str, typed: str, expected: str
 ) -> None:
     client.put("k", value.encode())
-    edit(screen, member.url)
+    open_editor(screen, member.url)
     field = screen.element("textarea")
     screen.run("arguments[0].setSelectionRange(0, 0)", field)
     field.send_keys(typed)
     screen.press("Save")
-    screen.until("#value pre", "")
+    screen.wait_for_text("#value pre", "")
     assert client.get("k").value == expected.encode()
 
 
 def test_a_draft_survives_a_conflict(screen: Screen, member: dualmode.Member, client: Client) -> None:
     client.put("k", "old")
-    edit(screen, member.url)
+    open_editor(screen, member.url)
     screen.fill("textarea", "ten minutes of typing")
     client.put("k", "theirs")
-    screen.until("#value ol", "version 2")
-    assert screen.run("return document.activeElement.tagName") == "TEXTAREA", "who types is not disturbed"
+    screen.wait_for_text("#value ol", "version 2")
+    assert screen.run("return document.activeElement.tagName") == "TEXTAREA", "the editor keeps the focus"
     screen.press("Save")
-    screen.until("#value", "another client has changed", "- theirs", "+ ten minutes of typing")
+    screen.wait_for_text("#value", "another client has changed", "- theirs", "+ ten minutes of typing")
     assert client.get("k").text == "theirs"
     screen.press("Overwrite")
-    screen.until("#value pre", "ten minutes of typing", without="theirs")
+    screen.wait_for_text("#value pre", "ten minutes of typing", without="theirs")
     assert client.get("k").text == "ten minutes of typing"
 
 
 def test_a_draft_survives_viewing_the_history(screen: Screen, member: dualmode.Member, client: Client) -> None:
     client.put("k", "first")
     client.put("k", "second")
-    edit(screen, member.url)
+    open_editor(screen, member.url)
     screen.fill("textarea", "typed")
     screen.press("version 1", "#value ol")
     screen.press("Show current value")
@@ -230,17 +232,17 @@ def test_a_rolled_back_store_is_reloaded_and_not_overwritten(browser: Screen) ->
         client.put("k", "lost")
         client.put("other", "v")
         browser.open(f"{url}/#key=k")
-        browser.until("#value pre", "lost")
+        browser.wait_for_text("#value pre", "lost")
         browser.press("Edit")
         browser.fill("textarea", "mine")
     with dualmode.Member(**options) as member, member.client() as client:  # type: ignore[arg-type]
         client.put("k", "theirs")
-        browser.until("#health", "healthy")
+        browser.wait_for_text("#health", "healthy")
         browser.press("Save")
-        browser.until("#value", "another client has changed", "- theirs")
+        browser.wait_for_text("#value", "another client has changed", "- theirs")
         assert client.get("k").text == "theirs"
         browser.press("Cancel")
-        browser.until("#value pre", "theirs")
+        browser.wait_for_text("#value pre", "theirs")
 
 
 def test_a_draft_survives_a_rejected_write_and_navigation(
@@ -248,17 +250,17 @@ def test_a_draft_survives_a_rejected_write_and_navigation(
 ) -> None:
     client.put("k", "old")
     client.put("other", "v")
-    edit(screen, member.url)
+    open_editor(screen, member.url)
     screen.run("document.querySelector('textarea').value = 'a line\\n'.repeat(20000)")
     screen.press("Save")
-    screen.until("#value", "Not written", "too large")
+    screen.wait_for_text("#value", "Not written", "too large")
     screen.press("other", "#tree")
-    screen.until("#value h3", "other")
+    screen.wait_for_text("#value h3", "other")
     screen.press("k", "#tree")
-    screen.until("#value h3", "k")
+    screen.wait_for_text("#value h3", "k")
     assert screen.run("return document.querySelector('textarea').value.length") == 140_000
     screen.press("Cancel")
-    screen.until("#value pre", "old")
+    screen.wait_for_text("#value pre", "old")
     assert not screen.driver.find_elements(By.CSS_SELECTOR, "textarea")
 
 
@@ -266,18 +268,18 @@ def test_a_hung_member_does_not_block_the_editor(browser: Screen) -> None:
     with dualmode.Member(name="m1", status_page_writes=True) as member:
         with member.client() as client:
             client.put("k", "old")
-        edit(browser, member.url)
+        open_editor(browser, member.url)
         browser.fill("textarea", "new")
         browser.run("session.timeoutSeconds = 1")
         member.freeze()
         try:
             browser.press("Save")
-            browser.until("#value", "No response within", "The write may still have been applied")
-            browser.until("#health", "no response from m1")
+            browser.wait_for_text("#value", "No response within", "The write may still have been applied")
+            browser.wait_for_text("#health", "no response from m1")
             assert browser.run("return document.querySelector('textarea').value") == "new"
         finally:
             member.thaw()
-        browser.until("#health", "healthy")
+        browser.wait_for_text("#health", "healthy")
 
 
 # --- Leases and single keys -----------------------------------------------------------------------------------------
@@ -288,10 +290,10 @@ def test_a_lease_shows_its_ttl_and_attached_keys(screen: Screen, member: dualmod
         client.put("a", "v", lease=lease)
         client.put("b", "v", lease=lease)
         screen.open(f"{member.url}/#key=a")
-        screen.until("#value", "left of 10 min 0 s")
+        screen.wait_for_text("#value", "left of 10 min 0 s")
         screen.press("Attached keys")
         screen.press("b", "#value")
-        screen.until("#value h3", "b")
+        screen.wait_for_text("#value h3", "b")
 
 
 def test_keys_are_created_copied_renamed_and_deleted(screen: Screen, member: dualmode.Member, client: Client) -> None:
@@ -301,15 +303,15 @@ def test_keys_are_created_copied_renamed_and_deleted(screen: Screen, member: dua
     screen.fill("dialog input", "taken")
     screen.fill("dialog textarea", "mine")
     screen.press("Create")
-    screen.until("dialog", "The key taken already exists")
+    screen.wait_for_text("dialog", "The key taken already exists")
     screen.fill("dialog input", "a/new")
     screen.type(Keys.ENTER)
-    screen.until("#value pre", "mine")
+    screen.wait_for_text("#value pre", "mine")
     for button, name in (("Copy to", "a/copy"), ("Rename", "b/moved")):
         screen.press(button, "#value")
         screen.fill("dialog input", name)
         screen.type(Keys.ENTER)
-        screen.until("#value h3", name)
+        screen.wait_for_text("#value h3", name)
     assert {one.key: one.text for one in client.get_prefix("")} == {
         b"a/new": "mine",
         b"b/moved": "mine",
@@ -317,5 +319,5 @@ def test_keys_are_created_copied_renamed_and_deleted(screen: Screen, member: dua
     }
     screen.press("Delete", "#value")
     screen.press("Delete", "dialog")
-    screen.until("#value", "This key has been deleted")
+    screen.wait_for_text("#value", "This key has been deleted")
     assert client.get("b/moved") is None

@@ -17,7 +17,7 @@ pytestmark = needs_browser
 def sign_in(screen: Screen, url: str, name: str) -> None:
     screen.driver.get("about:blank")  # discard the previous session
     screen.driver.get(url)
-    screen.until("#health", "sign in")
+    screen.wait_for_text("#health", "sign in")
     assert not screen.text("main")
     screen.fill("[name=user]", name)
     screen.fill("[name=password]", "p")
@@ -34,9 +34,9 @@ def with_users(member: dualmode.Member, client: Client) -> Iterator[None]:
         if role and role not in client.users.roles():
             client.users.add_role(role)
         if role:
-            client.users.give_role(name, role)
-    client.users.allow("readers", "open/", access="read", prefix=True)
-    client.users.allow("readers", "solo", access="read")
+            client.users.grant_role(name, role)
+    client.users.grant_permission("readers", "open/", access="read", prefix=True)
+    client.users.grant_permission("readers", "solo", access="read")
     between = {"permType": "READ", "key": "YXBwbGU=", "range_end": "Y3o="}  # apple, cz
     httpx.post(f"{member.url}/v3/auth/role/grant", json={"name": "readers", "perm": between}).raise_for_status()
     client.users.enable()
@@ -52,15 +52,15 @@ def with_users(member: dualmode.Member, client: Client) -> Iterator[None]:
 @pytest.mark.usefixtures("with_users")
 def test_users_see_what_their_roles_allow(screen: Screen, member: dualmode.Member) -> None:
     sign_in(screen, member.url, "reader")
-    assert screen.until("#tree", "solo").split() == ["apple", "banana", "cherry", "▸", "open/", "solo"]
+    assert screen.wait_for_text("#tree", "solo").split() == ["apple", "banana", "cherry", "▸", "open/", "solo"]
     screen.press("open/", "#tree")
     screen.press("b/", "#tree")
     screen.press("1", "#tree")
-    screen.until("#value pre", "v")
+    screen.wait_for_text("#value pre", "v")
     sign_in(screen, member.url, "nobody")
-    screen.until("#empty", "Your roles do not grant access to any keys.")
+    screen.wait_for_text("#empty", "Your roles do not grant access to any keys.")
     sign_in(screen, member.url, "admin")
-    screen.until("#tree", "secret/")
+    screen.wait_for_text("#tree", "secret/")
 
 
 @pytest.mark.usefixtures("with_users")
@@ -71,6 +71,8 @@ def test_root_sees_watchers_and_accounts(screen: Screen, member: dualmode.Member
         screen.press("a/", "#tree")
         screen.press("1", "#tree")
         screen.press("Watchers")
-        screen.until("#watches", "open/*", "reader")
+        screen.wait_for_text("#watches", "open/*", "reader")
     screen.element("#accounts summary").click()
-    screen.until("#accounts", "Authentication is enabled", "readers", "read open/*", "read apple to cz", "everything")
+    screen.wait_for_text(
+        "#accounts", "Authentication is enabled", "readers", "read open/*", "read apple to cz", "everything"
+    )
