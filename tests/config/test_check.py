@@ -22,7 +22,7 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
 
 
 @pytest.mark.parametrize(
-    ("line", "fault"),
+    ("line", "expected"),
     [
         ("--log-outputs=default,stderr", 'multi logoutput for "default" is not supported yet'),
         ("--listen-peer-urls=http://example.org:1", "expected IP in URL for binding (http://example.org:1)"),
@@ -127,16 +127,16 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ),
     ],
 )
-def test_invalid_member_options_are_reported(line: str, fault: str) -> None:
+def test_invalid_member_options_are_reported(line: str, expected: str) -> None:
     errors = check(_values(line), Mode.MEMBER)
     assert len(errors) == 1
-    assert fault in errors[0]
+    assert expected in errors[0]
     # The source comes first, and is the flag that was given.
     assert any(errors[0].startswith(flag.partition("=")[0]) for flag in line.split())
 
 
 @pytest.mark.parametrize(
-    ("line", "fault"),
+    ("line", "expected"),
     [
         ("--endpoints=", "--endpoints must name at least one member"),
         ("--endpoints=127.0.0.1:23790", "endpoint http://127.0.0.1:23790 is this proxy's own listen address"),
@@ -151,10 +151,10 @@ def test_invalid_member_options_are_reported(line: str, fault: str) -> None:
         ("--listen-client-urls=https://127.0.0.1:1", "must be provided for client url https://127.0.0.1:1"),
     ],
 )
-def test_invalid_proxy_options_are_reported(line: str, fault: str) -> None:
+def test_invalid_proxy_options_are_reported(line: str, expected: str) -> None:
     errors = check(_values(line, "proxy"), Mode.PROXY)
     assert len(errors) == 1
-    assert fault in errors[0]
+    assert expected in errors[0]
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from dualmode.config.settings import MemberSettings
 from dualmode.errors import ConfigError
 
 
-def started(line: str = "", environ: dict[str, str] | None = None) -> tuple[MemberSettings, list[str]]:
+def settings_and_notices(line: str = "", environ: dict[str, str] | None = None) -> tuple[MemberSettings, list[str]]:
     """Return the settings that a member would start with, and the notices."""
     loaded = load("", shlex.split(line), environ or {})
     settings = loaded.settings(Mode.MEMBER)
@@ -22,16 +22,17 @@ def started(line: str = "", environ: dict[str, str] | None = None) -> tuple[Memb
     return settings, loaded.notices_for(Mode.MEMBER)
 
 
-def errors(line: str = "", environ: dict[str, str] | None = None) -> list[str]:
+def start_errors(line: str = "", environ: dict[str, str] | None = None) -> list[str]:
+    """Return the errors that prevent a member from starting."""
     loaded: Loaded = load("", shlex.split(line), environ or {})
     with pytest.raises(ConfigError) as caught:
         loaded.settings(Mode.MEMBER)
     return caught.value.faults
 
 
-def test_a_kubernetes_static_pod() -> None:
+def test_the_flags_of_a_kubernetes_static_pod_are_accepted() -> None:
     """The pod mixes flags of two etcd releases, has a second port for probes and uses a legacy snapshot count."""
-    settings, notices = started(
+    settings, notices = settings_and_notices(
         "--advertise-client-urls=https://10.0.0.5:2379 --cert-file=/pki/server.crt --client-cert-auth=true "
         "--data-dir=/var/lib/etcd --feature-gates=InitialCorruptCheck=true --watch-progress-notify-interval=5s "
         "--initial-advertise-peer-urls=https://10.0.0.5:2380 --initial-cluster=cp=https://10.0.0.5:2380 "
@@ -47,9 +48,9 @@ def test_a_kubernetes_static_pod() -> None:
     assert len(settings.serving.client_urls) == 2
 
 
-def test_a_compose_file_for_a_vector_database() -> None:
+def test_the_options_of_a_compose_file_are_accepted() -> None:
     """The file uses single-dash and double-dash flags, and sets sizes in the environment."""
-    settings, notices = started(
+    settings, notices = settings_and_notices(
         "-advertise-client-urls=http://etcd:2379 -listen-client-urls http://0.0.0.0:2379 --data-dir /etcd",
         {
             "ETCD_AUTO_COMPACTION_MODE": "revision",
@@ -63,9 +64,9 @@ def test_a_compose_file_for_a_vector_database() -> None:
     assert settings.data_dir == Path("/etcd")
 
 
-def test_an_environment_file_from_a_python_template() -> None:
+def test_an_environment_file_from_a_python_template_is_accepted() -> None:
     """The file has capitalized booleans, and a trailing comma from a loop over hosts."""
-    settings, notices = started(
+    settings, notices = settings_and_notices(
         environ={
             "ETCD_NAME": "etcd1",
             "ETCD_INITIAL_CLUSTER": "etcd1=https://10.0.0.1:2380,etcd2=https://10.0.0.2:2380,",
@@ -89,45 +90,47 @@ def test_an_environment_file_from_a_python_template() -> None:
 
 def test_a_flag_overrides_its_variable() -> None:
     """etcd refuses this combination since 3.4, which broke units that used to work."""
-    assert started("--name=m2", {"ETCD_NAME": "m1"})[0].name == "m2"
+    assert settings_and_notices("--name=m2", {"ETCD_NAME": "m1"})[0].name == "m2"
 
 
 def test_a_compose_list_with_colons_produces_a_notice() -> None:
-    settings, notices = started(environ={"ETCD_NAME: node0": ""})
+    settings, notices = settings_and_notices(environ={"ETCD_NAME: node0": ""})
     assert settings.name == "default"
     assert notices == ["ETCD_NAME: node0: invalid variable name; in a Compose list, write ETCD_NAME=node0"]
 
 
 def test_a_stray_backslash_in_a_systemd_unit_is_diagnosed() -> None:
     """The backslash joins the next line of the unit to the command."""
-    (fault,) = errors("--client-cert-auth Restart=on-failure")
-    assert "it looks like a systemd setting; check for a stray backslash before it" in fault
+    (error,) = start_errors("--client-cert-auth Restart=on-failure")
+    assert "it looks like a systemd setting; check for a stray backslash before it" in error
 
 
 def test_doubled_backslashes_are_diagnosed() -> None:
-    (fault,) = errors("--name m1 '\\' --data-dir d")
-    assert "a single backslash at the very end of the line" in fault
+    (error,) = start_errors("--name m1 '\\' --data-dir d")
+    assert "a single backslash at the very end of the line" in error
 
 
 def test_a_typographic_dash_is_diagnosed() -> None:
-    assert "write -- instead" in errors("\u2013name m1")[0]
+    assert "write -- instead" in start_errors("\u2013name m1")[0]
 
 
 def test_an_unexpanded_command_substitution_produces_a_notice() -> None:
     """systemd does not run commands in an environment file, so etcd would use the literal text as a name."""
-    _, notices = started(environ={"ETCD_NAME": "$(hostname -s)"})
+    _, notices = settings_and_notices(environ={"ETCD_NAME": "$(hostname -s)"})
     assert notices == ["ETCD_NAME: $(hostname -s) contains an unexpanded placeholder"]
 
 
 @pytest.mark.parametrize("host", ["$(POD_IP)", "etcd", "{{ ip }}"])
 def test_host_names_and_placeholders_in_listen_urls_are_refused(host: str) -> None:
     line = f"--advertise-client-urls=http://a:1 --listen-client-urls='http://{host}:2379'"
-    assert any(host in fault for fault in errors(line))
+    assert any(host in error for error in start_errors(line))
 
 
 def test_advertising_a_wildcard_address_produces_a_notice() -> None:
     """Clients that list the members would try to connect to themselves."""
-    _, notices = started("--listen-client-urls=http://0.0.0.0:2379 --advertise-client-urls=http://0.0.0.0:2379")
+    _, notices = settings_and_notices(
+        "--listen-client-urls=http://0.0.0.0:2379 --advertise-client-urls=http://0.0.0.0:2379"
+    )
     assert notices == [
         "--advertise-client-urls: http://0.0.0.0:2379 is a wildcard address; advertise an address that others can reach"
     ]
@@ -151,13 +154,13 @@ _CERTIFICATES = "--cert-file=c --key-file=k --client-cert-auth"
 )
 def test_certificates_for_plaintext_listeners_produce_a_notice(line: str, notice: str | None) -> None:
     """The member would never request the client certificates that its flags configure."""
-    _, notices = started(line)
+    _, notices = settings_and_notices(line)
     assert notices == ([f"{notice}, where TLS is not used"] if notice else [])
 
 
 def test_whitelist_entries_that_are_not_host_names_produce_notices() -> None:
     """Requests are matched by host name only, so these entries can never match."""
-    _, notices = started("--host-whitelist=a.org,::1,a.org:2379,https://a.org,*.a.org,10.0.0.1")
+    _, notices = settings_and_notices("--host-whitelist=a.org,::1,a.org:2379,https://a.org,*.a.org,10.0.0.1")
     assert notices == [
         f"--host-whitelist: {name} matches no host; omit schemes, ports and wildcards"
         for name in ("a.org:2379", "https://a.org", "*.a.org")
@@ -165,24 +168,24 @@ def test_whitelist_entries_that_are_not_host_names_produce_notices() -> None:
 
 
 def test_max_concurrent_streams_is_capped_with_a_notice() -> None:
-    _, notices = started("--max-concurrent-streams=4294967295")
+    _, notices = settings_and_notices("--max-concurrent-streams=4294967295")
     assert notices == ["--max-concurrent-streams: capped at the maximum of 16384"]
 
 
 def test_kubernetes_service_variables_change_no_setting() -> None:
     """Kubernetes sets these variables in every pod of the namespace; none of them is an option."""
-    neighbours = {
+    service_variables = {
         "ETCD_SERVICE_HOST": "10.43.0.9",
         "ETCD_SERVICE_PORT_CLIENT": "2379",
         "ETCD_PORT": "tcp://10.43.0.9:2379",
         "ETCD_PORT_2379_TCP_ADDR": "10.43.0.9",
     }
-    settings, notices = started(environ=neighbours)
-    assert settings == started()[0]
-    assert len(notices) == len(neighbours)
+    settings, notices = settings_and_notices(environ=service_variables)
+    assert settings == settings_and_notices()[0]
+    assert len(notices) == len(service_variables)
 
 
-def test_a_file_generated_by_helm_or_an_operator(tmp_path: Path) -> None:
+def test_a_json_file_generated_by_helm_or_an_operator_is_accepted(tmp_path: Path) -> None:
     """The file is JSON, with numbers in float notation and empty strings for disabled options."""
     file = tmp_path / "etcd.conf"
     file.write_text(
@@ -190,17 +193,17 @@ def test_a_file_generated_by_helm_or_an_operator(tmp_path: Path) -> None:
         '"log-outputs":["stdout"],"client-transport-security":{"auto-tls":false,"cert-file":""},"cors":"",'
         '"election-timeout":1000.0,"grpc-keepalive-interval":6e+11}'
     )
-    settings, notices = started(f"--config-file={file}")
+    settings, notices = settings_and_notices(f"--config-file={file}")
     assert notices == []
     assert (settings.core.quota_bytes, settings.core.snapshot_count) == (8 << 30, 1_000_000)
     assert settings.serving.keepalive_interval_seconds == 600
 
 
-def test_a_duration_without_a_unit_in_the_file(tmp_path: Path) -> None:
+def test_a_duration_without_a_unit_in_the_file_means_nanoseconds(tmp_path: Path) -> None:
     """etcd reads a bare number as nanoseconds, but an operator who writes 5 means seconds."""
     file = tmp_path / "etcd.yml"
     file.write_text("warning-apply-duration: 5\ngrpc-keepalive-interval: 5000000000\ncorrupt-check-time: 0\n")
-    settings, notices = started(f"--config-file={file}")
+    settings, notices = settings_and_notices(f"--config-file={file}")
     assert settings.serving.keepalive_interval_seconds == 5
     assert notices == [
         f"{file} line 1, warning-apply-duration: 5ns is under 1 microsecond; a bare number means nanoseconds, "

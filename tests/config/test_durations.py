@@ -33,7 +33,7 @@ from dualmode.config.durations import MAX_NANOSECONDS, SECOND, format_duration, 
         ("9223372036854775807ns", MAX_NANOSECONDS),
     ],
 )
-def test_parses(text: str, nanoseconds: int) -> None:
+def test_a_valid_duration_is_parsed(text: str, nanoseconds: int) -> None:
     assert parse_duration(text) == nanoseconds
 
 
@@ -41,7 +41,7 @@ def test_parses(text: str, nanoseconds: int) -> None:
     "text",
     ["", "-", "+", ".", "s", ".s", "x", "1x", "1 s", "1s ", "1d", "--1s", "1s1", "1e3s", "\u0661s", "9" * 70 + "h"],
 )
-def test_refuses(text: str) -> None:
+def test_an_invalid_duration_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="duration"):
         parse_duration(text)
 
@@ -77,7 +77,7 @@ def test_formats_as_go(nanoseconds: int, text: str) -> None:
 
 
 @given(st.integers(-MAX_NANOSECONDS, MAX_NANOSECONDS))
-def test_round_trip(nanoseconds: int) -> None:
+def test_durations_round_trip_through_their_text(nanoseconds: int) -> None:
     assert parse_duration(format_duration(nanoseconds)) == nanoseconds
 
 

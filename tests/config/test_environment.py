@@ -7,23 +7,24 @@ import pytest
 from dualmode.config.environment import read_environment
 
 
-def _strongest(environ: dict[str, str]) -> dict[str, str]:
+def _effective_texts(environ: dict[str, str]) -> dict[str, str]:
+    """Return the text that takes precedence for each option."""
     return {one.option.name: one.text for one in read_environment(environ).given}
 
 
 def test_dualmode_variables_override_etcd_variables() -> None:
-    assert _strongest({"ETCD_NAME": "a", "DUALMODE_NAME": "b"}) == {"name": "b"}
-    assert _strongest({"ETCD_NAME": "a"}) == {"name": "a"}
+    assert _effective_texts({"ETCD_NAME": "a", "DUALMODE_NAME": "b"}) == {"name": "b"}
+    assert _effective_texts({"ETCD_NAME": "a"}) == {"name": "a"}
 
 
 def test_the_newer_spelling_overrides_the_older() -> None:
     environ = {"ETCD_CORRUPT_CHECK_TIME": "2s", "ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME": "1s"}
-    assert _strongest(environ) == {"corrupt-check-time": "2s"}
+    assert _effective_texts(environ) == {"corrupt-check-time": "2s"}
 
 
 def test_an_empty_variable_counts_as_unset() -> None:
-    assert _strongest({"ETCD_NAME": ""}) == {}
-    assert _strongest({"ETCD_NAME": "a", "DUALMODE_NAME": ""}) == {"name": "a"}
+    assert _effective_texts({"ETCD_NAME": ""}) == {}
+    assert _effective_texts({"ETCD_NAME": "a", "DUALMODE_NAME": ""}) == {"name": "a"}
 
 
 def test_the_source_names_the_variable() -> None:
@@ -49,11 +50,11 @@ def test_variables_that_etcd_reads_elsewhere_are_known() -> None:
 
 
 def test_a_quoted_empty_value_counts_as_unset() -> None:
-    assert _strongest({"ETCD_NAME": '""', "ETCD_DATA_DIR": "\r"}) == {}
+    assert _effective_texts({"ETCD_NAME": '""', "ETCD_DATA_DIR": "\r"}) == {}
 
 
 @pytest.mark.parametrize(
-    ("text", "fault"),
+    ("text", "expected"),
     [
         (
             "/data # on its own disk",
@@ -62,18 +63,18 @@ def test_a_quoted_empty_value_counts_as_unset() -> None:
         ("/data\rETCD_NAME=a", "ETCD_DATA_DIR: contains a carriage return"),
     ],
 )
-def test_leftover_environment_file_syntax_is_refused(text: str, fault: str) -> None:
+def test_leftover_environment_file_syntax_is_refused(text: str, expected: str) -> None:
     reading = read_environment({"ETCD_DATA_DIR": text})
     assert reading.given == []
-    assert reading.errors[0].startswith(fault)
+    assert reading.errors[0].startswith(expected)
 
 
 def test_a_quoted_hash_sign_is_not_a_comment() -> None:
-    assert _strongest({"ETCD_NAME": '"node #1"', "ETCD_INITIAL_CLUSTER_TOKEN": "a#b"}) == {
+    assert _effective_texts({"ETCD_NAME": '"node #1"', "ETCD_INITIAL_CLUSTER_TOKEN": "a#b"}) == {
         "name": '"node #1"',
         "initial-cluster-token": "a#b",
     }
 
 
 def test_a_byte_order_mark_before_a_variable_is_ignored() -> None:
-    assert _strongest({"\ufeffETCD_NAME": "a"}) == {"name": "a"}
+    assert _effective_texts({"\ufeffETCD_NAME": "a"}) == {"name": "a"}

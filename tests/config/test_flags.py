@@ -30,7 +30,7 @@ from dualmode.config.options import BY_NAME
         ("--", []),
     ],
 )
-def test_parses(line: str, given: list[tuple[str, str]]) -> None:
+def test_valid_flags_are_parsed(line: str, given: list[tuple[str, str]]) -> None:
     reading = parse_flags(line.split(), BY_NAME)
     assert [(one.option.name, one.text) for one in reading.given] == given
     assert reading.errors == []

@@ -44,13 +44,13 @@ from dualmode.config.urls import Url
         (kinds.TEXT, " as it is ", " as it is "),
     ],
 )
-def test_parses(kind: Kind, text: str, value: Any) -> None:
+def test_valid_text_is_parsed_and_round_trips(kind: Kind, text: str, value: Any) -> None:
     assert kind.parse(text) == value
     assert kind.parse(kind.show(value)) == value
 
 
 @pytest.mark.parametrize(
-    ("kind", "text", "fault"),
+    ("kind", "text", "expected"),
     [
         (kinds.BOOL, "maybe", 'invalid boolean value "maybe"'),
         (kinds.DIRECTORY, "~/etcd", "~/etcd starts with ~, which shells do not expand after an equals sign"),
@@ -70,8 +70,8 @@ def test_parses(kind: Kind, text: str, value: Any) -> None:
         (kinds.choice("on", "off"), "new", '"new" is not one of on, off'),
     ],
 )
-def test_refuses(kind: Kind, text: str, fault: str) -> None:
-    with pytest.raises(ValueError, match=fault):
+def test_invalid_text_is_refused_with_the_reason(kind: Kind, text: str, expected: str) -> None:
+    with pytest.raises(ValueError, match=expected):
         kind.parse(text)
 
 

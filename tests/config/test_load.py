@@ -11,7 +11,8 @@ from dualmode.config.option import Mode
 from dualmode.errors import ConfigError
 
 
-def _faults(loaded: Loaded, mode: Mode = Mode.MEMBER) -> list[str]:
+def _errors(loaded: Loaded, mode: Mode = Mode.MEMBER) -> list[str]:
+    """Return the configuration errors, of which there must be at least one."""
     with pytest.raises(ConfigError) as caught:
         loaded.settings(mode)
     return caught.value.faults
@@ -29,7 +30,7 @@ def _faults(loaded: Loaded, mode: Mode = Mode.MEMBER) -> list[str]:
         (["--name=default"], {"ETCD_NAME": "e"}, "", "default", "--name"),
     ],
 )
-def test_precedence(
+def test_flags_override_variables_which_override_the_file(
     flags: list[str], environ: dict[str, str], file: str, value: str, source: str, tmp_path: Path
 ) -> None:
     path = tmp_path / "f.yml"
@@ -63,7 +64,7 @@ def test_all_errors_are_reported_together_with_their_sources(tmp_path: Path) -> 
         [f"--config-file={path}", "--heartbeat-interval=400", "--listen-client-urls=http://example.org:1", "--xyzzy=1"],
         {"ETCD_MAX_TXN_OPS": "-1", "ETCD_ELECTION_TIMEOUT": "1000"},
     )
-    assert _faults(loaded) == [
+    assert _errors(loaded) == [
         "flag provided but not defined: --xyzzy",
         f"{path} line 1, nmae: unknown key, did you mean name?",
         f'{path} line 2, snapshot-count: "many" is not an integer',
@@ -80,13 +81,13 @@ def test_unreadable_files_are_reported(tmp_path: Path) -> None:
     missing, binary, long = tmp_path / "missing", tmp_path / "binary", tmp_path / "long"
     binary.write_bytes(b"\xff\xfea")
     long.write_text("#" * (CONFIG_FILE_BYTES + 1))
-    assert _faults(load("", [f"--config-file={missing}"], {})) == [
+    assert _errors(load("", [f"--config-file={missing}"], {})) == [
         f"--config-file: cannot read {missing}: No such file or directory"
     ]
-    assert _faults(load("", [], {"ETCD_CONFIG_FILE": str(binary)})) == [
+    assert _errors(load("", [], {"ETCD_CONFIG_FILE": str(binary)})) == [
         f"ETCD_CONFIG_FILE: {binary}: the file starts as UTF-16 but is not valid UTF-16; save it as UTF-8"
     ]
-    assert "larger than" in _faults(load("", [f"--config-file={long}"], {}))[0]
+    assert "larger than" in _errors(load("", [f"--config-file={long}"], {}))[0]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
@@ -99,7 +100,7 @@ def test_files_in_any_unicode_encoding_are_read(encoding: str, tmp_path: Path) -
 def test_a_legacy_encoding_is_reported_with_the_line(tmp_path: Path) -> None:
     path = tmp_path / "f.yml"
     path.write_bytes(b"# one\nname: M\xfcnchen\n")
-    assert _faults(load("", [f"--config-file={path}"], {})) == [
+    assert _errors(load("", [f"--config-file={path}"], {})) == [
         f"--config-file: {path}: line 2 has a character that is not UTF-8 (byte 0xfc): save the file as UTF-8"
     ]
 
@@ -111,7 +112,7 @@ def test_surrounding_quotes_and_whitespace_are_stripped(quoted: str) -> None:
 
 
 def test_an_unclosed_quote_is_reported() -> None:
-    assert _faults(load("", [], {"ETCD_DATA_DIR": '"/var/lib/etcd'})) == [
+    assert _errors(load("", [], {"ETCD_DATA_DIR": '"/var/lib/etcd'})) == [
         'ETCD_DATA_DIR: "/var/lib/etcd has an opening quote but no closing quote; remove it'
     ]
 
@@ -147,7 +148,7 @@ def test_values_without_effect_produce_notices() -> None:
 
 
 def test_the_value_of_an_ignored_option_is_still_validated() -> None:
-    assert _faults(load("", ["--backend-batch-limit=x"], {})) == ['--backend-batch-limit: "x" is not an integer']
+    assert _errors(load("", ["--backend-batch-limit=x"], {})) == ['--backend-batch-limit: "x" is not an integer']
 
 
 def test_the_help_flag_is_recognized_despite_errors() -> None:

@@ -26,7 +26,7 @@ ADDED_IN_36 = frozenset(
 )
 
 #: Flags of `etcd grpc-proxy start` and `etcd gateway start`.
-OF_THE_PROXIES = frozenset(
+PROXY_FLAGS = frozenset(
     """
     listen-addr endpoints discovery-srv discovery-srv-name insecure-discovery metrics-addr advertise-client-url
     resolver-prefix resolver-ttl namespace enable-pprof data-dir max-send-bytes max-recv-bytes cert key cacert
@@ -49,7 +49,7 @@ def test_every_etcd_flag_is_known(program: object) -> None:
 
 
 def test_flags_of_later_releases_and_of_the_proxies_are_known() -> None:
-    assert {*ADDED_IN_36, *OF_THE_PROXIES} - BY_NAME.keys() == set()
+    assert {*ADDED_IN_36, *PROXY_FLAGS} - BY_NAME.keys() == set()
 
 
 @pytest.mark.parametrize("option", OPTIONS, ids=lambda option: option.name)
@@ -63,7 +63,7 @@ def test_every_option_has_help_or_a_reason_for_being_ignored() -> None:
     assert [option.name for option in OPTIONS if not (option.help or option.ignored)] == []
 
 
-def test_variable_names_of_an_option() -> None:
+def test_an_option_has_a_variable_for_each_prefix_and_spelling() -> None:
     assert BY_NAME["corrupt-check-time"].variables == (
         "DUALMODE_CORRUPT_CHECK_TIME",
         "DUALMODE_EXPERIMENTAL_CORRUPT_CHECK_TIME",
@@ -77,7 +77,7 @@ def test_no_two_options_share_a_variable() -> None:
     assert len(variables) == len(set(variables))
 
 
-def test_yaml_groups() -> None:
+def test_every_yaml_group_maps_its_keys_to_options() -> None:
     assert {group[0] for group in YAML_GROUPS} == {
         "client-transport-security",
         "peer-transport-security",
@@ -94,5 +94,5 @@ def test_no_two_options_share_a_yaml_path() -> None:
         assert all(BY_YAML_PATH[(name,)] is option for name in option.names)
 
 
-def test_titles_are_unique() -> None:
+def test_group_titles_are_unique() -> None:
     assert len({group.title for group in GROUPS}) == len(GROUPS)

@@ -26,7 +26,8 @@ def _in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def start(file: str, *flags: str, command: str = "", **environ: str) -> Choice:
+def choose_with_file(file: str, *flags: str, command: str = "", **environ: str) -> Choice:
+    """Load `file` with these flags and variables, and return the chosen mode and settings."""
     Path("member.yml").write_text(file)
     return choose(load(command, ["--config-file=member.yml", *flags], environ))
 
@@ -38,7 +39,7 @@ def add_data(directory: str) -> None:
 
 
 def test_each_override_is_named() -> None:
-    choice = start(
+    choice = choose_with_file(
         "name: one\nsnapshot-count: 5\nmax-wals: 3\nmax-txn-ops: 9\n",
         "--max-txn-ops=11",
         ETCD_SNAPSHOT_COUNT="6",
@@ -62,13 +63,13 @@ def test_variables_override_nothing_without_a_file() -> None:
     [("data-dir: data", "data", "ETCD_DATA_DIR"), ("name: one", "one.etcd", "ETCD_NAME")],
 )
 def test_bypassing_existing_data_is_refused(file: str, directory: str, variable: str) -> None:
-    selected = start(file, **{variable: "other"}).settings.data_dir
+    selected = choose_with_file(file, **{variable: "other"}).settings.data_dir
     add_data(directory)
     with pytest.raises(StartError, match=f"{variable} selects the empty data dir {selected}, .* {directory}"):
-        start(file, **{variable: "other"})
-    assert start(file, **{variable.replace("ETCD", "DUALMODE"): "other"}).settings.data_dir == selected
+        choose_with_file(file, **{variable: "other"})
+    assert choose_with_file(file, **{variable.replace("ETCD", "DUALMODE"): "other"}).settings.data_dir == selected
     add_data(str(selected))
-    assert start(file, **{variable: "other"}).settings.data_dir == selected
+    assert choose_with_file(file, **{variable: "other"}).settings.data_dir == selected
 
 
 @pytest.mark.parametrize(
@@ -82,21 +83,21 @@ def test_bypassing_existing_data_is_refused(file: str, directory: str, variable:
 )
 def test_turning_off_tls_is_refused(variable: str, value: str) -> None:
     with pytest.raises(ConfigError, match=f"{variable} turns off the TLS setting of member.yml"):
-        start(TLS, **{variable: value})
-    start(TLS, **{variable.replace("ETCD", "DUALMODE"): value})
+        choose_with_file(TLS, **{variable: value})
+    choose_with_file(TLS, **{variable.replace("ETCD", "DUALMODE"): value})
 
 
 def test_turning_off_a_proxys_upstream_tls_is_refused() -> None:
     with pytest.raises(ConfigError, match="ETCD_ENDPOINTS turns off the TLS setting"):
-        start("endpoints: https://127.0.0.1:2379", command="proxy", ETCD_ENDPOINTS="http://127.0.0.1:2379")
+        choose_with_file("endpoints: https://127.0.0.1:2379", command="proxy", ETCD_ENDPOINTS="http://127.0.0.1:2379")
 
 
 def test_moving_a_tls_listener_is_allowed() -> None:
-    choice = start(TLS, ETCD_LISTEN_CLIENT_URLS="https://127.0.0.1:12379")
+    choice = choose_with_file(TLS, ETCD_LISTEN_CLIENT_URLS="https://127.0.0.1:12379")
     assert any(notice.startswith("ETCD_LISTEN_CLIENT_URLS overrides member.yml") for notice in choice.notices)
 
 
 def test_bypassing_existing_data_is_refused_with_a_separate_wal_dir() -> None:
     add_data("data")
     with pytest.raises(StartError, match="ETCD_DATA_DIR selects the empty data dir"):
-        start("data-dir: data\nwal-dir: data/member/wal", ETCD_DATA_DIR="other")
+        choose_with_file("data-dir: data\nwal-dir: data/member/wal", ETCD_DATA_DIR="other")

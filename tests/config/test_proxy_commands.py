@@ -37,7 +37,9 @@ def notices_of(command: str, line: str, mode: Mode = Mode.PROXY, **environ: str)
         ("proxy", "--endpoints [127.0.0.1]:1", "http://127.0.0.1:1"),
     ],
 )
-def test_endpoints(command: str, line: str, endpoints: str) -> None:
+def test_the_scheme_and_list_of_endpoints_follow_the_command_and_tls_flags(
+    command: str, line: str, endpoints: str
+) -> None:
     assert [str(url) for url in settings_of(command, line).endpoints] == endpoints.split()
 
 
@@ -50,7 +52,7 @@ def test_endpoints(command: str, line: str, endpoints: str) -> None:
         ("--cert-file c.pem --key-file k.pem", {"https://127.0.0.1:23790"}),
     ],
 )
-def test_listen_address(line: str, urls: set[str]) -> None:
+def test_listen_addr_becomes_the_client_url(line: str, urls: set[str]) -> None:
     (url,) = settings_of("grpc-proxy", line).serving.client_urls
     assert str(url) in urls
 
@@ -70,11 +72,11 @@ def test_an_environment_written_for_the_proxy_still_applies() -> None:
 
 def test_proxy_on_connects_with_its_listener_and_peer_certificates() -> None:
     peer = "--proxy on --initial-cluster m=https://a:1 --peer-cert-file p --peer-key-file pk --peer-trusted-ca-file pa"
-    of_peers = UpstreamTls("p", "pk", "pa", "", skip_verify=False, is_borrowed=True)
-    assert (settings_of("", peer).peer_tls, settings_of("", peer).upstream_tls) == (of_peers, of_peers)
+    peer_tls = UpstreamTls("p", "pk", "pa", "", skip_verify=False, is_borrowed=True)
+    assert (settings_of("", peer).peer_tls, settings_of("", peer).upstream_tls) == (peer_tls, peer_tls)
     assert notices_of("", peer) == ""
     both = settings_of("", f"{peer} --cert-file c --key-file ck --trusted-ca-file ca")
-    assert both.peer_tls == of_peers
+    assert both.peer_tls == peer_tls
     assert both.upstream_tls == UpstreamTls("c", "ck", "ca", "", skip_verify=False, is_borrowed=True)
     assert settings_of("", f"{peer} --cacert own").upstream_tls.trusted_ca_file == "own"
 

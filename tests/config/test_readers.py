@@ -18,8 +18,8 @@ READ_BEFORE = {"config-file", "help", "version", "proxy"}
 
 #: (class, field) of the shared settings that a proxy does not use.
 UNREAD_BY_PROXIES = {
-    ("TlsSettings", "client_cert_file"): "calls to members have --cert",
-    ("TlsSettings", "client_key_file"): "calls to members have --key",
+    ("TlsSettings", "client_cert_file"): "calls to members use --cert",
+    ("TlsSettings", "client_key_file"): "calls to members use --key",
 }
 
 
@@ -27,8 +27,8 @@ UNREAD_BY_PROXIES = {
 def test_every_option_becomes_a_setting(mode: Mode) -> None:
     values, names = recorded(load(mode, [], {}).values)
     (member_settings if mode is Mode.MEMBER else proxy_settings)(values)
-    taken = {option.name for option in OPTIONS if mode in option.modes and not option.ignored}
-    assert taken - names - READ_BEFORE == set()
+    accepted = {option.name for option in OPTIONS if mode in option.modes and not option.ignored}
+    assert accepted - names - READ_BEFORE == set()
 
 
 @pytest.mark.parametrize(

@@ -25,7 +25,7 @@ def _proxy(line: str = "", command: str = "proxy") -> ProxySettings:
     return settings
 
 
-def test_member_defaults() -> None:
+def test_a_member_without_options_has_the_etcd_defaults() -> None:
     settings = _member()
     assert settings.data_dir == Path("default.etcd")
     assert settings.member_dir == Path("default.etcd/member")
@@ -106,7 +106,7 @@ def test_discovery_disables_the_default_initial_cluster() -> None:
 
 
 @pytest.mark.parametrize(("text", "quota"), [("0", 2 << 30), ("-1", None), ("1000", 1000)])
-def test_quota(text: str, quota: int | None) -> None:
+def test_a_quota_of_zero_selects_the_default_and_a_negative_one_disables_it(text: str, quota: int | None) -> None:
     assert _member(f"--quota-backend-bytes={text}").core.quota_bytes == quota
 
 
@@ -120,11 +120,11 @@ def test_quota(text: str, quota: int | None) -> None:
         ("revision", "1000", (0, 1000)),
     ],
 )
-def test_retention(mode: str, text: str, kept: tuple[int, int]) -> None:
+def test_retention_is_converted_to_nanoseconds_or_revisions(mode: str, text: str, kept: tuple[int, int]) -> None:
     assert retention(mode, text) == kept
 
 
-def test_retention_in_settings() -> None:
+def test_the_retention_flag_reaches_the_settings() -> None:
     assert _member("--auto-compaction-retention=90s").core.auto_compaction_seconds == 90.0
     settings = _member("--auto-compaction-mode=revision --auto-compaction-retention=7")
     assert (settings.core.auto_compaction_mode, settings.core.auto_compaction_revisions) == ("revision", 7)
@@ -160,9 +160,11 @@ def test_tls_groups_do_not_mix() -> None:
         ("--feature-gates=AllBeta=true", (True, False)),
     ],
 )
-def test_feature_flags(line: str, checks: tuple[bool, bool]) -> None:
-    found = _member(line).core
-    assert (found.initial_corrupt_check, found.lease_checkpoint) == checks
+def test_feature_gates_and_flags_select_the_corruption_check_and_lease_checkpoints(
+    line: str, checks: tuple[bool, bool]
+) -> None:
+    core = _member(line).core
+    assert (core.initial_corrupt_check, core.lease_checkpoint) == checks
 
 
 @pytest.mark.parametrize(

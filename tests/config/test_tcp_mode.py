@@ -10,7 +10,8 @@ from dualmode.config.settings import ProxySettings
 from dualmode.errors import ConfigError
 
 
-def faults_of(*flags: str, command: str = "proxy", environ: dict[str, str] | None = None) -> list[str]:
+def tcp_mode_errors(*flags: str, command: str = "proxy", environ: dict[str, str] | None = None) -> list[str]:
+    """Return the configuration errors of a proxy in TCP mode with these flags."""
     try:
         load(command, ["--mode=tcp", *flags], environ or {}).settings(Mode.PROXY)
     except ConfigError as error:
@@ -19,7 +20,7 @@ def faults_of(*flags: str, command: str = "proxy", environ: dict[str, str] | Non
 
 
 @pytest.mark.parametrize(
-    ("flag", "told"),
+    ("flag", "expected"),
     [
         (
             "--proxy=readonly",
@@ -39,19 +40,19 @@ def faults_of(*flags: str, command: str = "proxy", environ: dict[str, str] | Non
         ("--retry-delay=-1s", "--retry-delay must be greater than 0"),
     ],
 )
-def test_unenforceable_options_are_refused(flag: str, told: str) -> None:
-    (fault,) = faults_of(flag)
-    assert told in fault
+def test_unenforceable_options_are_refused(flag: str, expected: str) -> None:
+    (error,) = tcp_mode_errors(flag)
+    assert expected in error
 
 
 def test_tls_options_are_refused() -> None:
-    errors = faults_of("--listen-client-urls=https://127.0.0.1:1", "--cert-file=a", "--key-file=b")
+    errors = tcp_mode_errors("--listen-client-urls=https://127.0.0.1:1", "--cert-file=a", "--key-file=b")
     assert len(errors) == 3
     assert "which does not terminate TLS: write http://127.0.0.1:1" in errors[-1]
 
 
 def test_an_unenforceable_option_in_the_environment_is_refused() -> None:
-    assert len(faults_of(environ={"ETCD_CLIENT_CERT_AUTH": "true"})) == 1
+    assert len(tcp_mode_errors(environ={"ETCD_CLIENT_CERT_AUTH": "true"})) == 1
 
 
 @pytest.mark.parametrize(
@@ -78,9 +79,9 @@ def test_supported_options_are_accepted_without_notices(flag: str) -> None:
 
 
 def test_endpoints_are_required_without_the_subcommand() -> None:
-    (fault,) = faults_of("--proxy=on", command="")
-    assert "--mode tcp needs --endpoints or --discovery-srv" in fault
-    assert faults_of("--proxy=on", "--endpoints=a:1", command="") == []
+    (error,) = tcp_mode_errors("--proxy=on", command="")
+    assert "--mode tcp needs --endpoints or --discovery-srv" in error
+    assert tcp_mode_errors("--proxy=on", "--endpoints=a:1", command="") == []
 
 
 @pytest.mark.parametrize(

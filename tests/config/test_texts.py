@@ -53,7 +53,7 @@ def test_version_prints_the_etcd_version_first() -> None:
     assert lines[1] == f"dualmode Version: {__version__}"
 
 
-def test_config_as_a_table() -> None:
+def test_the_config_table_shows_each_value_with_its_source() -> None:
     loaded = load("member", ["--name=m1"], {"ETCD_SNAPSHOT_COUNT": "7"}, WRITE_OUT)
     rows = {line.split()[0]: line for line in show(loaded, Mode.MEMBER).splitlines()}
     assert rows["name"].split() == ["name", "m1", "--name"]
@@ -93,7 +93,7 @@ def test_the_samples_exist() -> None:
 
 
 @pytest.mark.parametrize("path", SAMPLES, ids=lambda path: path.name)
-def test_samples_load(path: Path) -> None:
+def test_every_sample_file_loads_without_errors_or_notices(path: Path) -> None:
     mode = Mode.PROXY if "proxy" in path.name else Mode.MEMBER
     reading = parse_file(path.read_text(encoding="utf-8"), path.name)
     assert reading.errors == []

@@ -12,12 +12,13 @@ from dualmode.config.yaml_file import parse_file
 
 
 def _given(text: str) -> dict[str, str]:
+    """Parse a valid file and return the text of each option that it sets."""
     reading = parse_file(textwrap.dedent(text), "f.yml")
     assert reading.errors == []
     return {one.option.name: one.text for one in reading.given}
 
 
-def test_scalars_and_lists() -> None:
+def test_scalars_and_lists_are_read_as_option_text() -> None:
     text = """
         name: m1
         snapshot-count: 5000
@@ -112,7 +113,7 @@ def test_two_keys_of_one_option_must_agree() -> None:
     ]
 
 
-def test_groups() -> None:
+def test_keys_within_groups_set_the_prefixed_options() -> None:
     text = """
         client-transport-security:
           cert-file: a.pem
@@ -169,7 +170,7 @@ def test_sources_include_line_numbers() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "fault"),
+    ("text", "expected"),
     [
         ("nmae: a", "f.yml line 1, nmae: unknown key, did you mean name?"),
         ("name: a\nname: b", "f.yml line 2, name: duplicate key, first set on line 1"),
@@ -200,10 +201,10 @@ def test_sources_include_line_numbers() -> None:
         ("name: \x01", "f.yml: invalid YAML: unacceptable character #x0001: special characters are not allowed"),
     ],
 )  # fmt: skip
-def test_invalid_files_are_reported(text: str, fault: str) -> None:
+def test_invalid_files_are_reported(text: str, expected: str) -> None:
     reading = parse_file(text, "f.yml")
-    assert reading.given == [] or fault.endswith("first set on line 1")
-    assert reading.errors == [fault]
+    assert reading.given == [] or expected.endswith("first set on line 1")
+    assert reading.errors == [expected]
 
 
 def test_all_errors_are_reported_together() -> None:
@@ -217,4 +218,4 @@ def test_a_recursive_document_is_refused() -> None:
 @given(st.text(alphabet="name: -[]{}&*#'\"\n\t|>?!%@0a\x00\ud7ff", max_size=40))
 def test_any_text_is_parsed_or_reported(text: str) -> None:
     reading = parse_file(text, "f.yml")
-    assert all(fault.startswith("f.yml") for fault in reading.errors)
+    assert all(error.startswith("f.yml") for error in reading.errors)
