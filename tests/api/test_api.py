@@ -16,29 +16,31 @@ def test_the_descriptor_set_matches_the_proto_files() -> None:
         assert path.read_bytes() == content, f"{path.name} is stale: run `make protos`"
 
 
-SECOND_SET = """
+REGISTER_IN_BOTH_POOLS = """
 import sys
 from google.protobuf import descriptor_pool, message_factory
-def messages_of_others():
+def messages_from_default_pool():
     from base64 import b64decode
     from dualmode.api.descriptor_data import FILES
     pool = descriptor_pool.Default()
     for file in map(b64decode, FILES):
         pool.AddSerializedFile(file)
     return message_factory.GetMessageClass(pool.FindMessageTypeByName("etcdserverpb.PutRequest"))
-def messages_of_ours():
+def messages_from_dualmode():
     from dualmode.api import etcdserverpb
     return etcdserverpb.PutRequest
-order = [messages_of_others, messages_of_ours] if sys.argv[1] == "theirs" else [messages_of_ours, messages_of_others]
+order = [messages_from_default_pool, messages_from_dualmode]
+if sys.argv[1] == "dualmode":
+    order.reverse()
 one, other = [messages() for messages in order]
 assert one is not other
 assert other.FromString(one(key=b"k", lease=-1).SerializeToString()).lease == -1
 """
 
 
-@pytest.mark.parametrize("first", ["ours", "theirs"])
+@pytest.mark.parametrize("first", ["dualmode", "default pool"])
 def test_the_same_names_can_be_registered_in_the_default_pool(first: str) -> None:
-    subprocess.run([sys.executable, "-c", SECOND_SET, first], check=True)
+    subprocess.run([sys.executable, "-c", REGISTER_IN_BOTH_POOLS, first], check=True)
 
 
 def test_top_level_enum_values_are_ints_with_or_without_the_enum_name() -> None:

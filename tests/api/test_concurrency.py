@@ -16,7 +16,7 @@ from dualmode.api import etcdserverpb as pb
         (b"\xff", 16, b"\xff/10"),
     ],
 )
-def test_keys(name: bytes, lease_id: int, key: bytes) -> None:
+def test_a_key_is_the_name_followed_by_the_hexadecimal_lease_id(name: bytes, lease_id: int, key: bytes) -> None:
     assert concurrency.key_of(name, lease_id) == key
 
 
@@ -34,10 +34,10 @@ def test_predecessors_are_selected_by_create_revision() -> None:
 @pytest.mark.parametrize("succeeded", [True, False])
 def test_the_queue_position_is_the_create_revision(succeeded: bool) -> None:
     kv = {"kvs": [{"create_revision": 4}]}
-    answer = pb.TxnResponse(
+    response = pb.TxnResponse(
         header=pb.ResponseHeader(revision=9), succeeded=succeeded, responses=[pb.ResponseOp(response_range=kv)]
     )
-    assert concurrency.create_revision_of(answer) == (9 if succeeded else 4)
+    assert concurrency.create_revision_of(response) == (9 if succeeded else 4)
 
 
 def test_changes_to_a_key_are_conditional_on_ownership() -> None:

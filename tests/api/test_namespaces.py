@@ -11,31 +11,31 @@ PROGRAM = """
 import sys, threading
 from dualmode.api import etcdserverpb
 sys.setswitchinterval(1e-6)
-together = threading.Barrier(8)
-faults = []
+barrier = threading.Barrier(8)
+errors = []
 
 def make():
-    together.wait()
+    barrier.wait()
     try:
         put = etcdserverpb.RequestOp(request_put=etcdserverpb.PutRequest(key=b"a"))
         request = etcdserverpb.TxnRequest(success=[put])
         assert request.success[0].request_put.key == b"a"
     except Exception as error:
-        faults.append(repr(error))
+        errors.append(repr(error))
 
 threads = [threading.Thread(target=make) for _ in range(8)]
 for thread in threads:
     thread.start()
 for thread in threads:
     thread.join()
-print(faults)
+print(errors)
 """
 
 
 def test_concurrent_threads_get_complete_classes() -> None:
     environment = {**os.environ, "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
     for _ in range(3):
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-c", PROGRAM], env=environment, capture_output=True, text=True, timeout=60
         )
-        assert (done.stdout, done.returncode) == ("[]\n", 0), done.stderr
+        assert (result.stdout, result.returncode) == ("[]\n", 0), result.stderr

@@ -40,10 +40,10 @@ def check(data: bytes) -> None:
         if (message := outcome(PeerError, codec.decode_message, stream)) is not REFUSED:
             _check_message(message)
         return
-    whole = outcome(PeerError, _decode, kind, chunks(stream, 0))
-    assert outcome(PeerError, _decode, kind, chunks(stream, variant >> 2)) == whole
-    if whole is not REFUSED and kind != _CHUNKED_BODY:
-        for message in whole:
+    unsplit = outcome(PeerError, _decode, kind, chunks(stream, 0))
+    assert outcome(PeerError, _decode, kind, chunks(stream, variant >> 2)) == unsplit
+    if unsplit is not REFUSED and kind != _CHUNKED_BODY:
+        for message in unsplit:
             _check_message(message)
 
 

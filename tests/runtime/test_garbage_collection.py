@@ -14,7 +14,7 @@ def test_the_collector_is_enabled_again_afterwards():
 
 
 def test_the_collector_does_not_scan_imported_objects() -> None:
-    gc.unfreeze()  # a server that was tested before in this process has frozen what there was
+    gc.unfreeze()  # a server in an earlier test may have frozen the existing objects
     with collector_paused():
         kept: list[list[int]] = [[] for _ in range(10 * gc.get_threshold()[0])]
     young = set(map(id, gc.get_objects(generation=0)))

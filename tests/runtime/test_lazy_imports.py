@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-#: Runs in a process that has imported nothing yet. Prints which of its threads has imported the library.
+#: Runs in a fresh process, and prints which thread imported the library.
 PROGRAM = """
 import sys, threading, trio
 {setup}
@@ -15,7 +15,7 @@ import sys, threading, trio
 class Finder:
     def find_spec(self, name, path=None, target=None):
         if name == {library!r}:
-            print("on the loop" if threading.current_thread() is threading.main_thread() else "aside")
+            print("on the loop" if threading.current_thread() is threading.main_thread() else "in another thread")
 
 sys.meta_path.insert(0, Finder())
 assert {library!r} not in sys.modules
@@ -43,4 +43,4 @@ async def use():
 def test_the_event_loop_runs_during_an_import(setup: str, library: str) -> None:
     program = PROGRAM.format(setup=setup, library=library)
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stdout) == (0, "aside\n"), done.stderr
+    assert (done.returncode, done.stdout) == (0, "in another thread\n"), done.stderr

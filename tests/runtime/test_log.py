@@ -96,7 +96,7 @@ def test_console_has_colours_on_a_terminal(capsys: pytest.CaptureFixture[str], m
     assert "\x1b" in capsys.readouterr().err
 
 
-def test_outputs(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_a_line_is_written_once_to_each_distinct_output(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     file = tmp_path / "log"
     file.write_text("before\n")
     log.configure(outputs=["default", "stderr", "systemd/journal", "stdout", str(file)])
@@ -114,11 +114,11 @@ def test_a_log_file_that_cannot_be_opened_is_a_start_error(tmp_path: Path) -> No
 
 
 def test_a_broken_output_is_not_fatal(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    class Gone(io.StringIO):
+    class BrokenStream(io.StringIO):
         def write(self, text: str) -> int:
             raise BrokenPipeError
 
-    monkeypatch.setattr(sys, "stdout", Gone())
+    monkeypatch.setattr(sys, "stdout", BrokenStream())
     log.configure(outputs=["stdout", "stderr"])
     log.get("test").info("x")
     assert len(_lines(capsys.readouterr().err)) == 1

@@ -4,13 +4,13 @@ from dualmode.runtime.log_limiter import LogLimiter
 
 
 def test_lines_are_limited_per_period() -> None:
-    refusals = LogLimiter(lines=2, period_seconds=10)
-    assert [refusals.take(now, "") for now in (0, 1, 2, 3, 9.9)] == [0, 0, None, None, None]
-    assert [refusals.take(now, "") for now in (10, 11, 12)] == [3, 0, None]
-    assert refusals.take(100, "") == 1
+    limiter = LogLimiter(lines=2, period_seconds=10)
+    assert [limiter.take(now, "") for now in (0, 1, 2, 3, 9.9)] == [0, 0, None, None, None]
+    assert [limiter.take(now, "") for now in (10, 11, 12)] == [3, 0, None]
+    assert limiter.take(100, "") == 1
 
 
 def test_one_reason_does_not_hide_the_others() -> None:
-    refusals = LogLimiter(lines=5)
-    assert [refusals.take(0, reason) for reason in "aaaab"] == [0, 0, 0, None, 1]
-    assert [refusals.take(0, reason) for reason in "cd"] == [0, None]
+    limiter = LogLimiter(lines=5)
+    assert [limiter.take(0, reason) for reason in "aaaab"] == [0, 0, 0, None, 1]
+    assert [limiter.take(0, reason) for reason in "cd"] == [0, None]

@@ -8,22 +8,22 @@ from dualmode.runtime.task_owner import TaskOwner
 
 
 async def test_starting_a_task_during_shutdown_returns_false() -> None:
-    owner, asked, done = TaskOwner(), 0, 0
+    owner, started, finished = TaskOwner(), 0, 0
 
     async def count() -> None:
-        nonlocal done
-        done += 1
+        nonlocal finished
+        finished += 1
 
-    async def live() -> None:
+    async def run_nursery() -> None:
         async with trio.open_nursery() as nursery:
             await nursery.start(owner.run, nursery)
             nursery.cancel_scope.cancel()
 
     assert not owner.start(count)
     async with trio.open_nursery() as outer:
-        outer.start_soon(live)
+        outer.start_soon(run_nursery)
         for _ in range(20):  # the nursery closes in one of these iterations
-            asked += owner.start(count)
+            started += owner.start(count)
             await trio.lowlevel.checkpoint()
     assert not owner.start(count)
-    assert asked == done > 0
+    assert started == finished > 0

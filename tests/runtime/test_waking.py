@@ -15,14 +15,14 @@ from dualmode.runtime.waking import Alarm, Signal, WakeUp
 async def test_all_waiters_are_woken_each_time(nursery: trio.Nursery) -> None:
     signal, woken = Signal(), []
 
-    async def look(name: str) -> None:
+    async def wait_twice(name: str) -> None:
         for number in range(2):
             await signal.wait()
             woken.append((name, number))
 
     signal.set()  # no waiters yet, and later ones do not see it
     for name in "ab":
-        nursery.start_soon(look, name)
+        nursery.start_soon(wait_twice, name)
     await trio.testing.wait_all_tasks_blocked()
     assert woken == []
     signal.set()
@@ -80,22 +80,22 @@ async def test_a_waiting_task_is_woken_once(nursery: trio.Nursery) -> None:
 
 def test_no_module_replaces_an_event_to_reset_it() -> None:
     """Replacing an event loses any wake-up in between, and strands its other waiters."""
-    faults = []
+    offenders = []
     for path in Path(dualmode.__file__).parent.rglob("*.py"):
         text = path.read_text()
         if path.name == "waking.py" or "trio.Event()" not in text:
             continue
         for function in ast.walk(ast.parse(text)):
             if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef) and function.name != "__init__":
-                faults += [
-                    f"{path}:{one.lineno}"
-                    for one in ast.walk(function)
-                    if isinstance(one, ast.Assign | ast.AnnAssign)
-                    and one.value is not None
-                    and ast.unparse(one.value) == "trio.Event()"
-                    and "self." in ast.unparse(one).partition("=")[0]
+                offenders += [
+                    f"{path}:{node.lineno}"
+                    for node in ast.walk(function)
+                    if isinstance(node, ast.Assign | ast.AnnAssign)
+                    and node.value is not None
+                    and ast.unparse(node.value) == "trio.Event()"
+                    and "self." in ast.unparse(node).partition("=")[0]
                 ]
-    assert faults == [], "use dualmode.runtime.waking.WakeUp or Signal"
+    assert offenders == [], "use dualmode.runtime.waking.WakeUp or Signal"
 
 
 @pytest.mark.parametrize("deadlines", [(5,), (2, 5), (9, 5), (2, math.inf, 5)])

@@ -20,11 +20,11 @@ from dualmode.throttling.clients import Clients
         ("10.0.0.7:1", None),
     ],
 )
-def test_addresses(address: str, name: str | None) -> None:
+def test_a_client_is_keyed_by_its_address_unless_it_is_exempt(address: str, name: str | None) -> None:
     clients = Clients(("10.1.0.0/16", "10.0.0.7", "backup"))
     assert clients.address(PeerIdentity(address, is_tls=False)) == name
 
 
-def test_users() -> None:
+def test_a_client_is_keyed_by_its_user_unless_it_is_exempt() -> None:
     clients = Clients(("10.1.0.0/16", "backup"))
     assert [clients.user(name) for name in ("alice", "backup", "root")] == ["user alice", None, None]

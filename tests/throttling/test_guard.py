@@ -17,27 +17,27 @@ from tests.rpc.fake_link import FakeLink, grpc_head
 RANGE = b"/etcdserverpb.KV/Range"
 
 
-class AnsweringRoute:
+class FixedBodyRoute:
     """A route that responds with a fixed body."""
 
     body_limit = 1000
 
-    def __init__(self, answer: bytes = b"answer") -> None:
-        self._answer = answer
+    def __init__(self, body: bytes = b"response") -> None:
+        self._body = body
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        link.respond(stream_id, Fields((b":status", b"200")), self._answer)
+        link.respond(stream_id, Fields((b":status", b"200")), self._body)
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        raise AssertionError("no body is too long here")
+        raise AssertionError("no request in these tests has an oversized body")
 
 
 def json_head(path: bytes, method: bytes = b"POST") -> RequestHead:
     return RequestHead(method, b"http", b"localhost", path, ())
 
 
-class Door:
+class GuardHarness:
     """A guard with a frozen clock, which identifies clients by address."""
 
     def __init__(self, requests_per_second: int = 0, bytes_per_second: int = 0) -> None:
@@ -48,52 +48,53 @@ class Door:
 
         self.limits = ClientLimits(RateSettings(requests_per_second, bytes_per_second), name_of, lambda: 0.0)
 
-    def ask(self, head: RequestHead, address: str = "192.0.2.1:1", answer: bytes = b"answer") -> FakeLink:
+    def send(self, head: RequestHead, address: str = "192.0.2.1:1", body: bytes = b"response") -> FakeLink:
+        """Send a request through the guard to a route that responds with `body`, and return the link."""
         link = FakeLink(peer=PeerIdentity(address, is_tls=False))
-        self.limits(head, link.peer, AnsweringRoute(answer)).serve(link, 1, head, b"")
+        self.limits(head, link.peer, FixedBodyRoute(body)).serve(link, 1, head, b"")
         return link
 
     def is_served(self, head: RequestHead, address: str = "192.0.2.1:1") -> bool:
-        return self.ask(head, address).answer().body == b"answer"
+        return self.send(head, address).answer().body == b"response"
 
 
 def test_grpc_requests_are_rate_limited() -> None:
-    door = Door(requests_per_second=2)
-    assert [door.is_served(grpc_head(RANGE)) for _ in range(3)] == [True, True, False]
-    answer = door.ask(grpc_head(RANGE)).answer()
-    assert answer.grpc_status == (
+    guard = GuardHarness(requests_per_second=2)
+    assert [guard.is_served(grpc_head(RANGE)) for _ in range(3)] == [True, True, False]
+    response = guard.send(grpc_head(RANGE)).answer()
+    assert response.grpc_status == (
         8,
         "etcdserver: limit reached: 2 requests a second for address 192.0.2.1 (--max-requests-per-second); "
         "try again in 1 s",
     )
-    assert answer.field(b"grpc-retry-pushback-ms") == b"500"
-    assert door.is_served(grpc_head(RANGE), "192.0.2.2:1")
-    assert all(door.is_served(grpc_head(RANGE), "192.0.2.9:1") for _ in range(5))
-    refused = refusal_bindings(door.limits.buckets.refusals)["dualmode_requests_refused_total"]()
+    assert response.field(b"grpc-retry-pushback-ms") == b"500"
+    assert guard.is_served(grpc_head(RANGE), "192.0.2.2:1")
+    assert all(guard.is_served(grpc_head(RANGE), "192.0.2.9:1") for _ in range(5))
+    refused = refusal_bindings(guard.limits.buckets.refusals)["dualmode_requests_refused_total"]()
     assert refused == {("max-requests-per-second",): 2, ("max-bytes-per-second",): 0}
 
 
 def test_json_requests_are_rate_limited() -> None:
-    door = Door(requests_per_second=1)
-    assert door.is_served(json_head(b"/v3/kv/range"))
-    answer = door.ask(json_head(b"/v3beta//kv/range")).answer()
-    assert (answer.field(b":status"), answer.field(b"retry-after")) == (b"429", b"1")
-    assert "--max-requests-per-second" in json.loads(answer.body)["message"]
+    guard = GuardHarness(requests_per_second=1)
+    assert guard.is_served(json_head(b"/v3/kv/range"))
+    response = guard.send(json_head(b"/v3beta//kv/range")).answer()
+    assert (response.field(b":status"), response.field(b"retry-after")) == (b"429", b"1")
+    assert "--max-requests-per-second" in json.loads(response.body)["message"]
 
 
 def test_response_bytes_count_toward_the_limit() -> None:
-    door = Door(bytes_per_second=1000)
-    door.ask(grpc_head(RANGE), answer=b"x" * 4000)
-    answer = door.ask(grpc_head(RANGE)).answer()
-    assert answer.field(b"grpc-retry-pushback-ms") == b"3000"
-    assert door.is_served(grpc_head(RANGE), "192.0.2.2:1")
+    guard = GuardHarness(bytes_per_second=1000)
+    guard.send(grpc_head(RANGE), body=b"x" * 4000)
+    response = guard.send(grpc_head(RANGE)).answer()
+    assert response.field(b"grpc-retry-pushback-ms") == b"3000"
+    assert guard.is_served(grpc_head(RANGE), "192.0.2.2:1")
 
 
 def test_watch_events_do_not_count_toward_the_limit() -> None:
-    door = Door(bytes_per_second=1000)
+    guard = GuardHarness(bytes_per_second=1000)
     for head in (grpc_head(b"/etcdserverpb.Watch/Watch"), json_head(b"/v3/watch")):
-        door.ask(head, answer=b"x" * 4000)
-    assert door.is_served(grpc_head(RANGE))
+        guard.send(head, body=b"x" * 4000)
+    assert guard.is_served(grpc_head(RANGE))
 
 
 @pytest.mark.parametrize(
@@ -113,13 +114,13 @@ def test_watch_events_do_not_count_toward_the_limit() -> None:
     ids=lambda head: f"{head.method.decode()} {head.path.decode()}",
 )
 def test_keep_alive_and_cluster_requests_are_exempt(head: RequestHead) -> None:
-    door = Door(requests_per_second=1)
-    assert all(door.is_served(head) for _ in range(5))
+    guard = GuardHarness(requests_per_second=1)
+    assert all(guard.is_served(head) for _ in range(5))
 
 
 @pytest.mark.parametrize(
     "path", [b"/etcdserverpb.Auth/Authenticate", b"/etcdserverpb.Watch/Watch", b"/later.Service/New"]
 )
 def test_expensive_requests_count_toward_the_limit(path: bytes) -> None:
-    door = Door(requests_per_second=1)
-    assert [door.is_served(grpc_head(path)) for _ in range(2)] == [True, False]
+    guard = GuardHarness(requests_per_second=1)
+    assert [guard.is_served(grpc_head(path)) for _ in range(2)] == [True, False]

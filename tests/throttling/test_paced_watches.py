@@ -19,9 +19,9 @@ async def test_watch_requests_above_the_rate_are_delayed(autojump_clock: trio.te
     times = []
 
     async def watch(stream: ServerStream) -> None:
-        began = trio.current_time()
+        started_at = trio.current_time()
         while await stream.receive() is not None:
-            times.append(round(trio.current_time() - began, 3))
+            times.append(round(trio.current_time() - started_at, 3))
 
     messages = iter([b""] * 13 + [None])
 
@@ -30,7 +30,7 @@ async def test_watch_requests_above_the_rate_are_delayed(autojump_clock: trio.te
 
     method = Method("etcdserverpb.Watch", "Watch", Kind.BIDI, pb.WatchRequest, pb.WatchResponse, watch)
     await paced(method, limits).handler(SimpleNamespace(receive=receive, metadata=None, peer=None))  # type: ignore
-    assert times == [0.0] * 11 + [0.1, 0.2], "the first was counted with the call"
+    assert times == [0.0] * 11 + [0.1, 0.2], "the first request is counted with the call itself"
 
 
 def test_other_streams_are_not_paced() -> None:

@@ -9,14 +9,14 @@ from dualmode.throttling.refusal_log import RefusalLog
 
 def test_suppressed_lines_are_counted_per_client() -> None:
     clock = [0.0]
-    limits = RefusalLog("met", lambda: clock[0])
+    refusal_log = RefusalLog("met", lambda: clock[0])
     with capture_logs() as lines:
         for name, times in (("a", 5), ("b", 4), ("c", 1)):
             for _ in range(times):
-                limits.record("max", client=name)
+                refusal_log.record("max", client=name)
         clock[0] = 60.0
         for name in ("a", "b", "c"):
-            limits.record("max", client=name)
+            refusal_log.record("max", client=name)
     assert [(line["client"], line["untold"]) for line in lines] == [
         *[("a", 0)] * 3,
         *[("b", 0)] * 3,

@@ -9,21 +9,22 @@ from hypothesis import strategies as st
 from dualmode.throttling.token_buckets import TokenBuckets
 
 
-def served(buckets: TokenBuckets, name: str, times: list[float]) -> int:
+def count_allowed(buckets: TokenBuckets, name: str, times: list[float]) -> int:
+    """Return how many requests at the given times are allowed."""
     return sum(buckets.take(name, now) is None for now in times)
 
 
 def test_the_burst_is_one_second_of_requests() -> None:
     buckets = TokenBuckets(100, 0)
-    assert served(buckets, "user a", [5.0] * 200) == 100
-    assert served(buckets, "user b", [5.0] * 200) == 100, "who asks for much takes nothing from the others"
-    assert served(buckets, "user a", [5.5] * 200) == 50
+    assert count_allowed(buckets, "user a", [5.0] * 200) == 100
+    assert count_allowed(buckets, "user b", [5.0] * 200) == 100, "one client's requests do not use another's tokens"
+    assert count_allowed(buckets, "user a", [5.5] * 200) == 50
     assert buckets.refusals["max-requests-per-second"] == 350
 
 
 def test_a_client_that_retries_after_the_hinted_delay_is_served() -> None:
     buckets, now = TokenBuckets(7, 0), 100.0
-    served(buckets, "a", [now] * 7)
+    count_allowed(buckets, "a", [now] * 7)
     for _ in range(20):
         refusal = buckets.take("a", now)
         assert refusal is not None
@@ -61,7 +62,7 @@ def test_no_client_exceeds_its_rate_plus_the_burst(rate: int, pauses: list[float
         count += buckets.take("a", now) is None
         assert count <= (now - 1000.0 + 1) * rate + 1e-3
     if all(pause >= 1 / rate for pause in pauses):
-        assert count == len(pauses), "who keeps to the rate is never refused"
+        assert count == len(pauses), "a client within the rate is never refused"
 
 
 def test_the_number_of_buckets_is_bounded() -> None:
@@ -69,6 +70,6 @@ def test_the_number_of_buckets_is_bounded() -> None:
     for number in range(10):
         buckets.take(str(number), 0.0)
     assert len(buckets) == 3
-    assert buckets.take("9", 0.0) is not None, "the last ones are"
+    assert buckets.take("9", 0.0) is not None, "the most recent buckets are kept"
     buckets.take("new", 5.0)
-    assert len(buckets) == 1, "whose bucket is full again need not be"
+    assert len(buckets) == 1, "buckets that have refilled are discarded"
