@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import ssl
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -55,3 +56,8 @@ def revocation_list(authority: trustme.CA, *revoked: str) -> x509.CertificateRev
         entry = x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(day).build()
         builder = builder.add_revoked_certificate(entry)
     return builder.sign(key, hashes.SHA256())  # type: ignore[arg-type]
+
+
+def context_trusting(certs: Certificates) -> ssl.SSLContext:
+    """Return a client context that trusts the test CA."""
+    return ssl.create_default_context(cafile=certs.ca)

@@ -20,7 +20,7 @@ from dualmode.edge.admission import REFUSAL_LOG_SECONDS, Admission, host_of
         (b"\0abstract", None),
     ],
 )
-def test_which_addresses_count_as_one_host(address: object, host: str | None) -> None:
+def test_socket_addresses_are_reduced_to_their_host(address: object, host: str | None) -> None:
     assert host_of(address) == host
 
 
@@ -32,27 +32,27 @@ def test_a_limit_of_zero_means_unlimited() -> None:
     assert admission.open == 1000
 
 
-_steps = st.lists(st.tuples(st.sampled_from(["come", "go"]), st.sampled_from(["a", "b", None])), max_size=60)
+_steps = st.lists(st.tuples(st.sampled_from(["connect", "disconnect"]), st.sampled_from(["a", "b", None])), max_size=60)
 
 
 @given(st.integers(0, 5), st.integers(0, 3), _steps)
 def test_random_connects_and_disconnects_match_the_model(
     total: int, per_address: int, steps: list[tuple[str, str | None]]
 ) -> None:
-    admission, inside = Admission(total, per_address), list[str | None]()
+    admission, connected = Admission(total, per_address), list[str | None]()
     for step, address in steps:
-        if step == "come":
-            is_full = bool(total) and len(inside) >= total
-            is_busy = bool(per_address) and address is not None and inside.count(address) >= per_address
+        if step == "connect":
+            is_full = bool(total) and len(connected) >= total
+            is_busy = bool(per_address) and address is not None and connected.count(address) >= per_address
             assert bool(admission.refusal(address)) == (is_full or is_busy)
             if not admission.refusal(address):
                 admission.enter(address)
-                inside.append(address)
-        elif address in inside:
-            inside.remove(address)
+                connected.append(address)
+        elif address in connected:
+            connected.remove(address)
             admission.leave(address)
-        assert admission.open == len(inside)
-    for address in inside:
+        assert admission.open == len(connected)
+    for address in connected:
         admission.leave(address)
     assert admission.open == 0
     assert admission._of_address == {}
@@ -67,7 +67,7 @@ def test_a_refusal_names_the_limit() -> None:
     assert admission.refusal("b") == admission.refusal(None) == "--max-connections=2"
 
 
-def test_refusals_are_all_counted_and_seldom_logged() -> None:
+def test_all_refusals_are_counted_but_their_logging_is_rate_limited() -> None:
     admission, later = Admission(1), REFUSAL_LOG_SECONDS
     assert [admission.refuse(now) for now in (5.0, 6.0, 5 + later - 1, 5 + later, 6 + later)] == [
         True, False, False, True, False,

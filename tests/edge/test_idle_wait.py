@@ -15,9 +15,9 @@ Pair = tuple[socket.socket, socket.socket]
 
 @pytest.fixture
 def pair() -> Iterator[Pair]:
-    ours, theirs = socket.socketpair()
-    with ours, theirs:
-        yield ours, theirs
+    local, remote = socket.socketpair()
+    with local, remote:
+        yield local, remote
 
 
 async def test_returns_true_when_the_descriptor_becomes_readable(pair: Pair) -> None:
@@ -71,11 +71,11 @@ async def test_yields_when_its_task_is_cancelled(pair: Pair) -> None:
 async def test_yields_to_a_call_from_another_thread(pair: Pair) -> None:
     with IdleWait(pair[0].fileno()) as idle:
         await trio.testing.wait_all_tasks_blocked()
-        began = trio.current_time()
+        started_at = trio.current_time()
         caller = threading.Timer(0.01, trio.lowlevel.current_trio_token().run_sync_soon, (lambda: None,))
         caller.start()
         assert not idle.wait()
-        assert trio.current_time() < began + 30
+        assert trio.current_time() < started_at + 30
         caller.join()
 
 

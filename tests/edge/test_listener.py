@@ -12,12 +12,13 @@ from dualmode.errors import StartError
 from tests.interop.processes import free_port
 
 
-def one(url: str) -> ListenSocket:
+def listen_socket_of(url: str) -> ListenSocket:
+    """Return the listen socket of one URL."""
     return listen_sockets([url])[0]
 
 
-def test_port_zero_gets_a_real_port_that_answers() -> None:
-    listener = bind(one("http://127.0.0.1:0"))
+def test_port_zero_is_bound_to_a_real_port_that_accepts_connections() -> None:
+    listener = bind(listen_socket_of("http://127.0.0.1:0"))
     try:
         assert listener.listen_socket.target.port > 0
         assert not listener.sock.getblocking()
@@ -27,37 +28,37 @@ def test_port_zero_gets_a_real_port_that_answers() -> None:
 
 
 def test_a_port_in_use_is_named() -> None:
-    first = bind(one("http://127.0.0.1:0"))
+    first = bind(listen_socket_of("http://127.0.0.1:0"))
     try:
         with pytest.raises(StartError, match=f"http://127.0.0.1:{first.listen_socket.target.port}: .*already in use"):
-            bind(one(str(first.listen_socket.target)))
+            bind(listen_socket_of(str(first.listen_socket.target)))
     finally:
         first.close()
 
 
-def test_reuse_port_lets_two_processes_share() -> None:
-    first = bind(one("http://127.0.0.1:0"), reuse_port=True)
+def test_reuse_port_lets_two_sockets_share_a_port() -> None:
+    first = bind(listen_socket_of("http://127.0.0.1:0"), reuse_port=True)
     try:
-        bind(one(str(first.listen_socket.target)), reuse_port=True).close()
+        bind(listen_socket_of(str(first.listen_socket.target)), reuse_port=True).close()
     finally:
         first.close()
 
 
 def test_a_port_can_be_rebound_while_connections_are_in_time_wait() -> None:
-    listener = bind(one("http://127.0.0.1:0"))
+    listener = bind(listen_socket_of("http://127.0.0.1:0"))
     client = socket.create_connection(("127.0.0.1", listener.listen_socket.target.port), timeout=2)
     listener.sock.setblocking(True)
     server, _ = listener.sock.accept()
     server.close()  # the side that closes first keeps the pair in TIME_WAIT
     client.close()
     listener.close()
-    bind(one(str(listener.listen_socket.target))).close()
+    bind(listen_socket_of(str(listener.listen_socket.target))).close()
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "[::]"])
 def test_connections_have_the_options_of_their_listener(host: str) -> None:
     """The server relies on inheritance and does not set the options again."""
-    listener = bind(one(f"http://{host}:0"))
+    listener = bind(listen_socket_of(f"http://{host}:0"))
     listener.sock.setblocking(True)
     with socket.create_connection(("127.0.0.1", listener.listen_socket.target.port), timeout=2):
         server, _ = listener.sock.accept()
@@ -69,16 +70,16 @@ def test_connections_have_the_options_of_their_listener(host: str) -> None:
     listener.close()
 
 
-def test_foreign_and_unknown_addresses_are_refused() -> None:
+def test_non_local_and_unresolvable_addresses_are_refused() -> None:
     with pytest.raises(StartError, match="no such address"):
-        bind(one("http://192.0.2.1:0"))
+        bind(listen_socket_of("http://192.0.2.1:0"))
     with pytest.raises(StartError, match="not known"):
-        bind(one("http://name.invalid:0"))
+        bind(listen_socket_of("http://name.invalid:0"))
 
 
-def test_all_or_none_are_bound() -> None:
-    taken = bind(one("http://127.0.0.1:0"))
-    free = bind(one("http://127.0.0.1:0"))
+def test_a_failed_bind_releases_the_sockets_bound_before_it() -> None:
+    taken = bind(listen_socket_of("http://127.0.0.1:0"))
+    free = bind(listen_socket_of("http://127.0.0.1:0"))
     free.close()
     try:
         with pytest.raises(StartError):
@@ -90,7 +91,7 @@ def test_all_or_none_are_bound() -> None:
 
 def test_a_unix_socket_is_created_and_removed(tmp_path: Path) -> None:
     path = tmp_path / "s"
-    listener = bind(one(f"unix://{path}"))
+    listener = bind(listen_socket_of(f"unix://{path}"))
     with socket.socket(socket.AF_UNIX) as client:
         client.connect(str(path))
     listener.close()
@@ -100,35 +101,35 @@ def test_a_unix_socket_is_created_and_removed(tmp_path: Path) -> None:
 
 def test_a_stale_socket_file_is_replaced(tmp_path: Path) -> None:
     path = tmp_path / "s"
-    bind(one(f"unix://{path}")).sock.close()  # as if the process had died
+    bind(listen_socket_of(f"unix://{path}")).sock.close()  # as if the process had died
     assert path.exists()
-    bind(one(f"unix://{path}")).close()
+    bind(listen_socket_of(f"unix://{path}")).close()
 
 
 def test_a_socket_file_with_a_listener_is_in_use(tmp_path: Path) -> None:
     path = tmp_path / "s"
-    first = bind(one(f"unix://{path}"))
+    first = bind(listen_socket_of(f"unix://{path}"))
     try:
         with pytest.raises(StartError, match="already in use"):
-            bind(one(f"unix://{path}"))
+            bind(listen_socket_of(f"unix://{path}"))
         assert path.exists()
     finally:
         first.close()
 
 
-def test_a_file_that_is_not_a_socket_is_left_alone(tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_socket_is_not_replaced(tmp_path: Path) -> None:
     path = tmp_path / "s"
     path.write_text("precious")
     with pytest.raises(StartError, match="not a socket"):
-        bind(one(f"unix://{path}"))
+        bind(listen_socket_of(f"unix://{path}"))
     assert path.read_text() == "precious"
 
 
 def test_a_socket_file_of_another_listener_is_not_removed(tmp_path: Path) -> None:
     path = tmp_path / "s"
-    first = bind(one(f"unix://{path}"))
+    first = bind(listen_socket_of(f"unix://{path}"))
     os.unlink(path)
-    second = bind(one(f"unix://{path}"))
+    second = bind(listen_socket_of(f"unix://{path}"))
     first.close()
     assert path.exists()
     second.close()
@@ -136,9 +137,9 @@ def test_a_socket_file_of_another_listener_is_not_removed(tmp_path: Path) -> Non
 
 def test_bad_unix_paths_are_named(tmp_path: Path) -> None:
     with pytest.raises(StartError, match="directory does not exist"):
-        bind(one(f"unix://{tmp_path}/none/s"))
+        bind(listen_socket_of(f"unix://{tmp_path}/none/s"))
     with pytest.raises(StartError, match="too long"):
-        bind(one(f"unix://{tmp_path}/{'x' * 200}"))
+        bind(listen_socket_of(f"unix://{tmp_path}/{'x' * 200}"))
 
 
 def test_one_socket_serves_both_schemes() -> None:
@@ -165,7 +166,7 @@ needs_ipv6 = pytest.mark.skipif(not has_ipv6_loopback(), reason="this machine ha
 
 @needs_ipv6
 def test_the_ipv4_wildcard_also_accepts_ipv6() -> None:
-    listener = bind(one("http://0.0.0.0:0"))
+    listener = bind(listen_socket_of("http://0.0.0.0:0"))
     try:
         assert listener.listen_socket.target.host == "0.0.0.0"
         assert listener.sock.getsockname()[0] == "::"

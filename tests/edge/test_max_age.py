@@ -16,6 +16,7 @@ MUX = MuxBuilder().path(b"/echo", Streamed(echo)).build()
 
 
 def tick_after(server: Server, seconds: float) -> None:
+    """Tick all connections as if `seconds` had passed."""
     with server.flusher:
         for connection in list(server.connections):
             connection.tick(server.now() + seconds)

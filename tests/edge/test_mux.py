@@ -92,13 +92,13 @@ def test_guards_see_the_path_that_is_served(steps: list[str]) -> None:
         assert served is not ROUTES[name] or resolved(written) == path
 
 
-def test_without_fallbacks_it_is_a_404() -> None:
+def test_an_unmatched_request_is_not_found_without_fallbacks() -> None:
     mux = MuxBuilder().build()
     assert mux.resolve(head(b"/"), PEER) is NOT_FOUND
     assert mux.resolve(head(b"/a/b", b"application/grpc"), PEER) is NOT_FOUND
 
 
-def test_the_guard_sees_every_request_and_may_answer_itself() -> None:
+def test_the_guard_sees_every_request_and_may_substitute_a_route() -> None:
     seen: list[tuple[RequestHead, PeerIdentity, Route]] = []
     refusal = text_route(421, "no")
 
@@ -114,20 +114,20 @@ def test_the_guard_sees_every_request_and_may_answer_itself() -> None:
 
 
 def test_a_built_mux_does_not_change() -> None:
-    made = builder()
-    mux = made.build()
-    made.path(b"/late", ROUTES["put"])
+    mux_builder = builder()
+    mux = mux_builder.build()
+    mux_builder.path(b"/late", ROUTES["put"])
     assert mux.resolve(head(b"/late"), PEER) is ROUTES["fallback"]
 
 
-def test_a_path_has_one_route() -> None:
+def test_a_duplicate_path_or_invalid_prefix_fails_an_assertion() -> None:
     with pytest.raises(AssertionError, match="has a route already"):
         builder().path(b"/version", ROUTES["put"])
     with pytest.raises(AssertionError):
         builder().prefix(b"v3", ROUTES["put"])
 
 
-def test_fixed_answers() -> None:
+def test_fixed_routes_send_their_status_headers_and_body() -> None:
     link = RecordingLink()
     NOT_FOUND.serve(link, 1, head(b"/", method=b"GET"), b"")
     NOT_FOUND.serve(link, 3, head(b"/", method=b"HEAD"), b"")
@@ -145,7 +145,7 @@ def test_fixed_answers() -> None:
     assert empty.pairs == ((b":status", b"204"), (b"content-length", b"0"))
 
 
-def test_grpc_content_types() -> None:
+def test_only_grpc_content_types_count_as_grpc() -> None:
     assert is_grpc(head(b"/", b"application/grpc"))
     assert not is_grpc(head(b"/", b"application/grpcx"))
     assert not is_grpc(head(b"/"))

@@ -21,19 +21,19 @@ from tests.edge.toy import OK, Whole
 REQUEST = b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n"
 
 
-class LongAnswers:
+class LargeResponder:
     """A route that returns large responses."""
 
     def __init__(self, size_bytes: int = LARGE_RESPONSE_BYTES) -> None:
         self.size_bytes = size_bytes
         self.count = 0
-        self.greatest_depth = 0
+        self.max_stack_depth = 0
 
-    def answer(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+    def respond(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         depth, frame = 0, sys._getframe()
         while frame.f_back is not None:
             depth, frame = depth + 1, frame.f_back
-        self.greatest_depth = max(depth, self.greatest_depth)
+        self.max_stack_depth = max(depth, self.max_stack_depth)
         self.count += 1
         link.respond(stream_id, OK, bytes(self.size_bytes))
 
@@ -47,20 +47,20 @@ async def received(client: trio.SocketStream, at_least_bytes: int) -> int:
 
 
 async def test_pipelined_requests_are_not_served_recursively() -> None:
-    answers, depths = LongAnswers(), []
-    async with serving(MuxBuilder().path(b"/", Whole(answers.answer)).build()) as (_, address):
+    responder, depths = LargeResponder(), []
+    async with serving(MuxBuilder().path(b"/", Whole(responder.respond)).build()) as (_, address):
         for count in (2, 30):
             client = await dial(address)
             await client.send_all(REQUEST * count)
-            assert await received(client, count * answers.size_bytes) >= count * answers.size_bytes
-            depths.append(answers.greatest_depth)
+            assert await received(client, count * responder.size_bytes) >= count * responder.size_bytes
+            depths.append(responder.max_stack_depth)
     assert depths[0] == depths[1]
 
 
 @pytest.mark.parametrize("size_bytes", [LARGE_RESPONSE_BYTES, LARGE_RESPONSE_BYTES - 1])
 async def test_responses_pause_while_the_client_does_not_read(size_bytes: int) -> None:
-    answers, count = LongAnswers(size_bytes), 1000
-    async with serving(MuxBuilder().path(b"/", Whole(answers.answer)).build()) as (server, address):
+    responder, count = LargeResponder(size_bytes), 1000
+    async with serving(MuxBuilder().path(b"/", Whole(responder.respond)).build()) as (server, address):
         client = await dial(address)
         await client.send_all(REQUEST * count)
         await client.send_eof()  # the EOF must not overtake the responses
@@ -69,19 +69,19 @@ async def test_responses_pause_while_the_client_does_not_read(size_bytes: int) -
         for _ in range(50):
             connection.tick(trio.current_time())
             server.flusher.flush()
-        most_bytes = limits.CONNECTION_UNSENT_BYTES + (1 + PIPELINED_PER_SEND) * LARGE_RESPONSE_BYTES
-        assert connection._socket_stream.unsent_bytes <= most_bytes
+        max_bytes = limits.CONNECTION_UNSENT_BYTES + (1 + PIPELINED_PER_SEND) * LARGE_RESPONSE_BYTES
+        assert connection._socket_stream.unsent_bytes <= max_bytes
         assert await received(client, count * size_bytes) >= count * size_bytes
-    assert answers.count == count
+    assert responder.count == count
 
 
 async def test_a_client_that_never_reads_is_disconnected() -> None:
-    answers = LongAnswers()
-    hasty = partial(Http1ServerConnection, idle_timeout_seconds=0.1)
-    options = ServerOptions(http1=hasty, linger_seconds=0.1, tick_seconds=0.02)
-    async with serving(MuxBuilder().path(b"/", Whole(answers.answer)).build(), options=options) as (server, address):
+    responder = LargeResponder()
+    short_timeout_http1 = partial(Http1ServerConnection, idle_timeout_seconds=0.1)
+    options = ServerOptions(http1=short_timeout_http1, linger_seconds=0.1, tick_seconds=0.02)
+    async with serving(MuxBuilder().path(b"/", Whole(responder.respond)).build(), options=options) as (server, address):
         client = await dial(address)
         await client.send_all(REQUEST * 1000)
-        await until(lambda: answers.count > 0)
+        await until(lambda: responder.count > 0)
         await until(lambda: not server.connections)
-    assert answers.count < 1000
+    assert responder.count < 1000

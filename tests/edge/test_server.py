@@ -20,7 +20,6 @@ from dualmode import limits
 from dualmode.edge.address import listen_sockets
 from dualmode.edge.admission import Admission
 from dualmode.edge.listener import bind_all
-from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import RESERVED_DESCRIPTORS, ServerOptions, connection_limit
 from dualmode.edge.server import Server, serve
 from dualmode.edge.tls import ServerTls, TlsOptions
@@ -29,23 +28,11 @@ from dualmode.http.engines import ENGINES
 from dualmode.http.h1.connection import HTTP1_UNREAD_BYTES
 from dualmode.http.interface import Classifier, ErrorCode, RequestHead
 from dualmode.http.native import Http2Options, ServerConnection
-from dualmode.http.routing import Link, Mux, Sink
+from dualmode.http.routing import Link, Sink
 from tests.edge import peers
-from tests.edge.certificates import Certificates
+from tests.edge.certificates import Certificates, context_trusting
 from tests.edge.peers import H2Peer, dial, dial_tls, get, read_all, serving, until
-from tests.edge.toy import OK, Notes, Streamed, Whole, echo
-
-
-def reply(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-    """Respond with the request's path and body and the client's common name."""
-    link.respond(stream_id, OK, head.path + b"|" + body + b"|" + (link.peer.common_name or "").encode())
-
-
-def mux(**more: Any) -> Mux:
-    builder = MuxBuilder().path(b"/reply", Whole(reply)).path(b"/echo", Streamed(echo))
-    for name, route in more.items():
-        builder.path(b"/" + name.encode(), route)
-    return builder.build()
+from tests.edge.toy import OK, Notes, Streamed, Whole, describe_request, mux_with
 
 
 @pytest.fixture(params=ENGINES, autouse=True)
@@ -55,24 +42,24 @@ def engine(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> s
     return str(request.param)
 
 
-class Engine:
+class EngineWrapper:
     """A wrapper around the native engine, whose subclasses override single methods."""
 
     def __init__(self, classify: Classifier) -> None:
-        self._itself = ServerConnection(classify)
+        self._engine = ServerConnection(classify)
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._itself, name)
+        return getattr(self._engine, name)
 
 
 # --- What may arrive on a port -------------------------------------------------------------------------------
 
 
-async def test_http1_and_http2_are_answered_on_one_plain_port() -> None:
-    async with serving(mux()) as (_, address):
-        answer = await get(await dial(address), "/reply", b"hello")
-        assert answer.startswith(b"HTTP/1.1 200")
-        assert answer.endswith(b"/reply|hello|")
+async def test_http1_and_http2_are_served_on_one_plain_port() -> None:
+    async with serving(mux_with()) as (_, address):
+        response = await get(await dial(address), "/reply", b"hello")
+        assert response.startswith(b"HTTP/1.1 200")
+        assert response.endswith(b"/reply|hello|")
         peer = H2Peer(await dial(address))
         assert await peer.request(b"/reply", b"hello") == (200, b"/reply|hello|")
         assert await peer.request(b"/none") == (404, b"404 page not found\n")
@@ -80,7 +67,7 @@ async def test_http1_and_http2_are_answered_on_one_plain_port() -> None:
 
 
 async def test_the_first_bytes_may_arrive_one_at_a_time() -> None:
-    async with serving(mux()) as (_, address):
+    async with serving(mux_with()) as (_, address):
         for opening in (b"POST /reply HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n",):
             stream = await dial(address)
             for at in range(len(opening)):
@@ -99,55 +86,54 @@ def tls_options(certs: Certificates) -> ServerOptions:
     return ServerOptions(tls=ServerTls(TlsOptions(certs.cert, certs.key), print))
 
 
-def trusting(certs: Certificates) -> ssl.SSLContext:
-    return ssl.create_default_context(cafile=certs.ca)
-
-
 async def test_four_kinds_of_client_share_a_mixed_port(certs: Certificates, tls_options: ServerOptions) -> None:
     free = bind_all(listen_sockets(["http://127.0.0.1:0"]))[0]
     free.close()
     urls = [f"http://{free.address}", f"https://{free.address}"]
-    async with serving(mux(), *urls, options=tls_options) as (_, address):
+    async with serving(mux_with(), *urls, options=tls_options) as (_, address):
         assert b"/reply|1|" in await get(await dial(address), "/reply", b"1")
         assert await H2Peer(await dial(address)).request(b"/reply", b"2") == (200, b"/reply|2|")
         for alpn in (["h2"], ["h2", "http/1.1"]):
-            stream = await dial_tls(address, trusting(certs), alpn)
+            stream = await dial_tls(address, context_trusting(certs), alpn)
             assert stream.selected_alpn_protocol() == "h2"
             assert await H2Peer(stream).request(b"/reply", b"3") == (200, b"/reply|3|")
         for alpn in (["http/1.1"], []):
-            assert b"/reply|4|" in await get(await dial_tls(address, trusting(certs), alpn), "/reply", b"4")
+            assert b"/reply|4|" in await get(await dial_tls(address, context_trusting(certs), alpn), "/reply", b"4")
         # Old gRPC clients speak HTTP/2 without offering ALPN.
-        assert await H2Peer(await dial_tls(address, trusting(certs))).request(b"/reply") == (200, b"/reply||")
+        assert await H2Peer(await dial_tls(address, context_trusting(certs))).request(b"/reply") == (200, b"/reply||")
 
 
 async def test_http1_requests_have_the_scheme_of_their_connection(
     certs: Certificates, tls_options: ServerOptions
 ) -> None:
-    def tell(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+    def respond_with_scheme(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.respond(stream_id, OK, b"<" + head.scheme + b">")
 
-    async with serving(mux(scheme=Whole(tell)), "https://127.0.0.1:0", options=tls_options) as (_, address):
-        assert b"<https>" in await get(await dial_tls(address, trusting(certs), ["http/1.1"]), "/scheme")
-    async with serving(mux(scheme=Whole(tell))) as (_, address):
+    async with serving(mux_with(scheme=Whole(respond_with_scheme)), "https://127.0.0.1:0", options=tls_options) as (
+        _,
+        address,
+    ):
+        assert b"<https>" in await get(await dial_tls(address, context_trusting(certs), ["http/1.1"]), "/scheme")
+    async with serving(mux_with(scheme=Whole(respond_with_scheme))) as (_, address):
         assert b"<http>" in await get(await dial(address), "/scheme")
 
 
 async def test_a_tls_port_returns_an_error_to_a_plain_client(tls_options: ServerOptions) -> None:
-    async with serving(mux(), "https://127.0.0.1:0", options=tls_options) as (_, address):
+    async with serving(mux_with(), "https://127.0.0.1:0", options=tls_options) as (_, address):
         assert b"HTTP request to an HTTPS server" in await get(await dial(address), "/reply")
         assert await H2Peer(await dial(address)).request(b"/reply") == (-2, b"")
 
 
 async def test_a_plain_port_never_starts_tls(certs: Certificates) -> None:
-    async with serving(mux()) as (_, address):
+    async with serving(mux_with()) as (_, address):
         with pytest.raises(trio.BrokenResourceError) as raised:
-            await dial_tls(address, trusting(certs))
+            await dial_tls(address, context_trusting(certs))
         assert "ALERT_HANDSHAKE_FAILURE" in str(raised.value.__cause__).upper().replace(" ", "_")
 
 
 async def test_an_unknown_protocol_is_disconnected(tls_options: ServerOptions) -> None:
     for url in ("http://127.0.0.1:0", "https://127.0.0.1:0"):
-        async with serving(mux(), url, options=tls_options) as (_, address):
+        async with serving(mux_with(), url, options=tls_options) as (_, address):
             stream = await dial(address)
             await stream.send_all(b"\x00\x01\x02 what is this")
             assert await read_all(stream) == b""
@@ -156,17 +142,17 @@ async def test_an_unknown_protocol_is_disconnected(tls_options: ServerOptions) -
 async def test_routes_see_the_verified_common_name(certs: Certificates) -> None:
     settings = TlsOptions(certs.cert, certs.key, trusted_ca_file=certs.ca, client_cert_auth=True)
     options = ServerOptions(tls=ServerTls(settings, print))
-    async with serving(mux(), "https://127.0.0.1:0", options=options) as (_, address):
-        context = trusting(certs)
+    async with serving(mux_with(), "https://127.0.0.1:0", options=options) as (_, address):
+        context = context_trusting(certs)
         context.load_cert_chain(certs.client_cert, certs.client_key)
         assert await H2Peer(await dial_tls(address, context, ["h2"])).request(b"/reply") == (200, b"/reply||alice")
 
 
-async def test_a_revoked_client_gets_no_response(certs: Certificates) -> None:
+async def test_a_client_whose_common_name_is_not_allowed_gets_no_response(certs: Certificates) -> None:
     settings = TlsOptions(certs.cert, certs.key, trusted_ca_file=certs.ca, allowed_common_names=("bob",))
     options = ServerOptions(tls=ServerTls(settings, print))
-    async with serving(mux(), "https://127.0.0.1:0", options=options) as (_, address):
-        context = trusting(certs)
+    async with serving(mux_with(), "https://127.0.0.1:0", options=options) as (_, address):
+        context = context_trusting(certs)
         context.load_cert_chain(certs.client_cert, certs.client_key)
         stream = await dial_tls(address, context, ["http/1.1"])
         await stream.send_all(b"GET /reply HTTP/1.1\r\nhost: a\r\n\r\n")
@@ -177,28 +163,30 @@ async def test_rejected_clients_are_logged_with_the_reason(certs: Certificates) 
     settings = TlsOptions(certs.cert, certs.key, trusted_ca_file=certs.ca, client_cert_auth=True)
     options = ServerOptions(tls=ServerTls(settings, print))
     with capture_logs() as lines:
-        async with serving(mux(), "https://127.0.0.1:0", options=options) as (_, address):
-            stream = await dial_tls(address, trusting(certs), ["http/1.1"])  # in TLS 1.3 the client finishes first
+        async with serving(mux_with(), "https://127.0.0.1:0", options=options) as (_, address):
+            stream = await dial_tls(
+                address, context_trusting(certs), ["http/1.1"]
+            )  # in TLS 1.3 the client finishes first
             with contextlib.suppress(trio.BrokenResourceError):
                 await read_all(stream)
             assert b"HTTP request to an HTTPS server" in await get(await dial(address), "/reply")
-    told = [line for line in lines if line["event"] == "rejected connection"]
-    assert [line["error"] for line in told] == [
+    rejections = [line for line in lines if line["event"] == "rejected connection"]
+    assert [line["error"] for line in rejections] == [
         "TLS handshake: peer did not return a certificate",
         "plain HTTP on a TLS port; the client must use https",
     ]
-    assert all(line["peer"].startswith("127.0.0.1") and line["log_level"] == "warning" for line in told)
+    assert all(line["peer"].startswith("127.0.0.1") and line["log_level"] == "warning" for line in rejections)
 
 
 async def test_a_disconnect_during_the_handshake_is_not_logged_as_a_rejection(certs: Certificates) -> None:
     """Members disconnect like this while they wait for a peer to start."""
     options = ServerOptions(tls=ServerTls(TlsOptions(certs.cert, certs.key), print))
     sent = ssl.MemoryBIO()
-    client = trusting(certs).wrap_bio(ssl.MemoryBIO(), sent, server_hostname="localhost")
+    client = context_trusting(certs).wrap_bio(ssl.MemoryBIO(), sent, server_hostname="localhost")
     with pytest.raises(ssl.SSLWantReadError):
         client.do_handshake()
     with capture_logs() as lines:
-        async with serving(mux(), "https://127.0.0.1:0", options=options) as (_, address):
+        async with serving(mux_with(), "https://127.0.0.1:0", options=options) as (_, address):
             stream = await dial(address)
             await stream.send_all(sent.read())
             await stream.send_eof()
@@ -209,28 +197,28 @@ async def test_a_disconnect_during_the_handshake_is_not_logged_as_a_rejection(ce
 
 
 async def test_a_half_closed_probe_gets_its_response() -> None:
-    may_answer = trio.Event()
+    may_respond = trio.Event()
 
     def later(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        async def answer() -> None:
-            await may_answer.wait()
+        async def respond() -> None:
+            await may_respond.wait()
             link.respond(stream_id, OK, b"healthy")
 
-        link.spawn(answer)
+        link.spawn(respond)
 
-    async with serving(mux(later=Whole(later))) as (server, address):
+    async with serving(mux_with(later=Whole(later))) as (server, address):
         stream = await dial(address)
         await stream.send_all(b"GET /later HTTP/1.1\r\nhost: a\r\n\r\n")
         await stream.send_eof()
         await until(lambda: any(not connection._wants_input for connection in server.connections))
-        may_answer.set()
+        may_respond.set()
         assert (await read_all(stream)).endswith(b"healthy")
         await until(lambda: not server.connections)
 
 
-async def test_unix_sockets_serve_too(tmp_path: Path) -> None:
+async def test_requests_are_served_on_a_unix_socket(tmp_path: Path) -> None:
     path = str(tmp_path / "s")
-    async with serving(mux(), f"unix://{path}") as (_, address):
+    async with serving(mux_with(), f"unix://{path}") as (_, address):
         assert address == path
         assert await H2Peer(await dial(address)).request(b"/reply", b"x") == (200, b"/reply|x|")
     assert not os.path.exists(path)  # noqa: ASYNC240
@@ -239,7 +227,7 @@ async def test_unix_sockets_serve_too(tmp_path: Path) -> None:
 async def test_https_needs_a_certificate() -> None:
     (listener,) = bind_all(listen_sockets(["https://127.0.0.1:0"]))
     with pytest.raises(StartError, match=r"https://127.0.0.1:\d+: https requires a certificate and a key"):
-        Server([listener], mux(), ServerOptions())
+        Server([listener], mux_with(), ServerOptions())
     listener.close()
 
 
@@ -249,13 +237,13 @@ async def test_https_needs_a_certificate() -> None:
 async def test_responses_to_the_calls_of_one_read_are_sent_in_one_write() -> None:
     writes: list[int] = []
 
-    class Counting(Engine):
+    class Counting(EngineWrapper):
         def take_output(self) -> bytes:
-            output = self._itself.take_output()
+            output = self._engine.take_output()
             writes.append(len(output))
             return output
 
-    async with serving(mux(), options=ServerOptions(http2=Counting)) as (_, address):
+    async with serving(mux_with(), options=ServerOptions(http2=Counting)) as (_, address):
         peer = H2Peer(await dial(address))
         assert await peer.request(b"/reply") == (200, b"/reply||")
         writes.clear()
@@ -266,13 +254,13 @@ async def test_responses_to_the_calls_of_one_read_are_sent_in_one_write() -> Non
         assert len([size for size in writes if size > 100]) == 1
 
 
-async def test_a_parked_call_is_answered_from_anywhere() -> None:
+async def test_a_parked_call_can_be_completed_outside_its_read() -> None:
     parked: list[tuple[Link, int]] = []
 
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         parked.append((link, stream_id))
 
-    async with serving(mux(park=Whole(park))) as (server, address):
+    async with serving(mux_with(park=Whole(park))) as (server, address):
         peers = [H2Peer(await dial(address)) for _ in range(3)]
         for peer in peers:
             peer.open(b"/park")
@@ -315,7 +303,7 @@ async def test_an_exception_in_a_route_resets_only_that_stream() -> None:
         return sinks[-1]
 
     routes = {"crash": Whole(crash), "later": Whole(crash_later), "data": Streamed(crash_at_data)}
-    async with serving(mux(**routes)) as (_, address):
+    async with serving(mux_with(**routes)) as (_, address):
         peer = H2Peer(await dial(address))
         for path in (b"/crash", b"/later", b"/data"):
             assert await peer.request(path, b"x") == (-1, str(int(ErrorCode.INTERNAL_ERROR)).encode())
@@ -349,7 +337,7 @@ async def test_exceptions_outside_a_read_do_not_stop_the_server() -> None:
             raise ZeroDivisionError
 
     options = ServerOptions(on_tick=(crash_in_tick,), tick_seconds=0.01)
-    async with serving(mux(push=Streamed(push)), options=options) as (server, address):
+    async with serving(mux_with(push=Streamed(push)), options=options) as (server, address):
         peer = H2Peer(await dial(address), window_bytes=2**30)
         peer.h2.increment_flow_control_window(2**30)
         peer.open(b"/push", end=False)
@@ -374,14 +362,14 @@ async def test_exceptions_outside_a_read_do_not_stop_the_server() -> None:
 
 
 async def test_an_exception_in_an_engine_timer_closes_only_that_connection() -> None:
-    class Faulty(Engine):
+    class Faulty(EngineWrapper):
         def tick(self, now: float) -> list[Any]:
             if broken:
                 raise ZeroDivisionError
-            return self._itself.tick(now)
+            return self._engine.tick(now)
 
     broken = [True]
-    async with serving(mux(), options=ServerOptions(http2=Faulty, tick_seconds=0.01)) as (server, address):
+    async with serving(mux_with(), options=ServerOptions(http2=Faulty, tick_seconds=0.01)) as (server, address):
         peer = H2Peer(await dial(address))
         peer.open(b"/reply", end=False)
         await peer.flush()
@@ -393,7 +381,7 @@ async def test_an_exception_in_an_engine_timer_closes_only_that_connection() -> 
 
 
 async def test_a_body_over_the_limit_is_refused() -> None:
-    async with serving(mux(small=Whole(reply, limit=10))) as (_, address):
+    async with serving(mux_with(small=Whole(describe_request, limit=10))) as (_, address):
         peer = H2Peer(await dial(address))
         assert await peer.request(b"/small", b"x" * 10) == (200, b"/small|xxxxxxxxxx|")
         assert await peer.request(b"/small", b"x" * 11) == (413, b"too large")
@@ -406,7 +394,7 @@ async def test_a_sink_is_notified_of_a_reset_and_of_a_lost_connection() -> None:
         sinks.append(Notes(link, stream_id))
         return sinks[-1]
 
-    async with serving(mux(listen=Streamed(listen), whole=Whole(listen))) as (server, address):
+    async with serving(mux_with(listen=Streamed(listen), whole=Whole(listen))) as (server, address):
         peer = H2Peer(await dial(address))
         first, second, third = (peer.open(path, end=path == b"/whole") for path in (b"/listen", b"/listen", b"/whole"))
         peer.h2.send_data(first, b"abc")
@@ -440,7 +428,7 @@ async def test_a_task_is_cancelled_when_its_connection_closes() -> None:
     def start(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.spawn(task, body.decode())
 
-    async with serving(mux(start=Whole(start))) as (server, address):
+    async with serving(mux_with(start=Whole(start))) as (server, address):
         peers = [H2Peer(await dial(address)) for _ in range(2)]
         for name, peer in zip("ab", peers, strict=True):
             stream_id = peer.open(b"/start", end=False)
@@ -457,10 +445,10 @@ async def test_a_task_is_cancelled_when_its_connection_closes() -> None:
 async def test_a_large_response_reaches_a_half_closed_client() -> None:
     big = b"x" * 3_000_000
 
-    def answer(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+    def respond(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.respond(stream_id, OK.plus((b"content-length", b"%d" % len(big))), big)
 
-    async with serving(mux(big=Whole(answer))) as (_, address):
+    async with serving(mux_with(big=Whole(respond))) as (_, address):
         stream = await dial(address)
         await stream.send_all(b"GET /big HTTP/1.1\r\nhost: a\r\n\r\n")
         await stream.send_eof()
@@ -471,14 +459,14 @@ async def test_a_large_response_reaches_a_half_closed_client() -> None:
 
 
 async def test_a_slow_reader_is_not_read_from_and_loses_nothing() -> None:
-    piece = b"x" * 500_000
+    chunk = b"x" * 500_000
 
     def big(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         served.append(stream_id)
-        link.respond(stream_id, OK, piece)
+        link.respond(stream_id, OK, chunk)
 
     served: list[int] = []
-    async with serving(mux(big=Whole(big))) as (server, address):
+    async with serving(mux_with(big=Whole(big))) as (server, address):
         peer = H2Peer(await dial(address), window_bytes=2**30)
         peer.h2.increment_flow_control_window(2**30)
         assert await peer.request(b"/reply") == (200, b"/reply||")
@@ -488,22 +476,22 @@ async def test_a_slow_reader_is_not_read_from_and_loses_nothing() -> None:
             peer.open(b"/big")
             await peer.flush()
             await trio.testing.wait_all_tasks_blocked()
-        assert connection._socket_stream.unsent_bytes <= limits.CONNECTION_UNSENT_BYTES + len(piece) + 1000
+        assert connection._socket_stream.unsent_bytes <= limits.CONNECTION_UNSENT_BYTES + len(chunk) + 1000
         assert len(served) < 40
         for stream_id in range(3, 3 + 2 * 60, 2):
-            assert await peer.answer(stream_id) == (200, piece)
+            assert await peer.answer(stream_id) == (200, chunk)
         assert len(served) == 60
         assert connection._socket_stream.unsent_bytes == 0
 
 
 async def test_a_slow_half_closed_reader_receives_everything() -> None:
-    answer = b"x" * 8_000_000  # more than the kernel buffers
+    large_body = b"x" * 8_000_000  # more than the kernel buffers
 
     def big(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        link.respond(stream_id, OK.plus((b"content-length", b"%d" % len(answer))), answer)
+        link.respond(stream_id, OK.plus((b"content-length", b"%d" % len(large_body))), large_body)
 
     options = ServerOptions(unsent_bytes=2**30)  # so that the EOF is read immediately
-    async with serving(mux(big=Whole(big)), options=options) as (server, address):
+    async with serving(mux_with(big=Whole(big)), options=options) as (server, address):
         stream = await dial(address)
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
         await stream.send_all(b"GET /big HTTP/1.1\r\nhost: a\r\n\r\n")
@@ -511,7 +499,7 @@ async def test_a_slow_half_closed_reader_receives_everything() -> None:
         await until(lambda: any(connection.is_ending for connection in server.connections))
         (connection,) = server.connections
         assert connection._socket_stream.unsent_bytes > 0
-        assert (await read_all(stream)).endswith(answer)
+        assert (await read_all(stream)).endswith(large_body)
         await until(lambda: not server.connections)
 
 
@@ -529,7 +517,7 @@ async def test_an_http1_upload_is_not_read_faster_than_it_is_consumed() -> None:
         return sinks[-1]
 
     size_bytes = 8_000_000
-    async with serving(mux(take=Streamed(take))) as (_, address), trio.open_nursery() as nursery:
+    async with serving(mux_with(take=Streamed(take))) as (_, address), trio.open_nursery() as nursery:
         stream = await dial(address)
         await stream.send_all(b"POST /take HTTP/1.1\r\nhost: a\r\ncontent-length: %d\r\n\r\n" % size_bytes)
         nursery.start_soon(stream.send_all, b"x" * size_bytes)
@@ -540,12 +528,12 @@ async def test_an_http1_upload_is_not_read_faster_than_it_is_consumed() -> None:
         assert HTTP1_UNREAD_BYTES <= waiting_bytes <= HTTP1_UNREAD_BYTES + limits.RECEIVE_BYTES
         acknowledged = 0
         while "end" not in sink.heard:
-            taken = sum(len(piece) for piece in sink.heard if piece != "end")
+            taken = sum(len(chunk) for chunk in sink.heard if chunk != "end")
             if taken > acknowledged:
                 sink.link.acknowledge(sink.stream_id, taken - acknowledged)
                 acknowledged = taken
             await trio.testing.wait_all_tasks_blocked()
-        assert sum(len(piece) for piece in sink.heard if piece != "end") == size_bytes
+        assert sum(len(chunk) for chunk in sink.heard if chunk != "end") == size_bytes
 
 
 async def test_a_sender_is_notified_of_backpressure_and_of_the_drain() -> None:
@@ -556,7 +544,7 @@ async def test_a_sender_is_notified_of_backpressure_and_of_the_drain() -> None:
         sinks.append(Notes(link, stream_id))
         return sinks[-1]
 
-    async with serving(mux(push=Streamed(push))) as (server, address):
+    async with serving(mux_with(push=Streamed(push))) as (server, address):
         peer = H2Peer(await dial(address), window_bytes=2**30)
         peer.h2.increment_flow_control_window(2**30)
         stream_id = peer.open(b"/push", end=False)
@@ -583,7 +571,7 @@ async def test_flow_control_is_end_to_end() -> None:
         sinks.append(Notes(link, stream_id))
         return sinks[-1]
 
-    async with serving(mux(push=Streamed(push))) as (_, address):
+    async with serving(mux_with(push=Streamed(push))) as (_, address):
         peer = H2Peer(await dial(address), auto_credit=False)
         stream_id = peer.open(b"/push", end=False)
         await peer.flush()
@@ -605,7 +593,7 @@ async def test_bandwidth_pings_are_allowed_while_data_flows() -> None:
     def big(link: Link, stream_id: int, head: RequestHead, body_: bytes) -> None:
         link.respond(stream_id, OK, body)
 
-    async with serving(mux(big=Whole(big))) as (_, address):
+    async with serving(mux_with(big=Whole(big))) as (_, address):
         peer = H2Peer(await dial(address), auto_credit=False)
         stream_id = peer.open(b"/big", end=True)
         await peer.flush()
@@ -634,10 +622,10 @@ async def test_too_much_unread_data_across_streams_closes_the_connection() -> No
         sinks.append(Notes(link, stream_id))
         return sinks[-1]
 
-    def heard_last(sink: Notes) -> Any:
+    def last_event(sink: Notes) -> Any:
         return sink.heard[-1] if sink.heard else None
 
-    async with serving(mux(feed=Streamed(serve)), http2=Http2Options(streamed_bytes=500_000)) as (server, address):
+    async with serving(mux_with(feed=Streamed(serve)), http2=Http2Options(streamed_bytes=500_000)) as (server, address):
         peer = H2Peer(await dial(address), auto_credit=False)
         for _ in range(20):
             peer.open(b"/feed", end=False)
@@ -646,7 +634,7 @@ async def test_too_much_unread_data_across_streams_closes_the_connection() -> No
         for sink in sinks:
             sink.link.send_data(sink.stream_id, bytes(100_000))
             await trio.lowlevel.checkpoint()
-        await until(lambda: {heard_last(sink) for sink in sinks} == {("reset", ErrorCode.ENHANCE_YOUR_CALM)})
+        await until(lambda: {last_event(sink) for sink in sinks} == {("reset", ErrorCode.ENHANCE_YOUR_CALM)})
         assert {sink.link.unsent_bytes(sink.stream_id) for sink in sinks} == {0}
         while not peer.is_ended:
             await peer.pump()
@@ -658,7 +646,7 @@ async def test_too_much_unread_data_across_streams_closes_the_connection() -> No
 
 async def test_a_silent_client_is_disconnected(tls_options: ServerOptions) -> None:
     options = replace(tls_options, handshake_timeout_seconds=0.1, tick_seconds=0.05)
-    async with serving(mux(), "https://127.0.0.1:0", options=options) as (server, address):
+    async with serving(mux_with(), "https://127.0.0.1:0", options=options) as (server, address):
         for opening in (b"", b"P", b"\x16\x03\x01\x02\x00\x01"):
             stream = await dial(address)
             with contextlib.suppress(trio.BrokenResourceError):  # a reset, if the send races with the close
@@ -668,7 +656,7 @@ async def test_a_silent_client_is_disconnected(tls_options: ServerOptions) -> No
         await until(lambda: not server.connections)
 
 
-async def test_ticks_reach_the_deadlines_of_calls() -> None:
+async def test_a_tick_callback_can_complete_a_parked_call() -> None:
     parked: list[tuple[Link, int]] = []
 
     def expire(now: float) -> None:
@@ -679,7 +667,7 @@ async def test_ticks_reach_the_deadlines_of_calls() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         parked.append((link, stream_id))
 
-    async with serving(mux(park=Whole(park)), options=ServerOptions(on_tick=(expire,), tick_seconds=0.01)) as (
+    async with serving(mux_with(park=Whole(park)), options=ServerOptions(on_tick=(expire,), tick_seconds=0.01)) as (
         _,
         address,
     ):
@@ -691,7 +679,7 @@ async def test_a_peer_that_does_not_read_its_last_response_is_disconnected() -> 
         link.respond(stream_id, OK.plus((b"content-length", b"20000000")), b"x" * 20_000_000)
 
     options = ServerOptions(linger_seconds=0.1, tick_seconds=0.02)
-    async with serving(mux(big=Whole(big)), options=options) as (server, address):
+    async with serving(mux_with(big=Whole(big)), options=options) as (server, address):
         stream = await dial(address)
         await stream.send_all(b"GET /big HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")
         await until(lambda: bool(server.connections))
@@ -712,7 +700,7 @@ async def test_calls_in_flight_finish_before_shutdown() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         parked.append((link, stream_id))
 
-    async with serving(mux(park=Whole(park)), close=False) as (server, address):
+    async with serving(mux_with(park=Whole(park)), close=False) as (server, address):
         peer = H2Peer(await dial(address))
         idle = H2Peer(await dial(address))
         assert await idle.request(b"/reply") == (200, b"/reply||")
@@ -745,25 +733,25 @@ async def test_calls_in_flight_finish_before_shutdown() -> None:
 
 
 async def test_an_unresponsive_idle_client_does_not_delay_shutdown() -> None:
-    async with serving(mux(), options=ServerOptions(tick_seconds=3600), close=False) as (server, address):
-        deaf = H2Peer(await dial(address))
-        assert await deaf.request(b"/reply") == (200, b"/reply||")
-        old = await dial(address)
-        await old.send_all(b"GET /reply HTTP/1.1\r\nhost: a\r\n\r\n")
-        assert (await old.receive_some(65536)).startswith(b"HTTP/1.1 200")
+    async with serving(mux_with(), options=ServerOptions(tick_seconds=3600), close=False) as (server, address):
+        unresponsive = H2Peer(await dial(address))
+        assert await unresponsive.request(b"/reply") == (200, b"/reply||")
+        http1_client = await dial(address)
+        await http1_client.send_all(b"GET /reply HTTP/1.1\r\nhost: a\r\n\r\n")
+        assert (await http1_client.receive_some(65536)).startswith(b"HTTP/1.1 200")
         await server.close(drain_seconds=3600)
-        while not deaf.is_ended:
-            await deaf.pump()
-        said = [event for event in deaf.events if isinstance(event, h2.events.ConnectionTerminated)]
-        assert said[-1].last_stream_id == 1  # so later requests are safe to retry
-        await read_all(old)
+        while not unresponsive.is_ended:
+            await unresponsive.pump()
+        goaways = [event for event in unresponsive.events if isinstance(event, h2.events.ConnectionTerminated)]
+        assert goaways[-1].last_stream_id == 1  # so later requests are safe to retry
+        await read_all(http1_client)
 
 
 async def test_calls_that_outlast_the_drain_are_aborted() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         pass
 
-    async with serving(mux(park=Whole(park)), close=False) as (server, address):
+    async with serving(mux_with(park=Whole(park)), close=False) as (server, address):
         peer = H2Peer(await dial(address))
         stream_id = peer.open(b"/park")
         await peer.flush()
@@ -775,7 +763,7 @@ async def test_calls_that_outlast_the_drain_are_aborted() -> None:
 async def test_serve_returns_the_server_and_stops_with_its_nursery() -> None:
     listeners = bind_all(listen_sockets(["http://127.0.0.1:0"]))
     async with trio.open_nursery() as nursery:
-        server = await nursery.start(serve, listeners, mux(), ServerOptions(accept_pause_seconds=0.01))
+        server = await nursery.start(serve, listeners, mux_with(), ServerOptions(accept_pause_seconds=0.01))
         assert await H2Peer(await dial(listeners[0].address)).request(b"/reply") == (200, b"/reply||")
         assert server.accepted == 1
         nursery.cancel_scope.cancel()
@@ -799,7 +787,7 @@ async def test_connections_close_when_their_server_stops() -> None:
 
     listeners = bind_all(listen_sockets(["http://127.0.0.1:0"]))
     async with trio.open_nursery() as nursery:
-        server = await nursery.start(serve, listeners, mux(listen=Streamed(listen)), ServerOptions())
+        server = await nursery.start(serve, listeners, mux_with(listen=Streamed(listen)), ServerOptions())
         peer = H2Peer(await dial(listeners[0].address))
         peer.open(b"/listen", end=False)
         await peer.flush()
@@ -814,7 +802,7 @@ async def test_connections_close_when_their_server_stops() -> None:
 
 
 async def test_connections_above_the_limit_wait_to_be_accepted() -> None:
-    async with serving(mux(), options=ServerOptions(connections=2)) as (server, address):
+    async with serving(mux_with(), options=ServerOptions(connections=2)) as (server, address):
         first, second, third = [H2Peer(await dial(address)) for _ in range(3)]
         assert await first.request(b"/reply") == (200, b"/reply||")
         assert await second.request(b"/reply") == (200, b"/reply||")
@@ -828,7 +816,7 @@ async def test_connections_above_the_limit_wait_to_be_accepted() -> None:
         assert await third.answer(stream_id) == (200, b"/reply||")
 
 
-async def refused(address: str) -> bool:
+async def is_refused(address: str) -> bool:
     """Return whether the server closes a new connection without sending anything."""
     return await read_all(await dial(address)) == b""
 
@@ -836,13 +824,13 @@ async def refused(address: str) -> bool:
 async def test_all_listeners_accept_again_after_reaching_the_connection_limit() -> None:
     """Both listeners wait for a free slot, and one closed connection must wake both."""
     urls = ("http://127.0.0.1:0", "http://127.0.0.1:0")
-    async with serving(mux(), *urls, options=ServerOptions(connections=2)) as (server, _):
+    async with serving(mux_with(), *urls, options=ServerOptions(connections=2)) as (server, _):
         addresses = [listener.address for listener in server._listeners]
-        crowd = [await dial(addresses[0]) for _ in range(2)]
+        clients = [await dial(addresses[0]) for _ in range(2)]
         await until(lambda: len(server.connections) == 2)
-        crowd += [await dial(address) for address in (*addresses, *addresses)]
+        clients += [await dial(address) for address in (*addresses, *addresses)]
         await trio.testing.wait_all_tasks_blocked()
-        for client in crowd:
+        for client in clients:
             await client.aclose()
         for address in addresses:
             assert (await get(await dial(address), "/reply", b"")).startswith(b"HTTP/1.1 200")
@@ -850,12 +838,12 @@ async def test_all_listeners_accept_again_after_reaching_the_connection_limit() 
 
 async def test_connections_refused_by_admission_are_closed_immediately() -> None:
     admission = Admission(2)
-    async with serving(mux(), options=ServerOptions(admission=admission)) as (server, address):
+    async with serving(mux_with(), options=ServerOptions(admission=admission)) as (server, address):
         first, second = [H2Peer(await dial(address)) for _ in range(2)]
         assert await first.request(b"/reply") == (200, b"/reply||")
         assert await second.request(b"/reply") == (200, b"/reply||")
         for _ in range(3):
-            assert await refused(address)
+            assert await is_refused(address)
         assert (admission.open, admission.refused, server.accepted) == (2, 3, 2)
         assert await first.request(b"/reply") == (200, b"/reply||")
         await first.stream.aclose()
@@ -866,7 +854,7 @@ async def test_connections_refused_by_admission_are_closed_immediately() -> None
 
 async def test_a_slot_is_released_however_a_connection_closes() -> None:
     admission = Admission(1)
-    async with serving(mux(), options=ServerOptions(admission=admission)) as (_, address):
+    async with serving(mux_with(), options=ServerOptions(admission=admission)) as (_, address):
         stream = await dial(address)
         await stream.send_all(b"nonsense\r\n\r\n")
         assert await read_all(stream) == b""
@@ -884,20 +872,20 @@ async def test_a_slot_is_released_however_a_connection_closes() -> None:
 async def test_one_address_cannot_take_all_slots(tmp_path: Path) -> None:
     admission, unix = Admission(4, 1), f"unix://{tmp_path / 's'}"
     urls = ("http://127.0.0.1:0", unix)
-    async with serving(mux(), *urls, options=ServerOptions(admission=admission)) as (_, address):
-        one = H2Peer(await dial(address))
-        assert await one.request(b"/reply") == (200, b"/reply||")
-        assert await refused(address)
+    async with serving(mux_with(), *urls, options=ServerOptions(admission=admission)) as (_, address):
+        first = H2Peer(await dial(address))
+        assert await first.request(b"/reply") == (200, b"/reply||")
+        assert await is_refused(address)
         host, _, port = address.rpartition(":")
         with socket.socket() as sock:
             sock.bind(("127.0.0.2", 0))
             sock.connect((host, int(port)))
             sock.setblocking(False)
             await until(lambda: admission.open == 2)
-            locals_ = [H2Peer(await dial(str(tmp_path / "s"))) for _ in range(2)]
-            for peer in locals_:
+            unix_peers = [H2Peer(await dial(str(tmp_path / "s"))) for _ in range(2)]
+            for peer in unix_peers:
                 assert await peer.request(b"/reply") == (200, b"/reply||")
-            assert await refused(str(tmp_path / "s"))  # Unix sockets count toward the total
+            assert await is_refused(str(tmp_path / "s"))  # Unix sockets count toward the total
 
 
 async def test_running_out_of_descriptors_only_pauses_accepting() -> None:
@@ -916,7 +904,7 @@ async def test_running_out_of_descriptors_only_pauses_accepting() -> None:
 
     listeners[0].sock = Failing()  # type: ignore[assignment]
     async with trio.open_nursery() as nursery:
-        server = await nursery.start(serve, listeners, mux(), ServerOptions())
+        server = await nursery.start(serve, listeners, mux_with(), ServerOptions())
         assert await H2Peer(await dial(listeners[0].address)).request(b"/reply") == (200, b"/reply||")
         assert failures == []
         await server.close(0)

@@ -28,15 +28,15 @@ OPENINGS = [
 ]
 
 
-@pytest.mark.parametrize(("opening", "speech"), OPENINGS)
-def test_a_protocol_is_recognised_from_its_complete_first_bytes(opening: bytes, speech: WireProtocol) -> None:
-    assert sniff(opening) is speech
+@pytest.mark.parametrize(("opening", "protocol"), OPENINGS)
+def test_a_protocol_is_recognised_from_its_complete_first_bytes(opening: bytes, protocol: WireProtocol) -> None:
+    assert sniff(opening) is protocol
 
 
-@pytest.mark.parametrize(("opening", "speech"), [row for row in OPENINGS if row[1] is not WireProtocol.UNKNOWN])
-def test_every_prefix_is_undecided_or_correct(opening: bytes, speech: WireProtocol) -> None:
-    for cut in range(len(opening) + 1):
-        assert sniff(opening[:cut]) in (WireProtocol.UNDECIDED, speech), opening[:cut]
+@pytest.mark.parametrize(("opening", "protocol"), [row for row in OPENINGS if row[1] is not WireProtocol.UNKNOWN])
+def test_every_prefix_is_undecided_or_correct(opening: bytes, protocol: WireProtocol) -> None:
+    for split in range(len(opening) + 1):
+        assert sniff(opening[:split]) in (WireProtocol.UNDECIDED, protocol), opening[:split]
 
 
 def test_the_preface_needs_its_last_byte() -> None:
@@ -45,7 +45,7 @@ def test_the_preface_needs_its_last_byte() -> None:
 
 
 @given(st.binary(min_size=len(PREFACE), max_size=40))
-def test_the_window_always_decides(data: bytes) -> None:
+def test_a_full_window_of_bytes_is_never_undecided(data: bytes) -> None:
     assert sniff(data) is not WireProtocol.UNDECIDED
 
 

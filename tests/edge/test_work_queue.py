@@ -29,14 +29,14 @@ def two_steps_per_slice() -> WorkQueue:
 class CountingTls(ServerTls):
     """A `ServerTls` that counts the handshakes that it begins."""
 
-    begun = 0
+    started = 0
 
     def session(self, now: float) -> TlsSession:
-        self.begun += 1
+        self.started += 1
         return super().session(now)
 
 
-def say_hello(address: str, certs: Certificates) -> socket.socket:
+def send_client_hello(address: str, certs: Certificates) -> socket.socket:
     """Connect and send a ClientHello without yielding to the event loop."""
     session = TlsSession(ssl.create_default_context(cafile=certs.ca), server_side=False, server_hostname="localhost")
     session.start()
@@ -57,7 +57,7 @@ async def test_started_handshakes_go_first(nursery: trio.Nursery) -> None:
 
 
 @pytest.mark.slow
-async def test_other_tasks_run_during_a_storm(certs: Certificates, nursery: trio.Nursery) -> None:
+async def test_other_tasks_run_during_a_burst_of_handshakes(certs: Certificates, nursery: trio.Nursery) -> None:
     tls = CountingTls(TlsOptions(certs.cert, certs.key), print)
     async with serving(MuxBuilder().build(), "https://127.0.0.1:0", options=ServerOptions(tls=tls)) as (
         server,
@@ -65,11 +65,11 @@ async def test_other_tasks_run_during_a_storm(certs: Certificates, nursery: trio
     ):
         server.handshakes = two_steps_per_slice()
         nursery.start_soon(server.handshakes.run)
-        clients = [say_hello(address, certs) for _ in range(60)]
+        clients = [send_client_hello(address, certs) for _ in range(60)]
         seen = [0]
-        while tls.begun < len(clients):
+        while tls.started < len(clients):
             await trio.lowlevel.checkpoint()
-            seen.append(tls.begun)
+            seen.append(tls.started)
         # Tasks run in random order within an iteration, so this one can see two slices at once.
         assert max(after - before for before, after in itertools.pairwise(seen)) <= 4
         stream = await dial_tls(address, ssl.create_default_context(cafile=certs.ca))
@@ -79,6 +79,7 @@ async def test_other_tasks_run_during_a_storm(certs: Certificates, nursery: trio
 
 
 def queued(server: Server) -> int:
+    """Return the number of connections whose handshake waits in the queue."""
     return sum(not connection.is_urgent for connection in server.connections)
 
 
@@ -90,12 +91,12 @@ async def test_time_in_the_queue_does_not_count_toward_the_timeout(certs: Certif
     ):
         server.handshakes = two_steps_per_slice()
         server.handshakes.defer(lambda: None, is_started=False)
-        with say_hello(address, certs):
+        with send_client_hello(address, certs):
             await until(lambda: queued(server) == 1)
             (connection,) = server.connections
             late = server.now() + 2 * server.options.handshake_timeout_seconds
             connection.tick(late)
             nursery.start_soon(server.handshakes.run)
-            await until(lambda: tls.begun == 1)
+            await until(lambda: tls.started == 1)
             connection.tick(late)  # now the server is waiting for the client
             assert not server.connections

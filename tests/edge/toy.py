@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from dualmode.edge.mux import MuxBuilder
 from dualmode.http.interface import STREAMED, Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, PeerIdentity, Sink
+from dualmode.http.routing import Link, Mux, PeerIdentity, Sink
 
 OK = Fields((b":status", b"200"), (b"content-type", b"text/plain"))
 
@@ -105,3 +106,16 @@ class Echo(Notes):
 def echo(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
     link.start_response(stream_id, OK)
     return Echo(link, stream_id)
+
+
+def describe_request(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+    """Respond with the request's path and body and the client's common name."""
+    link.respond(stream_id, OK, head.path + b"|" + body + b"|" + (link.peer.common_name or "").encode())
+
+
+def mux_with(**routes: Any) -> Mux:
+    """Return a mux with the routes `/reply` and `/echo`, and one more route for each keyword."""
+    builder = MuxBuilder().path(b"/reply", Whole(describe_request)).path(b"/echo", Streamed(echo))
+    for name, route in routes.items():
+        builder.path(b"/" + name.encode(), route)
+    return builder.build()

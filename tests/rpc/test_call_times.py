@@ -16,7 +16,7 @@ from tests.rpc.calling import call_unary
 LABELS = ("unary", "etcdserverpb.KV", "Put")
 
 
-async def test_unary_calls() -> None:
+async def test_a_unary_call_is_timed_whether_it_succeeds_or_fails() -> None:
     now = [0.0]
 
     def handle(call: UnaryCall, message: bytes) -> None:
@@ -37,7 +37,7 @@ async def test_unary_calls() -> None:
     assert {labels: one.count for labels, one in times.requests.items()} == {("Put", "true"): 1, ("Put", "false"): 1}
 
 
-async def test_streams() -> None:
+async def test_a_stream_is_timed_until_its_handler_returns() -> None:
     now = [0.0]
 
     async def handle(stream: Any) -> None:

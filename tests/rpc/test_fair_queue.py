@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from dualmode.rpc.fair_queue import FairQueue, Party
 
-MANY = Party("ann", "1")
-OTHER_OF_ANN = Party("ann", "2")
+ANN_FIRST_CONNECTION = Party("ann", "1")
+ANN_SECOND_CONNECTION = Party("ann", "2")
 BOB = Party("bob", "1")
 
 
 def test_a_user_with_more_requests_gets_no_more_turns() -> None:
     queue = FairQueue[str]()
     for number in range(3):
-        queue.add(MANY, f"many {number}")
-    queue.add(OTHER_OF_ANN, "other")
+        queue.add(ANN_FIRST_CONNECTION, f"many {number}")
+    queue.add(ANN_SECOND_CONNECTION, "other")
     queue.add(BOB, "bob 0")
     queue.add(BOB, "bob 1")
     order = [queue.take() for _ in range(7)]
@@ -22,9 +22,9 @@ def test_a_user_with_more_requests_gets_no_more_turns() -> None:
 
 def test_a_removed_request_gets_no_turn() -> None:
     queue = FairQueue[str]()
-    queue.add(MANY, "a")
-    queue.add(MANY, "b")
+    queue.add(ANN_FIRST_CONNECTION, "a")
+    queue.add(ANN_FIRST_CONNECTION, "b")
     queue.add(BOB, "c")
-    queue.remove(MANY, "a")
+    queue.remove(ANN_FIRST_CONNECTION, "a")
     queue.remove(BOB, "c")
     assert [queue.take(), queue.take()] == ["b", None]

@@ -36,7 +36,7 @@ def head(
         (b"", ""),
     ],
 )
-def test_the_host_of_an_authority(authority: bytes, host: str) -> None:
+def test_the_host_is_extracted_from_an_authority(authority: bytes, host: str) -> None:
     assert host_of(authority) == host
 
 
@@ -53,7 +53,9 @@ def test_the_host_of_an_authority(authority: bytes, host: str) -> None:
         (["good"], b"bad", TLS, None),
     ],
 )
-def test_the_whitelist(hosts: list[str], authority: bytes, peer: PeerIdentity, status: int | None) -> None:
+def test_a_plaintext_request_for_a_host_outside_the_whitelist_is_refused(
+    hosts: list[str], authority: bytes, peer: PeerIdentity, status: int | None
+) -> None:
     refusal = AccessRules(hosts, []).refusal(head(authority), peer)
     assert (refusal and refusal.status) == status
 
@@ -68,7 +70,9 @@ def test_the_whitelist(hosts: list[str], authority: bytes, peer: PeerIdentity, s
         (["http://a"], None, None),
     ],
 )
-def test_cors(origins: list[str], origin: bytes | None, allowed: bytes | None) -> None:
+def test_cors_allows_only_the_configured_origins(
+    origins: list[str], origin: bytes | None, allowed: bytes | None
+) -> None:
     assert dict(AccessRules([], origins).cors_fields(origin)).get(b"access-control-allow-origin") == allowed
 
 
@@ -105,7 +109,7 @@ def test_an_allowed_origin_may_write() -> None:
         assert rules.refusal(request, PLAIN) is None
 
 
-class Everything:
+class AllLinkMethodsRoute:
     """A route that calls every method of its link."""
 
     body_limit = 7
@@ -128,19 +132,19 @@ class Everything:
 def test_cors_headers_come_with_every_response() -> None:
     link = FakeLink(peer=PLAIN)
     link.unsent = 9
-    route = AccessGuard(AccessRules([], []))(head(), PLAIN, Everything())
+    route = AccessGuard(AccessRules([], []))(head(), PLAIN, AllLinkMethodsRoute())
     assert route.body_limit == 7
     route.serve(link, 1, head(), b"")
     route.refuse_body(link, 3, head(), b"some")
     assert (link.answer(1).body, link.answer(1).reset_code, link.acknowledged_bytes) == (b"body", 8, 3)
     for stream_id, status in ((1, b"200"), (3, b"413")):
-        answer = link.answer(stream_id)
-        assert answer.field(b":status") == status
-        assert answer.field(b"access-control-allow-methods") == b"POST, GET, OPTIONS, PUT, DELETE"
-        assert answer.field(b"access-control-allow-headers") == b"accept, content-type, authorization"
+        response = link.answer(stream_id)
+        assert response.field(b":status") == status
+        assert response.field(b"access-control-allow-methods") == b"POST, GET, OPTIONS, PUT, DELETE"
+        assert response.field(b"access-control-allow-headers") == b"accept, content-type, authorization"
 
 
-async def test_tasks_pass_through() -> None:
+async def test_a_cors_route_passes_spawned_tasks_to_its_link() -> None:
     import trio
 
     ran: list[int] = []
@@ -148,7 +152,7 @@ async def test_tasks_pass_through() -> None:
     async def task(number: int) -> None:
         ran.append(number)
 
-    class Spawning(Everything):
+    class Spawning(AllLinkMethodsRoute):
         def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
             link.spawn(task, 5)
 
@@ -159,9 +163,9 @@ async def test_tasks_pass_through() -> None:
 
 def test_requests_that_need_no_check_bypass_the_guard() -> None:
     guard = AccessGuard(AccessRules(["good"], ["http://a"]))
-    route = Everything()
+    route = AllLinkMethodsRoute()
     assert guard(grpc_head(b"/a/b"), PLAIN, route) is route
-    assert guard(head(), PLAIN, route) is route, "no CORS headers for this origin"
+    assert guard(head(), PLAIN, route) is route, "this origin gets no CORS headers, so the route is not wrapped"
 
 
 def served(route: object, request: RequestHead) -> FakeLink:
@@ -171,13 +175,13 @@ def served(route: object, request: RequestHead) -> FakeLink:
     return link
 
 
-def test_a_refusal_and_a_preflight() -> None:
+def test_the_guard_responds_to_a_refused_host_and_to_a_preflight() -> None:
     guard = AccessGuard(AccessRules(["good"], []))
     refused = head(authority=b"evil")
-    answer = served(guard(refused, PLAIN, Everything()), refused).answer()
-    assert answer.field(b":status") == b"421"
-    assert b"--host-whitelist" in answer.body
+    response = served(guard(refused, PLAIN, AllLinkMethodsRoute()), refused).answer()
+    assert response.field(b":status") == b"421"
+    assert b"--host-whitelist" in response.body
     preflight = head(method=b"OPTIONS", origin=b"http://a")
-    answer = served(guard(preflight, PLAIN, Everything()), preflight).answer()
-    assert (answer.field(b":status"), answer.body) == (b"200", b"")
-    assert answer.field(b"access-control-allow-origin") == b"*"
+    response = served(guard(preflight, PLAIN, AllLinkMethodsRoute()), preflight).answer()
+    assert (response.field(b":status"), response.body) == (b"200", b"")
+    assert response.field(b"access-control-allow-origin") == b"*"

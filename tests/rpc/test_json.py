@@ -146,7 +146,7 @@ def test_an_empty_object_sets_its_field() -> None:
 
 
 @pytest.mark.parametrize(
-    ("message_class", "text", "complaint"),
+    ("message_class", "text", "expected"),
     [
         (pb.RangeRequest, b"{", "unexpected EOF"),
         (pb.RangeRequest, b"\xff", "json: "),
@@ -184,11 +184,11 @@ def test_an_empty_object_sets_its_field() -> None:
         (pb.RangeRequest, b'{"x":' + b"[" * 100_000, "json: nested too deeply"),
     ],
 )
-def test_invalid_input_is_refused(message_class: Any, text: bytes, complaint: str) -> None:
+def test_invalid_input_is_refused(message_class: Any, text: bytes, expected: str) -> None:
     with pytest.raises(RpcError) as caught:
         decode(message_class, text)
     assert caught.value.code is Code.INVALID_ARGUMENT
-    assert complaint in caught.value.message
+    assert expected in caught.value.message
     assert len(caught.value.message) < 200
 
 
@@ -201,17 +201,17 @@ def test_truncated_input_is_refused_as_by_etcd(text: bytes) -> None:
     assert (caught.value.code, caught.value.message) == (Code.INVALID_ARGUMENT, "unexpected EOF")
 
 
-def txns_within(levels: int) -> bytes:
+def nested_txns(levels: int) -> bytes:
     return b'{"success":[{"request_txn":' * levels + b"{}" + b"}]}" * levels
 
 
 def test_transaction_nesting_is_limited() -> None:
     """The limit is the deepest nesting that protobuf can parse: 50 levels are 101 nested messages."""
-    deepest = decode(pb.TxnRequest, txns_within(50))
+    deepest = decode(pb.TxnRequest, nested_txns(50))
     assert pb.TxnRequest.FromString(deepest.SerializeToString()) == deepest
     for levels in (51, 300):
         with pytest.raises(RpcError, match="nested too deeply") as caught:
-            decode(pb.TxnRequest, txns_within(levels))
+            decode(pb.TxnRequest, nested_txns(levels))
         assert caught.value.code is Code.INVALID_ARGUMENT
 
 

@@ -11,10 +11,10 @@ from dualmode.errors import RpcError
 from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS, UNREAD, LargeResponse
 from tests.rpc.fake_link import FakeLink
 
-PIECES = [b"a" * 1000] * 5
+CHUNKS = [b"a" * 1000] * 5
 
 
-class Body:
+class CountingBody:
     """A response body that counts the chunks sent."""
 
     def __init__(self) -> None:
@@ -23,42 +23,42 @@ class Body:
     def start(self) -> None:
         pass
 
-    def send(self, piece: bytes) -> None:
+    def send(self, chunk: bytes) -> None:
         self.sent += 1
 
     def end(self, error: RpcError | None) -> None:
         pass
 
 
-def held_up() -> tuple[FakeLink, Body, LargeResponse]:
-    """Return a reply to a client that has not read the earlier data."""
+def stalled_response() -> tuple[FakeLink, CountingBody, LargeResponse]:
+    """Return a link whose client has not read the earlier data, a body, and a response that waits for the client."""
     link = FakeLink()
     link.unsent = 4 * limits.STREAM_UNSENT_BYTES
-    return link, Body(), LargeResponse(link, 1)
+    return link, CountingBody(), LargeResponse(link, 1)
 
 
 async def test_sending_waits_for_the_client_to_read(autojump_clock: trio.testing.MockClock) -> None:
-    link, body, reply = held_up()
+    link, body, reply = stalled_response()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(reply.send, body, iter(PIECES), trio.lowlevel.checkpoint)
+        nursery.start_soon(reply.send, body, iter(CHUNKS), trio.lowlevel.checkpoint)
         for _ in range(3):  # slow, but it reads
             await trio.sleep(59)
             assert body.sent == 1
             link.unsent -= limits.STREAM_UNSENT_BYTES
             reply.on_drained()
-    assert body.sent == len(PIECES)
+    assert body.sent == len(CHUNKS)
 
 
 async def test_a_spurious_wakeup_does_not_end_the_wait(autojump_clock: trio.testing.MockClock) -> None:
-    link, body, reply = held_up()
+    link, body, reply = stalled_response()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(reply.send, body, iter(PIECES), trio.lowlevel.checkpoint)
+        nursery.start_soon(reply.send, body, iter(CHUNKS), trio.lowlevel.checkpoint)
         await trio.sleep(1)
         reply.on_drained()
         await trio.sleep(1)
         link.unsent = 0
         reply.on_drained()
-    assert body.sent == len(PIECES)
+    assert body.sent == len(CHUNKS)
 
 
 @pytest.mark.parametrize("is_woken", [False, True])
@@ -72,21 +72,21 @@ async def test_a_client_that_never_reads_times_out(autojump_clock: trio.testing.
             await trio.sleep(READER_TIMEOUT_SECONDS / 3)
             reply.on_drained()
 
-    began = trio.current_time()
+    started_at = trio.current_time()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(wake)
         with pytest.raises(RpcError) as caught:
-            await reply.send(Body(), iter(PIECES), trio.lowlevel.checkpoint)
+            await reply.send(CountingBody(), iter(CHUNKS), trio.lowlevel.checkpoint)
         nursery.cancel_scope.cancel()
     assert caught.value == UNREAD
-    assert trio.current_time() - began == pytest.approx(READER_TIMEOUT_SECONDS)
+    assert trio.current_time() - started_at == pytest.approx(READER_TIMEOUT_SECONDS)
 
 
 async def test_sending_stops_when_the_client_disconnects() -> None:
-    _, body, reply = held_up()
+    _, body, reply = stalled_response()
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(reply.send, body, iter(PIECES), trio.lowlevel.checkpoint)
+            nursery.start_soon(reply.send, body, iter(CHUNKS), trio.lowlevel.checkpoint)
             await trio.testing.wait_all_tasks_blocked()
             reply.on_reset(8)
     assert (reply.is_gone, body.sent) == (True, 1)

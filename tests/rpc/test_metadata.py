@@ -48,11 +48,13 @@ def test_all_known_fields_are_parsed() -> None:
         (((b"token", b"Bearer t"),), "t"),
     ],
 )
-def test_the_token(fields: tuple[tuple[bytes, bytes], ...], token: str) -> None:
+def test_the_token_is_read_from_the_token_or_authorization_field(
+    fields: tuple[tuple[bytes, bytes], ...], token: str
+) -> None:
     assert CallMetadata(fields).token == token
 
 
-def test_only_the_word_true_asks_for_a_leader() -> None:
+def test_only_hasleader_true_requires_a_leader() -> None:
     assert not CallMetadata(((b"hasleader", b"1"),)).has_leader
 
 
@@ -66,7 +68,7 @@ def test_an_api_version_that_is_not_utf8_is_refused() -> None:
     assert CallMetadata(((b"client-api-version", b"\xff"),)).refusal == errors.INVALID_CLIENT_API_VERSION
 
 
-def test_the_first_of_equal_names_counts() -> None:
+def test_the_first_of_several_fields_with_one_name_is_used() -> None:
     assert CallMetadata(((b"a", b"1"), (b"a", b"2"))).get("a") == "1"
 
 

@@ -35,18 +35,18 @@ LIMIT = 100_000
 def put(call: UnaryCall, message: bytes) -> None:
     """Respond inline, later, with an error or never, depending on the key."""
     request = pb.PutRequest.FromString(message)
-    answer = pb.PutResponse(prev_kv={"key": request.key, "value": request.value}).SerializeToString()
+    response = pb.PutResponse(prev_kv={"key": request.key, "value": request.value}).SerializeToString()
     if request.key == b"later":
-        call.spawn(reply_later, call, answer)
+        call.spawn(reply_later, call, response)
     elif request.key == b"error":
         raise errors.EMPTY_KEY
     elif request.key != b"never":
-        call.reply(answer)
+        call.reply(response)
 
 
-async def reply_later(call: UnaryCall, answer: bytes) -> None:
+async def reply_later(call: UnaryCall, response: bytes) -> None:
     await trio.sleep(0.01)
-    call.reply(answer)
+    call.reply(response)
 
 
 async def watch(stream: ServerStream) -> None:
@@ -106,9 +106,9 @@ async def with_client(engine: str, use: Callable[[grpc.Channel], Any]) -> Any:
 
 
 def unary(channel: grpc.Channel, path: str, message: bytes, **more: Any) -> bytes:
-    answer = channel.unary_unary(path)(message, timeout=more.pop("timeout", 10), **more)
-    assert isinstance(answer, bytes)
-    return answer
+    response = channel.unary_unary(path)(message, timeout=more.pop("timeout", 10), **more)
+    assert isinstance(response, bytes)
+    return response
 
 
 def put_message(key: bytes, value: bytes = b"") -> bytes:
@@ -118,11 +118,11 @@ def put_message(key: bytes, value: bytes = b"") -> bytes:
 @engines
 @pytest.mark.parametrize("compression", [grpc.Compression.NoCompression, grpc.Compression.Gzip])
 @pytest.mark.parametrize("key", [b"now", b"later"])
-async def test_a_unary_call(engine: str, compression: grpc.Compression, key: bytes) -> None:
+async def test_a_unary_call_from_grpcio_succeeds(engine: str, compression: grpc.Compression, key: bytes) -> None:
     value = bytes(range(256)) * 300
     call = partial(unary, path="/etcdserverpb.KV/Put", message=put_message(key, value), compression=compression)
-    answer = await with_client(engine, call)
-    assert pb.PutResponse.FromString(answer).prev_kv.value == value
+    response = await with_client(engine, call)
+    assert pb.PutResponse.FromString(response).prev_kv.value == value
 
 
 @engines
@@ -147,7 +147,7 @@ async def test_a_unary_call(engine: str, compression: grpc.Compression, key: byt
         ("/etcdserverpb.KV/Put", put_message(b"never"), {"timeout": 0.2}, (4, None)),
     ],
 )
-async def test_calls_that_fail(
+async def test_a_failed_call_reports_its_status_to_grpcio(
     engine: str, path: str, message: bytes, more: dict[str, Any], status: tuple[int, str | None]
 ) -> None:
     def use(channel: grpc.Channel) -> None:
@@ -165,52 +165,52 @@ def watch_message(watch_id: int) -> bytes:
 
 
 @engines
-async def test_a_stream_both_ways(engine: str) -> None:
+async def test_a_bidirectional_stream_from_grpcio_succeeds(engine: str) -> None:
     def use(channel: grpc.Channel) -> list[int]:
         requests = iter([watch_message(number) for number in (1, 0, 300, 2)])
-        answers = channel.stream_stream("/etcdserverpb.Watch/Watch")(requests, timeout=10)
-        return [pb.WatchResponse.FromString(answer).watch_id for answer in answers]
+        responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(requests, timeout=10)
+        return [pb.WatchResponse.FromString(response).watch_id for response in responses]
 
     assert await with_client(engine, use) == [1, *[300] * 300, 2, 2]
 
 
 @engines
-async def test_a_stream_that_fails_after_messages(engine: str) -> None:
+async def test_a_stream_reports_an_error_after_its_messages(engine: str) -> None:
     def use(channel: grpc.Channel) -> None:
-        answers = channel.stream_stream("/etcdserverpb.Watch/Watch")(
+        responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(
             iter([watch_message(1), watch_message(-1)]), timeout=10
         )
-        assert pb.WatchResponse.FromString(next(answers)).watch_id == 1
+        assert pb.WatchResponse.FromString(next(responses)).watch_id == 1
         with pytest.raises(grpc.RpcError) as caught:
-            next(answers)
+            next(responses)
         assert caught.value.details() == errors.COMPACTED.message
 
     await with_client(engine, use)
 
 
 @engines
-async def test_a_stream_of_responses(engine: str) -> None:
+async def test_a_server_stream_delivers_all_responses_in_order(engine: str) -> None:
     def use(channel: grpc.Channel) -> list[int]:
         call = channel.unary_stream("/etcdserverpb.KV/RangeStream")
-        answers = call(pb.RangeRequest(limit=2000).SerializeToString(), timeout=10)
-        return [pb.RangeStreamResponse.FromString(answer).range_response.count for answer in answers]
+        responses = call(pb.RangeRequest(limit=2000).SerializeToString(), timeout=10)
+        return [pb.RangeStreamResponse.FromString(response).range_response.count for response in responses]
 
     assert await with_client(engine, use) == list(range(2000))
 
 
 @pytest.mark.parametrize("http2", [False, True])
 @engines
-async def test_json(engine: str, http2: bool) -> None:
+async def test_the_json_gateway_serves_calls_errors_and_streams_over_http(engine: str, http2: bool) -> None:
     async with (
         running(engine) as address,
         httpx.AsyncClient(base_url=f"http://{address}", http1=not http2, http2=http2) as client,
     ):
-        answer = await client.post("/v3/kv/put", json={"key": "bGF0ZXI=", "value": "Yg=="})
-        assert answer.json() == {"prev_kv": {"key": "bGF0ZXI=", "value": "Yg=="}}
-        assert answer.http_version == ("HTTP/2" if http2 else "HTTP/1.1")
-        assert answer.headers["access-control-allow-origin"] == "*"
-        answer = await client.post("/v3/kv/put", json={"key": "ZXJyb3I="})
-        assert (answer.status_code, answer.json()["code"]) == (400, 3)
+        response = await client.post("/v3/kv/put", json={"key": "bGF0ZXI=", "value": "Yg=="})
+        assert response.json() == {"prev_kv": {"key": "bGF0ZXI=", "value": "Yg=="}}
+        assert response.http_version == ("HTTP/2" if http2 else "HTTP/1.1")
+        assert response.headers["access-control-allow-origin"] == "*"
+        response = await client.post("/v3/kv/put", json={"key": "ZXJyb3I="})
+        assert (response.status_code, response.json()["code"]) == (400, 3)
         assert (await client.get("/v3/kv/put")).status_code == 501
         assert (await client.post("/v3/nothing")).status_code == 404
         assert (await client.post("/v3/kv/put", content=b"x" * 3 * LIMIT)).status_code == 429

@@ -8,7 +8,7 @@ from dualmode.errors import RpcError
 from dualmode.rpc.reserve import Reserve
 
 
-def test_a_share_is_returned_as_the_queue_drains() -> None:
+def test_a_clients_share_of_the_reserve_is_returned_as_the_queue_drains() -> None:
     reserve = Reserve(128)
     for excess, client in enumerate("aab"):
         reserve.take(client, excess)

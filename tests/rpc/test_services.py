@@ -32,7 +32,8 @@ def health_route(service: HealthService, name: bytes) -> Route:
     return grpc_routes(MethodTable(service.methods()))[b"/grpc.health.v1.Health/" + name]
 
 
-def ask(service: str) -> bytes:
+def health_request(service: str) -> bytes:
+    """Return the framed health check request for a service."""
     return frame(healthpb.HealthCheckRequest(service=service).SerializeToString())
 
 
@@ -40,20 +41,20 @@ def statuses(link: FakeLink, stream_id: int = 1) -> list[int]:
     return [Status.FromString(message).status for message in link.answer(stream_id).messages]
 
 
-def test_health_of_the_server() -> None:
+def test_a_health_check_reports_the_serving_state() -> None:
     service = HealthService()
     link = FakeLink()
     route = health_route(service, b"Check")
-    route.serve(link, 1, grpc_head(b""), ask(""))
+    route.serve(link, 1, grpc_head(b""), health_request(""))
     service.set_serving(False)
-    route.serve(link, 3, grpc_head(b""), ask(""))
-    route.serve(link, 5, grpc_head(b""), ask("etcdserverpb.KV"))
+    route.serve(link, 3, grpc_head(b""), health_request(""))
+    route.serve(link, 5, grpc_head(b""), health_request("etcdserverpb.KV"))
     assert statuses(link, 1) == [Status.SERVING]
     assert statuses(link, 3) == [Status.NOT_SERVING]
     assert link.answer(5).grpc_status == (Code.NOT_FOUND, "unknown service")
 
 
-def test_health_of_all_services() -> None:
+def test_health_list_reports_the_whole_server() -> None:
     link = FakeLink()
     request = frame(healthpb.HealthListRequest().SerializeToString())
     health_route(HealthService(), b"List").serve(link, 1, grpc_head(b""), request)
@@ -62,12 +63,12 @@ def test_health_of_all_services() -> None:
     assert {name: one.status for name, one in known.items()} == {"": Status.SERVING}
 
 
-async def test_health_is_watched(nursery: trio.Nursery) -> None:
+async def test_a_health_watch_reports_each_change_once(nursery: trio.Nursery) -> None:
     service = HealthService()
     link = FakeLink(nursery)
     route = health_route(service, b"Watch")
-    sink = present(route.serve(link, 1, grpc_head(b""), ask("")))
-    route.serve(link, 3, grpc_head(b""), ask("other"))
+    sink = present(route.serve(link, 1, grpc_head(b""), health_request("")))
+    route.serve(link, 3, grpc_head(b""), health_request("other"))
     await settle()
     for is_serving in (True, False, False, True):
         service.set_serving(is_serving)
@@ -84,13 +85,15 @@ async def test_health_is_watched(nursery: trio.Nursery) -> None:
 @pytest.mark.parametrize(
     ("package", "name"), [(reflectionpb, b"grpc.reflection.v1"), (reflectionpb_v1alpha, b"grpc.reflection.v1alpha")]
 )
-async def test_reflection(nursery: trio.Nursery, package: Any, name: bytes) -> None:
+async def test_reflection_lists_services_and_returns_their_descriptors(
+    nursery: trio.Nursery, package: Any, name: bytes
+) -> None:
     link = FakeLink(nursery)
     path = b"/" + name + b".ServerReflection/ServerReflectionInfo"
     service = ReflectionService(["etcdserverpb.KV"])
     sink = present(grpc_routes(MethodTable(service.methods()))[path].serve(link, 1, grpc_head(path), b""))
 
-    async def question(**content: Any) -> Any:
+    async def reflect(**content: Any) -> Any:
         request = package.ServerReflectionRequest(host="h", **content)
         sink.on_data(frame(request.SerializeToString()), 0)
         await settle()
@@ -98,22 +101,22 @@ async def test_reflection(nursery: trio.Nursery, package: Any, name: bytes) -> N
         assert (response.valid_host, response.original_request) == ("h", request)
         return response
 
-    services = (await question(list_services="")).list_services_response.service
+    services = (await reflect(list_services="")).list_services_response.service
     assert [entry.name for entry in services] == [
         "etcdserverpb.KV",
         "grpc.reflection.v1.ServerReflection",
         "grpc.reflection.v1alpha.ServerReflection",
     ]
-    for asked in (
+    for query in (
         {"file_containing_symbol": "etcdserverpb.KV"},
         {"file_containing_symbol": "etcdserverpb.KV.Range"},
         {"file_containing_symbol": "etcdserverpb.RangeRequest"},
         {"file_by_filename": "etcdserverpb/rpc.proto"},
     ):
-        files = (await question(**asked)).file_descriptor_response.file_descriptor_proto
+        files = (await reflect(**query)).file_descriptor_response.file_descriptor_proto
         names = [descriptor_pb2.FileDescriptorProto.FromString(file).name for file in files]
         assert names == ["authpb/auth.proto", "mvccpb/kv.proto", "etcdserverpb/rpc.proto"]
-    numbers = (await question(all_extension_numbers_of_type="mvccpb.Event")).all_extension_numbers_response
+    numbers = (await reflect(all_extension_numbers_of_type="mvccpb.Event")).all_extension_numbers_response
     assert (numbers.base_type_name, list(numbers.extension_number)) == ("mvccpb.Event", [])
     for missing in (
         {"file_containing_symbol": "no.Such"},
@@ -122,14 +125,14 @@ async def test_reflection(nursery: trio.Nursery, package: Any, name: bytes) -> N
         {"all_extension_numbers_of_type": "no.Such"},
         {"file_containing_extension": {"containing_type": "no.Such", "extension_number": 1}},
     ):
-        error = (await question(**missing)).error_response
+        error = (await reflect(**missing)).error_response
         assert error.error_code == Code.NOT_FOUND
         assert "no" in error.error_message
-    assert (await question()).error_response.error_code == Code.INVALID_ARGUMENT
+    assert (await reflect()).error_response.error_code == Code.INVALID_ARGUMENT
     sink.on_end(())
 
 
-async def test_a_reply_is_awaited() -> None:
+async def test_an_awaitable_reply_returns_its_result_or_raises_its_error() -> None:
     for outcome in (b"fine", errors.STOPPED):
         reply = AwaitableReply()
         assert not reply.is_over

@@ -23,33 +23,33 @@ class Turns(trio.abc.Instrument):
 
 
 async def test_one_step_runs_per_iteration_and_no_task_starves() -> None:
-    work, turns, steps, done = StepScheduler(), Turns(), Counter[int](), list[str]()
-    trio.lowlevel.add_instrument(turns)
+    scheduler, iterations, steps, done = StepScheduler(), Turns(), Counter[int](), list[str]()
+    trio.lowlevel.add_instrument(iterations)
 
-    async def do(party: Party, count: int) -> None:
+    async def run_steps(party: Party, count: int) -> None:
         for _ in range(count):
-            await work.step(party)
-            steps[turns.number] += 1
+            await scheduler.step(party)
+            steps[iterations.number] += 1
         done.append(party.user)
 
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:
             for connection in range(20):
-                nursery.start_soon(do, Party("greedy", str(connection)), 50)
-            nursery.start_soon(do, Party("modest", "1"), 50)
+                nursery.start_soon(run_steps, Party("greedy", str(connection)), 50)
+            nursery.start_soon(run_steps, Party("modest", "1"), 50)
     assert set(steps.values()) == {1}
     assert done[0] == "modest"
 
 
 async def test_a_cancelled_task_passes_its_turn_on() -> None:
-    work, party = StepScheduler(places=1), Party("", "")
+    scheduler, party = StepScheduler(places=1), Party("", "")
     with trio.fail_after(20):
         for _ in range(3):
             async with trio.open_nursery() as nursery:
                 for _ in range(3):
-                    nursery.start_soon(work.step, party)
+                    nursery.start_soon(scheduler.step, party)
                 nursery.cancel_scope.cancel()
-        await work.step(party)
+        await scheduler.step(party)
 
 
 async def test_the_before_step_hook_runs_while_the_turn_is_held() -> None:
@@ -58,47 +58,47 @@ async def test_the_before_step_hook_runs_while_the_turn_is_held() -> None:
     async def before_step() -> None:
         events.append("waits")
         await trio.lowlevel.checkpoint()
-        events.append("goes on")
+        events.append("resumes")
 
-    work = StepScheduler(before_step=before_step)
+    scheduler = StepScheduler(before_step=before_step)
 
-    async def do(party: Party) -> None:
+    async def run_steps(party: Party) -> None:
         for _ in range(3):
-            await work.step(party)
+            await scheduler.step(party)
             events.append("step")
 
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:
             for number in range(3):
-                nursery.start_soon(do, Party(str(number), ""))
-        assert events == ["waits", "goes on", "step"] * 9
+                nursery.start_soon(run_steps, Party(str(number), ""))
+        assert events == ["waits", "resumes", "step"] * 9
         with trio.CancelScope() as scope:
             scope.cancel()
-            await work.step(Party("", ""))
-        await work.step(Party("", ""))
+            await scheduler.step(Party("", ""))
+        await scheduler.step(Party("", ""))
 
 
 async def test_concurrency_is_limited_to_the_number_of_places() -> None:
-    work, inside, most = StepScheduler(places=2), 0, 0
+    scheduler, active, max_active = StepScheduler(places=2), 0, 0
 
-    async def do(number: int) -> None:
-        nonlocal inside, most
-        async with work.place(Party(str(number), "")):
-            inside += 1
-            most = max(most, inside)
+    async def hold_place(number: int) -> None:
+        nonlocal active, max_active
+        async with scheduler.place(Party(str(number), "")):
+            active += 1
+            max_active = max(max_active, active)
             await trio.testing.wait_all_tasks_blocked()
-            inside -= 1
+            active -= 1
 
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:
             for number in range(6):
-                nursery.start_soon(do, number)
+                nursery.start_soon(hold_place, number)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(do, 1)
-            nursery.start_soon(do, 2)
-            nursery.start_soon(do, 3)
+            nursery.start_soon(hold_place, 1)
+            nursery.start_soon(hold_place, 2)
+            nursery.start_soon(hold_place, 3)
             await trio.testing.wait_all_tasks_blocked()
             nursery.cancel_scope.cancel()
-        async with work.place(Party("a", "")), work.place(Party("b", "")):
+        async with scheduler.place(Party("a", "")), scheduler.place(Party("b", "")):
             pass
-    assert most == 2
+    assert max_active == 2

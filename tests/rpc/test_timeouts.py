@@ -20,7 +20,7 @@ def test_an_invalid_timeout_is_refused(value: bytes) -> None:
         parse_timeout(value)
 
 
-class Call:
+class FakeCall:
     deadline_seconds = 0.0
     is_over = False
 
@@ -32,7 +32,7 @@ class Call:
 def test_a_parked_call_expires_after_its_deadline_and_never_before() -> None:
     deadlines = Deadlines()
     deadlines.tick(100.0)
-    call, other = Call(), Call()
+    call, other = FakeCall(), FakeCall()
     deadlines.park(call, 1.0)
     deadlines.park(other, 3.0)
     for now in (100.5, 101.0, 101.4):  # it may have arrived as late as 100.5
@@ -45,7 +45,7 @@ def test_a_parked_call_expires_after_its_deadline_and_never_before() -> None:
 
 
 def test_a_call_gets_its_full_timeout_however_late_the_first_tick() -> None:
-    deadlines, call = Deadlines(), Call()
+    deadlines, call = Deadlines(), FakeCall()
     deadlines.tick(100.0)
     deadlines.park(call, 0.2)  # at 107.9, while the loop was blocked
     deadlines.tick(108.0)
@@ -57,7 +57,7 @@ def test_a_call_gets_its_full_timeout_however_late_the_first_tick() -> None:
 
 
 def test_a_replacement_call_inherits_the_remaining_time() -> None:
-    deadlines, call, other = Deadlines(), Call(), Call()
+    deadlines, call, other = Deadlines(), FakeCall(), FakeCall()
     deadlines.park(call, 1.0)
     deadlines.tick(5000.0)
     deadlines.replace(call, other)
@@ -65,8 +65,8 @@ def test_a_replacement_call_inherits_the_remaining_time() -> None:
     assert (call.is_over, other.is_over) == (False, True)
 
 
-def test_an_answered_call_is_forgotten() -> None:
-    deadlines, call = Deadlines(), Call()
+def test_a_forgotten_call_does_not_expire() -> None:
+    deadlines, call = Deadlines(), FakeCall()
     deadlines.park(call, 0.5)
     deadlines.forget(call)
     deadlines.forget(call)

@@ -19,8 +19,8 @@ from dualmode.edge.tls.monitor import CertificateMonitor
 from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError
 from tests.edge.certificates import Certificates
+from tests.edge.tls.sessions import exchange
 from tests.edge.tls.shapes import IS_CA, Shape, issue, shapes
-from tests.edge.tls.test_contexts import exchange
 
 ACCEPTED = [name for name, shape in shapes().items() if shape.is_valid and not shape.difference]
 INVALID = [name for name, shape in shapes().items() if not shape.is_valid]
@@ -37,7 +37,9 @@ def connect(shape: Shape, certs: Certificates, directory: Path) -> TlsSession:
 
 
 @pytest.mark.parametrize("name", ACCEPTED)
-def test_accepted_without_a_warning(name: str, certs: Certificates, tmp_path: Path) -> None:
+def test_a_valid_certificate_shape_is_accepted_without_a_warning(
+    name: str, certs: Certificates, tmp_path: Path
+) -> None:
     shape = shapes()[name]
     assert connect(shape, certs, tmp_path).common_name
     assert find_problems(shape.chain[0].certificate, [one.certificate for one in shape.trusted]) == []

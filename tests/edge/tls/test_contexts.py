@@ -20,6 +20,7 @@ from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError, StartError
 from tests.edge import certificates
 from tests.edge.certificates import Certificates
+from tests.edge.tls.sessions import exchange
 
 
 def server_settings(certs: Certificates, **more: object) -> TlsOptions:
@@ -30,7 +31,7 @@ def client_settings(certs: Certificates, **more: object) -> ClientTlsOptions:
     return dataclasses.replace(ClientTlsOptions(certs.ca), **more)  # type: ignore[arg-type]
 
 
-def ends(
+def session_pair(
     certs: Certificates, server: TlsOptions | None = None, client: ClientTlsOptions | None = None
 ) -> tuple[TlsSession, TlsSession]:
     """Return a client and a server session before the handshake."""
@@ -39,37 +40,23 @@ def ends(
     return client_tls.session(0.0, "127.0.0.1"), server_tls.session(0.0)
 
 
-def exchange(client: TlsSession, server: TlsSession, piece: int = 1 << 20) -> tuple[bytes, bytes]:
-    """Transfer bytes both ways in chunks of `piece` until both ends are idle, and return what each received."""
-    got = {id(client): b"", id(server): b""}
-    while True:
-        carried = False
-        for sender, receiver in ((client, server), (server, client)):
-            data = sender.take_output()
-            for at in range(0, len(data), piece):
-                carried = True
-                got[id(receiver)] += receiver.receive(data[at : at + piece])
-        if not carried:
-            return got[id(client)], got[id(server)]
-
-
-@pytest.mark.parametrize("piece", [1, 7, 1000, 1 << 20])
-def test_data_is_exchanged_with_any_chunk_size(certs: Certificates, piece: int) -> None:
-    client, server = ends(certs)
+@pytest.mark.parametrize("chunk_bytes", [1, 7, 1000, 1 << 20])
+def test_data_is_exchanged_with_any_chunk_size(certs: Certificates, chunk_bytes: int) -> None:
+    client, server = session_pair(certs)
     client.start()
     client.send(b"early")  # waits for the handshake
-    exchange_early = exchange(client, server, piece)
-    assert exchange_early == (b"", b"early")
+    received = exchange(client, server, chunk_bytes)
+    assert received == (b"", b"early")
     assert client.is_established
     assert server.is_established
     client.send(b"question" * 1000)
     server.send(b"answer" * 10_000)
     server.send(b"")
-    assert exchange(client, server, piece) == (b"answer" * 10_000, b"question" * 1000)
+    assert exchange(client, server, chunk_bytes) == (b"answer" * 10_000, b"question" * 1000)
 
 
 def test_h2_is_chosen_and_a_client_without_alpn_gets_none(certs: Certificates) -> None:
-    client, server = ends(certs)
+    client, server = session_pair(certs)
     client.start()
     exchange(client, server)
     assert (client.alpn, server.alpn) == ("h2", "h2")
@@ -79,14 +66,14 @@ def test_h2_is_chosen_and_a_client_without_alpn_gets_none(certs: Certificates) -
         if offered:
             context.set_alpn_protocols(offered)
         client = TlsSession(context, server_side=False, server_hostname="localhost")
-        _, server = ends(certs)
+        _, server = session_pair(certs)
         client.start()
         exchange(client, server)
         assert server.alpn == chosen
 
 
 def test_close_notify_and_truncation_both_count_as_eof(certs: Certificates) -> None:
-    client, server = ends(certs)
+    client, server = session_pair(certs)
     server.close()  # sends nothing before the handshake
     assert server.take_output() == b""
     client.start()
@@ -96,7 +83,7 @@ def test_close_notify_and_truncation_both_count_as_eof(certs: Certificates) -> N
     assert exchange(client, server) == (b"", b"last")
     assert server.is_closed_by_peer
 
-    client, server = ends(certs)
+    client, server = session_pair(certs)
     client.start()
     exchange(client, server)
     assert server.receive(b"") == b""
@@ -104,27 +91,27 @@ def test_close_notify_and_truncation_both_count_as_eof(certs: Certificates) -> N
 
 
 def test_garbage_raises_a_peer_error_and_sends_an_alert(certs: Certificates) -> None:
-    _, server = ends(certs)
+    _, server = session_pair(certs)
     with pytest.raises(PeerError, match="TLS handshake"):
         server.receive(b"\x16\x03\x01\x00\x05hello")
     assert server.take_output()[:1] == b"\x15"
 
-    client, server = ends(certs)
+    client, server = session_pair(certs)
     client.start()
     exchange(client, server)
     with pytest.raises(PeerError, match="TLS: "):
         server.receive(b"\x17\x03\x03\x00\x20" + bytes(32))
     with pytest.raises(PeerError, match="TLS handshake"):
-        ends(certs)[1].receive(b"")
+        session_pair(certs)[1].receive(b"")
 
 
 def test_an_untrusted_server_is_refused(certs: Certificates, tmp_path: Path) -> None:
     other = certificates.make(tmp_path)
-    client, server = ends(certs, client=client_settings(other))
+    client, server = session_pair(certs, client=client_settings(other))
     client.start()
     with pytest.raises(PeerError, match="certificate verify failed"):
         exchange(client, server)
-    client, server = ends(certs, client=ClientTlsOptions(other.ca, insecure_skip_verify=True))
+    client, server = session_pair(certs, client=ClientTlsOptions(other.ca, insecure_skip_verify=True))
     client.start()
     exchange(client, server)
     assert client.is_established
@@ -132,7 +119,7 @@ def test_an_untrusted_server_is_refused(certs: Certificates, tmp_path: Path) -> 
 
 
 def test_a_refused_certificate_is_explained_at_both_ends(certs: Certificates, tmp_path: Path) -> None:
-    client, server = ends(certs, client=client_settings(certificates.make(tmp_path)))
+    client, server = session_pair(certs, client=client_settings(certificates.make(tmp_path)))
     client.start()
     server.receive(client.take_output())
     with pytest.raises(PeerError, match="no trusted CA signed it"):
@@ -142,7 +129,7 @@ def test_a_refused_certificate_is_explained_at_both_ends(certs: Certificates, tm
 
 
 def test_a_wrong_name_is_refused(certs: Certificates) -> None:
-    client, server = ends(certs, client=client_settings(certs, server_name="elsewhere.example.org"))
+    client, server = session_pair(certs, client=client_settings(certs, server_name="elsewhere.example.org"))
     client.start()
     with pytest.raises(PeerError, match="certificate verify failed"):
         exchange(client, server)
@@ -150,27 +137,29 @@ def test_a_wrong_name_is_refused(certs: Certificates) -> None:
 
 def test_a_verified_client_certificate_gives_its_common_name(certs: Certificates) -> None:
     with_certificate = client_settings(certs, cert_file=certs.client_cert, key_file=certs.client_key)
-    client, server = ends(certs, server_settings(certs, trusted_ca_file=certs.ca), with_certificate)
+    client, server = session_pair(certs, server_settings(certs, trusted_ca_file=certs.ca), with_certificate)
     client.start()
     exchange(client, server)
     assert server.common_name == "alice"
     assert client.common_name == "server"
     # A certificate that the server did not request is not verified.
-    client, server = ends(certs, client=with_certificate)
+    client, server = session_pair(certs, client=with_certificate)
     client.start()
     exchange(client, server)
     assert server.common_name is None
 
 
-def test_a_required_client_certificate_is_required(certs: Certificates, tmp_path: Path) -> None:
-    demanding = server_settings(certs, trusted_ca_file=certs.ca, client_cert_auth=True)
-    client, server = ends(certs, demanding)
+def test_a_missing_or_untrusted_client_certificate_is_refused_when_one_is_required(
+    certs: Certificates, tmp_path: Path
+) -> None:
+    requires_certificate = server_settings(certs, trusted_ca_file=certs.ca, client_cert_auth=True)
+    client, server = session_pair(certs, requires_certificate)
     client.start()
     with pytest.raises(PeerError, match="peer did not return a certificate"):
         exchange(client, server)
     other = certificates.make(tmp_path)
-    client, server = ends(
-        certs, demanding, client_settings(certs, cert_file=other.client_cert, key_file=other.client_key)
+    client, server = session_pair(
+        certs, requires_certificate, client_settings(certs, cert_file=other.client_cert, key_file=other.client_key)
     )
     client.start()
     with pytest.raises(PeerError, match="certificate verify failed"):
@@ -197,11 +186,13 @@ def test_a_revoked_client_is_refused(certs: Certificates, tmp_path: Path, encodi
 def test_a_crl_also_applies_to_intermediate_cas(certs: Certificates, tmp_path: Path) -> None:
     issuing = certs.authority.create_child_ca()
     leaf = issuing.issue_cert("carol@example.org", common_name="carol")
-    cert, key, between, crl = (str(tmp_path / name) for name in ("carol.pem", "carol-key.pem", "issuing.pem", "crl"))
+    cert, key, intermediate, crl = (
+        str(tmp_path / name) for name in ("carol.pem", "carol-key.pem", "issuing.pem", "crl")
+    )
     certificates.write_pair(leaf, cert, key)
-    issuing.cert_pem.write_to_path(between)
+    issuing.cert_pem.write_to_path(intermediate)
     Path(crl).write_bytes(
-        certificates.revocation_list(certs.authority, between).public_bytes(serialization.Encoding.PEM)
+        certificates.revocation_list(certs.authority, intermediate).public_bytes(serialization.Encoding.PEM)
     )
     server_tls = ServerTls(server_settings(certs, trusted_ca_file=certs.ca, crl_file=crl), print)
     client = ClientTls(client_settings(certs, cert_file=cert, key_file=key)).session(0.0, "localhost")
@@ -238,7 +229,7 @@ def test_trusting_the_intermediate_ca_is_enough(certs: Certificates, tmp_path: P
     anchor, cert, key = (str(tmp_path / name) for name in ("issuing.pem", "leaf.pem", "leaf-key.pem"))
     issuing.cert_pem.write_to_path(anchor)
     certificates.write_pair(issuing.issue_cert(*certificates.HOSTS, common_name="both"), cert, key)
-    client, server = ends(
+    client, server = session_pair(
         certs, TlsOptions(cert, key, trusted_ca_file=anchor), ClientTlsOptions(anchor, cert_file=cert, key_file=key)
     )
     client.start()
@@ -247,7 +238,7 @@ def test_trusting_the_intermediate_ca_is_enough(certs: Certificates, tmp_path: P
 
 
 @pytest.mark.parametrize(
-    ("host", "is_meant"),
+    ("host", "matches"),
     [
         ("db.example.org", True),
         ("DB.Example.ORG.", True),
@@ -259,21 +250,21 @@ def test_trusting_the_intermediate_ca_is_enough(certs: Certificates, tmp_path: P
         ("0:0:0:0:0:0:0:1", True),
     ],
 )
-def test_host_names_match_as_clients_match_them(certs: Certificates, host: str, is_meant: bool) -> None:
+def test_host_names_match_as_clients_match_them(certs: Certificates, host: str, matches: bool) -> None:
     leaf = certs.authority.issue_cert("*.example.org", "exact.EXAMPLE.com", "10.0.0.7", "::1")
     der = ssl.PEM_cert_to_DER_cert(leaf.cert_chain_pems[0].bytes().decode())
-    assert is_for_any(der, ["other", host]) is is_meant
+    assert is_for_any(der, ["other", host]) is matches
 
 
 @pytest.mark.parametrize(
-    ("more", "fault"),
+    ("more", "message"),
     [
         ({"allowed_common_names": ("alice",)}, None),
         ({"allowed_common_names": ("bob", "carol")}, "'alice' is not allowed"),
         ({"allowed_hostnames": ("db.example.org",)}, "allowed hostnames"),
     ],
 )
-def test_allowed_names_are_checked(certs: Certificates, more: dict[str, object], fault: str | None) -> None:
+def test_allowed_names_are_checked(certs: Certificates, more: dict[str, object], message: str | None) -> None:
     server_tls = ServerTls(server_settings(certs, trusted_ca_file=certs.ca, **more), print)
     client = ClientTls(client_settings(certs, cert_file=certs.client_cert, key_file=certs.client_key)).session(
         0.0, "localhost"
@@ -281,10 +272,10 @@ def test_allowed_names_are_checked(certs: Certificates, more: dict[str, object],
     server = server_tls.session(0.0)
     client.start()
     exchange(client, server)
-    if fault is None:
+    if message is None:
         server_tls.check_client(server, 0.0)
     else:
-        with pytest.raises(PeerError, match=fault):
+        with pytest.raises(PeerError, match=message):
             server_tls.check_client(server, 0.0)
 
 
@@ -316,7 +307,7 @@ def test_allowed_names_need_a_certificate(certs: Certificates) -> None:
 def test_tls_versions_and_cipher_suites_are_enforced(
     certs: Certificates, server: dict[str, object], client: dict[str, object], works: bool
 ) -> None:
-    client_end, server_end = ends(certs, server_settings(certs, **server), client_settings(certs, **client))
+    client_end, server_end = session_pair(certs, server_settings(certs, **server), client_settings(certs, **client))
     client_end.start()
     if works:
         exchange(client_end, server_end)
@@ -395,12 +386,12 @@ def test_each_certificate_and_key_mistake_has_its_own_message(certs: Certificate
         (file("cut.pem", cert[:300]), certs.key, "cut.pem with .*: cannot be loaded"),
         (file("weak.pem", _self_signed(small)), file("weak-key.pem", pem), "weak.pem: ee key too small; use a key of"),
     ]
-    told = set()
+    messages = set()
     for cert_file, key_file, text in cases:
         with pytest.raises(StartError, match=text) as caught:
             ServerTls(TlsOptions(cert_file, key_file), print)
-        told.add(str(caught.value))
-    assert len(told) == len(cases)
+        messages.add(str(caught.value))
+    assert len(messages) == len(cases)
     with pytest.raises(StartError, match="contains a key, not a certificate"):
         ServerTls(server_settings(certs, trusted_ca_file=certs.key), print)
 
@@ -452,8 +443,8 @@ def test_changed_files_are_used_at_the_next_handshake(tmp_path: Path) -> None:
 
 def test_files_that_do_not_load_leave_the_old_ones_in_use(tmp_path: Path) -> None:
     certs = certificates.make(tmp_path)
-    told: list[str] = []
-    server_tls = ServerTls(server_settings(certs), told.append)
+    reports: list[str] = []
+    server_tls = ServerTls(server_settings(certs), reports.append)
     first = served_certificate(server_tls, certs, 0.0)
     leaf = certs.authority.issue_cert("localhost")
     key = Path(certs.key).read_bytes()
@@ -462,15 +453,15 @@ def test_files_that_do_not_load_leave_the_old_ones_in_use(tmp_path: Path) -> Non
     Path(certs.key).write_bytes(key)  # half way through a rotation
     assert served_certificate(server_tls, certs, 1.0) == first
     assert served_certificate(server_tls, certs, 2.0) == first
-    assert len(told) == 1
-    assert "the key does not belong" in told[0]
+    assert len(reports) == 1
+    assert "the key does not belong" in reports[0]
     os.unlink(certs.key)
     assert served_certificate(server_tls, certs, 3.0) == first
     assert served_certificate(server_tls, certs, 4.0) == first
-    assert len(told) == 2
+    assert len(reports) == 2
     Path(certs.key).write_bytes(new_key)
     assert served_certificate(server_tls, certs, 5.0) != first
-    assert "were loaded" in told[2]
+    assert "were loaded" in reports[2]
 
 
 def test_the_ca_can_be_rotated_too(tmp_path: Path) -> None:
@@ -509,14 +500,14 @@ class PublicSslObject:
 
 
 def test_a_session_works_without_the_internals_of_ssl(certs: Certificates, monkeypatch: pytest.MonkeyPatch) -> None:
-    def converse() -> object:
-        client, server = ends(certs)
+    def exchange_and_get_chain() -> object:
+        client, server = session_pair(certs)
         client.start()
         client.send(b"request")
         server.send(b"response")
         assert exchange(client, server) == (b"response", b"request")
         return client.peer_chain()
 
-    with_internals, wrap_bio = converse(), ssl.SSLContext.wrap_bio
+    with_internals, wrap_bio = exchange_and_get_chain(), ssl.SSLContext.wrap_bio
     monkeypatch.setattr(ssl.SSLContext, "wrap_bio", lambda *arguments: PublicSslObject(wrap_bio(*arguments)))
-    assert converse() == with_internals
+    assert exchange_and_get_chain() == with_internals

@@ -112,6 +112,6 @@ def test_a_trailing_dot_is_checked_but_not_sent(tmp_path, name, host, is_valid):
     assert not is_valid or sent == ["m1.test"]
 
 
-def test_every_line_of_a_hosts_file_counts():
+def test_every_matching_line_of_a_hosts_file_is_used():
     text = "10.0.0.1 a b # c\r\n\n# 10.0.0.1 d\n10.0.0.2 e\n\t10.0.0.1\tf\n"
     assert names_in_hosts_file(text, "10.0.0.1") == ["a", "b", "f"]

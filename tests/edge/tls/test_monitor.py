@@ -38,30 +38,30 @@ def test_expiry_times_are_read_from_a_pem_file(year: int) -> None:
 
 
 def test_invalid_certificates_are_skipped() -> None:
-    whole = certificate(NOW)
-    cut = whole[:200] + b"\n-----END CERTIFICATE-----\n"
-    rubbish = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
-    assert expiry_times(cut + rubbish + whole) == [NOW]
+    valid = certificate(NOW)
+    truncated = valid[:200] + b"\n-----END CERTIFICATE-----\n"
+    invalid = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+    assert expiry_times(truncated + invalid + valid) == [NOW]
     assert expiry_times(b"") == []
 
 
 async def test_expiry_warnings_start_weeks_ahead_and_repeat_daily(tmp_path: Path, autojump_clock: Any) -> None:
     """A chain expires with its earliest certificate, and a CA bundle with its latest."""
     chain, bundle, missing = tmp_path / "server.pem", tmp_path / "ca.pem", str(tmp_path / "missing.pem")
-    ends = certificate(NOW + timedelta(days=31)), certificate(NOW + timedelta(days=400))
-    chain.write_bytes(b"".join(ends))
-    bundle.write_bytes(b"".join(ends))
-    began = trio.current_time()
-    watch = CertificateMonitor(
-        [str(chain), "", missing], [str(bundle)], lambda: NOW + timedelta(seconds=trio.current_time() - began)
+    pems = certificate(NOW + timedelta(days=31)), certificate(NOW + timedelta(days=400))
+    chain.write_bytes(b"".join(pems))
+    bundle.write_bytes(b"".join(pems))
+    started_at = trio.current_time()
+    monitor = CertificateMonitor(
+        [str(chain), "", missing], [str(bundle)], lambda: NOW + timedelta(seconds=trio.current_time() - started_at)
     )
-    assert watch.metric() == {
+    assert monitor.metric() == {
         (str(chain),): (NOW + timedelta(days=31)).timestamp(),
         (str(bundle),): (NOW + timedelta(days=400)).timestamp(),
     }
     with capture_logs() as lines, trio.move_on_after(33.5 * 24 * 3600):
-        await watch.run()
-    told = [line["event"] for line in lines if "not_after" in line]
-    assert told[0].startswith(f"the certificate in {chain} expires in 29 days; replace the file")
-    assert told[-1].startswith(f"the certificate in {chain} has expired")
-    assert len(told) == 32
+        await monitor.run()
+    warnings = [line["event"] for line in lines if "not_after" in line]
+    assert warnings[0].startswith(f"the certificate in {chain} expires in 29 days; replace the file")
+    assert warnings[-1].startswith(f"the certificate in {chain} has expired")
+    assert len(warnings) == 32

@@ -15,9 +15,9 @@ from dualmode.edge.tls import ServerTls, TlsOptions
 from dualmode.edge.tls.peer_address import PeerNameVerifier, addresses_of, is_one_of, names_of, names_to_verify
 from dualmode.errors import PeerError
 from tests.edge import certificates
-from tests.edge.certificates import Certificates
+from tests.edge.certificates import Certificates, context_trusting
 from tests.edge.peers import dial_tls, get, serving
-from tests.edge.test_server import mux, trusting
+from tests.edge.toy import mux_with
 
 
 def names(*sans: str) -> tuple[tuple[str, str], ...]:
@@ -27,7 +27,7 @@ def names(*sans: str) -> tuple[tuple[str, str], ...]:
 
 
 @pytest.mark.parametrize(
-    ("sans", "host", "asked"),
+    ("sans", "host", "expected"),
     [
         ([], "10.0.0.1", ()),
         (["email a@b.example"], "10.0.0.1", ()),
@@ -41,18 +41,18 @@ def names(*sans: str) -> tuple[tuple[str, str], ...]:
     ],
 )
 def test_a_certificate_is_checked_against_the_peer_address(
-    sans: list[str], host: str, asked: tuple[str, ...] | None
+    sans: list[str], host: str, expected: tuple[str, ...] | None
 ) -> None:
     certificate = {"subjectAltName": names(*sans)}
-    if asked is not None:
-        assert names_to_verify(certificate, host) == asked
+    if expected is not None:
+        assert names_to_verify(certificate, host) == expected
         return
     with pytest.raises(PeerError, match=r"for 10\.0\.0\.2, but the peer connects from 10\.0\.0\.1.*--peer-skip-client"):
         names_to_verify(certificate, host)
 
 
 @pytest.mark.parametrize(
-    ("pattern", "name", "is_it"),
+    ("pattern", "name", "matches"),
     [
         ("a.example", "a.example.", True),
         ("A.example", "a.EXAMPLE", True),
@@ -63,41 +63,43 @@ def test_a_certificate_is_checked_against_the_peer_address(
         ("*.example", "anexample", False),
     ],
 )
-def test_reverse_dns_names_are_matched_against_the_certificate(pattern: str, name: str, is_it: bool) -> None:
-    assert is_one_of(["other.example", pattern], ["unknown.test", name]) == is_it
+def test_reverse_dns_names_are_matched_against_the_certificate(pattern: str, name: str, matches: bool) -> None:
+    assert is_one_of(["other.example", pattern], ["unknown.test", name]) == matches
 
 
-def dns(table: dict[str, Sequence[str]]) -> PeerNameVerifier:
+def verifier_with(table: dict[str, Sequence[str]]) -> PeerNameVerifier:
     """Return a verifier that uses `table` for both forward and reverse lookups."""
-    return PeerNameVerifier(lambda asked: table.get(asked, ()), lambda asked: table.get(asked, ()))
+    return PeerNameVerifier(lambda query: table.get(query, ()), lambda query: table.get(query, ()))
 
 
 async def test_a_name_matches_by_forward_or_reverse_dns() -> None:
-    await dns({"10.0.0.1": ["a.example"]}).check("10.0.0.1", ["a.example"])
-    await dns({"a.example": ["10.0.0.9", "10.0.0.1"]}).check("10.0.0.1", ["b.example", "a.example"])
+    await verifier_with({"10.0.0.1": ["a.example"]}).check("10.0.0.1", ["a.example"])
+    await verifier_with({"a.example": ["10.0.0.9", "10.0.0.1"]}).check("10.0.0.1", ["b.example", "a.example"])
     for table in ({"*.example": ["10.0.0.1"]}, {"a.example": ["10.0.0.9"]}, {}):
         with pytest.raises(PeerError, match=r"connects from 10\.0\.0\.1"):
-            await dns(table).check("10.0.0.1", ["*.example", "a.example"])
+            await verifier_with(table).check("10.0.0.1", ["*.example", "a.example"])
 
 
-def test_the_systems_resolver_knows_this_machine() -> None:
+def test_the_system_resolver_resolves_localhost_in_both_directions() -> None:
     assert "localhost" in names_of("127.0.0.1")
     assert "127.0.0.1" in addresses_of("localhost")
     assert tuple(names_of("not an address")) == addresses_of("a..b") == ()
 
 
-def member(certs: Certificates, directory: Path, *hosts: str) -> tuple[str, str]:
+def issue_member_certificate(certs: Certificates, directory: Path, *hosts: str) -> tuple[str, str]:
     """Issue a certificate and a key for the given hosts."""
     files = str(directory / "member.pem"), str(directory / "member-key.pem")
     certificates.write_pair(certs.authority.issue_cert(*hosts, common_name="member"), *files)
     return files
 
 
-def options(certs: Certificates, callers: PeerNameVerifier | None = None, *, checks: bool = True) -> ServerOptions:
+def server_options(
+    certs: Certificates, verifier: PeerNameVerifier | None = None, *, checks: bool = True
+) -> ServerOptions:
     settings = TlsOptions(
         certs.cert, certs.key, trusted_ca_file=certs.ca, client_cert_auth=True, checks_caller_address=checks
     )
-    return ServerOptions(tls=ServerTls(settings, print, callers))
+    return ServerOptions(tls=ServerTls(settings, print, verifier))
 
 
 @pytest.mark.parametrize(
@@ -114,50 +116,52 @@ def options(certs: Certificates, callers: PeerNameVerifier | None = None, *, che
 async def test_a_member_is_served_only_from_an_address_in_its_certificate(
     certs: Certificates, tmp_path: Path, hosts: list[str], checks: bool, is_served: bool
 ) -> None:
-    context = trusting(certs)
-    context.load_cert_chain(*member(certs, tmp_path, *hosts))
-    callers = dns({"127.0.0.1": ["localhost"]})
+    context = context_trusting(certs)
+    context.load_cert_chain(*issue_member_certificate(certs, tmp_path, *hosts))
+    verifier = verifier_with({"127.0.0.1": ["localhost"]})
     with capture_logs() as lines:
-        async with serving(mux(), "https://127.0.0.1:0", options=options(certs, callers, checks=checks)) as (
+        async with serving(
+            mux_with(), "https://127.0.0.1:0", options=server_options(certs, verifier, checks=checks)
+        ) as (
             _,
             address,
         ):
-            answer = await get(await dial_tls(address, context, ["http/1.1"]), "/reply")
-    assert answer.endswith(b"/reply||member") == is_served
-    told = [line["error"] for line in lines if line["event"] == "rejected connection"]
-    assert [f"for {hosts[0]}, but the peer connects from 127.0.0.1" in error for error in told] == [True] * (
+            response = await get(await dial_tls(address, context, ["http/1.1"]), "/reply")
+    assert response.endswith(b"/reply||member") == is_served
+    rejections = [line["error"] for line in lines if line["event"] == "rejected connection"]
+    assert [f"for {hosts[0]}, but the peer connects from 127.0.0.1" in error for error in rejections] == [True] * (
         not is_served
     )
 
 
 async def test_other_peers_are_served_while_a_dns_lookup_hangs(certs: Certificates, tmp_path: Path) -> None:
     """The waiting peer is served when DNS responds, or disconnected at the handshake timeout."""
-    is_asked, speaks = trio.Event(), threading.Event()
+    lookup_started, may_resolve = trio.Event(), threading.Event()
     token = trio.lowlevel.current_trio_token()
 
-    def silent(address: str) -> list[str]:
-        token.run_sync_soon(is_asked.set)
-        speaks.wait(10)
+    def hanging_lookup(address: str) -> list[str]:
+        token.run_sync_soon(lookup_started.set)
+        may_resolve.wait(10)
         return ["localhost"]
 
-    by_name, by_address = trusting(certs), trusting(certs)
-    by_name.load_cert_chain(*member(certs, tmp_path, "localhost"))
-    by_address.load_cert_chain(*member(certs, tmp_path, "127.0.0.1"))
-    callers = PeerNameVerifier(silent, lambda name: ())
+    by_name, by_address = context_trusting(certs), context_trusting(certs)
+    by_name.load_cert_chain(*issue_member_certificate(certs, tmp_path, "localhost"))
+    by_address.load_cert_chain(*issue_member_certificate(certs, tmp_path, "127.0.0.1"))
+    verifier = PeerNameVerifier(hanging_lookup, lambda name: ())
     try:
-        async with serving(mux(), "https://127.0.0.1:0", options=options(certs, callers)) as (_, address):
+        async with serving(mux_with(), "https://127.0.0.1:0", options=server_options(certs, verifier)) as (_, address):
             waiting = await dial_tls(address, by_name, ["http/1.1"])
             async with trio.open_nursery() as nursery:
-                answers: list[bytes] = []
+                responses: list[bytes] = []
 
-                async def ask() -> None:
-                    answers.append(await get(waiting, "/reply"))
+                async def send_request() -> None:
+                    responses.append(await get(waiting, "/reply"))
 
-                nursery.start_soon(ask)
-                await is_asked.wait()
+                nursery.start_soon(send_request)
+                await lookup_started.wait()
                 assert b"/reply||member" in await get(await dial_tls(address, by_address, ["http/1.1"]), "/reply")
-                assert not answers
-                speaks.set()
-            assert b"/reply||member" in answers[0]
+                assert not responses
+                may_resolve.set()
+            assert b"/reply||member" in responses[0]
     finally:
-        speaks.set()
+        may_resolve.set()

@@ -41,7 +41,7 @@ def crl(ca: Issued, *numbers: int, is_indirect: bool = False) -> bytes:
     return builder.sign(ca.key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
-class Site:
+class TlsServerFiles:
     """A server's TLS files, and clients that connect to it in memory."""
 
     def __init__(self, directory: Path, revoked: bytes, *trusted: Issued, **options: Any) -> None:
@@ -67,7 +67,7 @@ class Site:
         client = ClientTls(ClientTlsOptions(cert_file=file, insecure_skip_verify=True)).session(now, "server")
         server = self.tls.session(now)
         try:
-            shake_hands(client, server)
+            handshake(client, server)
             self.tls.check_client(server, now)
             self.tls.check_validity(server.peer_chain(), now)
             assert server.common_name
@@ -76,7 +76,7 @@ class Site:
         return ""
 
 
-def shake_hands(client: TlsSession, server: TlsSession) -> None:
+def handshake(client: TlsSession, server: TlsSession) -> None:
     client.start()
     for _ in range(3):
         for sender, receiver in ((client, server), (server, client)):
@@ -96,49 +96,51 @@ def shake_hands(client: TlsSession, server: TlsSession) -> None:
     ],
     ids=["leaf", "other issuer", "intermediate", "two lists", "other spelling", "indirect"],
 )
-def test_a_list_applies_to_the_certificates_of_its_issuer(tmp_path: Path, revoked: bytes, alice: str, bob: str) -> None:
-    site = Site(tmp_path, revoked)
-    assert re.search(alice, site.refusal(ALICE, ISSUING))
-    assert re.search(bob, site.refusal(BOB))
+def test_a_revocation_list_applies_to_the_certificates_of_its_issuer(
+    tmp_path: Path, revoked: bytes, alice: str, bob: str
+) -> None:
+    server_files = TlsServerFiles(tmp_path, revoked)
+    assert re.search(alice, server_files.refusal(ALICE, ISSUING))
+    assert re.search(bob, server_files.refusal(BOB))
 
 
 @pytest.mark.parametrize("name", [LATIN_1, EDI_PARTY], ids=["Latin-1", "EDI party"])
 def test_unusual_ca_certificates_do_not_affect_the_checks(tmp_path: Path, name: x509.ExtensionType) -> None:
     unusual = issue("old", None, IS_CA, name)
-    site = Site(tmp_path, crl(ISSUING, 1000) + crl(unusual, 5), unusual)
-    assert site.refusal(BOB, unusual) == ""
-    assert "revoked" in site.refusal(ALICE, unusual)
-    assert site.refusal(issue("carol", unusual, serial_number=4)) == ""
-    assert "revoked" in site.refusal(issue("dave", unusual, serial_number=5))
+    server_files = TlsServerFiles(tmp_path, crl(ISSUING, 1000) + crl(unusual, 5), unusual)
+    assert server_files.refusal(BOB, unusual) == ""
+    assert "revoked" in server_files.refusal(ALICE, unusual)
+    assert server_files.refusal(issue("carol", unusual, serial_number=4)) == ""
+    assert "revoked" in server_files.refusal(issue("dave", unusual, serial_number=5))
 
 
 def test_a_client_certificate_that_cannot_be_decoded_is_refused(tmp_path: Path) -> None:
-    assert "cannot be decoded" in Site(tmp_path, crl(ROOT)).refusal(issue("carol", ISSUING, LATIN_1))
-    site = Site(tmp_path, crl(ROOT), allowed_hostnames=("a",))
+    assert "cannot be decoded" in TlsServerFiles(tmp_path, crl(ROOT)).refusal(issue("carol", ISSUING, LATIN_1))
+    server_files = TlsServerFiles(tmp_path, crl(ROOT), allowed_hostnames=("a",))
     for name in (LATIN_1, EDI_PARTY):
-        assert "none of the allowed hostnames" in site.refusal(issue("carol", ISSUING, name))
+        assert "none of the allowed hostnames" in server_files.refusal(issue("carol", ISSUING, name))
 
 
 def test_a_sent_certificate_that_no_parser_reads_is_ignored(tmp_path: Path) -> None:
     der = issue("old", None, LATIN_1).certificate.public_bytes(serialization.Encoding.DER)
     version_9 = ssl.DER_cert_to_PEM_cert(der.replace(b"\xa0\x03\x02\x01\x02", b"\xa0\x03\x02\x01\x08", 1))
     unreadable: Any = SimpleNamespace(pem=version_9.encode())
-    site = Site(tmp_path, crl(ISSUING, 1000))
-    assert site.refusal(BOB, unreadable) == ""
-    assert "revoked" in site.refusal(ALICE, unreadable)
+    server_files = TlsServerFiles(tmp_path, crl(ISSUING, 1000))
+    assert server_files.refusal(BOB, unreadable) == ""
+    assert "revoked" in server_files.refusal(ALICE, unreadable)
 
 
 def test_a_resumed_session_still_has_its_certificate(tmp_path: Path) -> None:
-    site = Site(tmp_path, crl(ISSUING))
+    server_files = TlsServerFiles(tmp_path, crl(ISSUING))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.maximum_version = ssl.TLSVersion.TLSv1_2
-    context.load_cert_chain(site.write("client", BOB.key_pem + BOB.pem))
-    client, first = TlsSession(context, server_side=False), site.tls.session(0.0)
-    shake_hands(client, first)
-    again, resumed = TlsSession(context, server_side=False), site.tls.session(0.0)
+    context.load_cert_chain(server_files.write("client", BOB.key_pem + BOB.pem))
+    client, first = TlsSession(context, server_side=False), server_files.tls.session(0.0)
+    handshake(client, first)
+    again, resumed = TlsSession(context, server_side=False), server_files.tls.session(0.0)
     again._tls.session = client._tls.session
-    shake_hands(again, resumed)
+    handshake(again, resumed)
     assert resumed.is_resumed
     assert resumed.peer_chain().certificates[0] == first.peer_chain().certificates[0]
     assert resumed.peer_chain().expires_at == BOB.certificate.not_valid_after_utc.timestamp()
@@ -159,29 +161,29 @@ DAMAGE: dict[str, Callable[[bytes], bytes]] = {
 @pytest.mark.parametrize("file", ["cert_file", "key_file", "trusted_ca_file", "crl_file"])
 @pytest.mark.parametrize("damage", DAMAGE)
 def test_a_damaged_file_leaves_the_previous_one_in_use(tmp_path: Path, file: str, damage: str) -> None:
-    site = Site(tmp_path, crl(ROOT, 7) + crl(ISSUING, 1000))
-    site.write(file, DAMAGE[damage]((tmp_path / file).read_bytes()))
-    assert (site.refusal(BOB, now=1.0), "revoked" in site.refusal(ALICE, now=2.0)) == ("", True)
-    (report,) = site.reports
+    server_files = TlsServerFiles(tmp_path, crl(ROOT, 7) + crl(ISSUING, 1000))
+    server_files.write(file, DAMAGE[damage]((tmp_path / file).read_bytes()))
+    assert (server_files.refusal(BOB, now=1.0), "revoked" in server_files.refusal(ALICE, now=2.0)) == ("", True)
+    (report,) = server_files.reports
     assert "still using the previous ones" in report
 
 
-def test_a_list_of_an_unknown_version_leaves_the_previous_one_in_use(tmp_path: Path) -> None:
-    site = Site(tmp_path, crl(ISSUING, 1000))
-    site.write("crl_file", with_version_9(crl(ISSUING)))
-    assert "revoked" in site.refusal(ALICE, now=1.0)
+def test_a_revocation_list_of_an_unknown_version_leaves_the_previous_one_in_use(tmp_path: Path) -> None:
+    server_files = TlsServerFiles(tmp_path, crl(ISSUING, 1000))
+    server_files.write("crl_file", with_version_9(crl(ISSUING)))
+    assert "revoked" in server_files.refusal(ALICE, now=1.0)
 
 
-def test_a_damaged_certificate_does_not_hold_up_a_revocation(tmp_path: Path) -> None:
-    site = Site(tmp_path, crl(ISSUING))
-    site.write("cert_file", b"")
-    site.write("crl_file", crl(ISSUING, 1000))
-    assert "revoked" in site.refusal(ALICE, now=1.0)
+def test_a_damaged_certificate_does_not_delay_a_revocation(tmp_path: Path) -> None:
+    server_files = TlsServerFiles(tmp_path, crl(ISSUING))
+    server_files.write("cert_file", b"")
+    server_files.write("crl_file", crl(ISSUING, 1000))
+    assert "revoked" in server_files.refusal(ALICE, now=1.0)
 
 
 def test_reloading_does_not_wait_for_the_next_check(tmp_path: Path) -> None:
-    site = Site(tmp_path, crl(ISSUING))
-    assert site.refusal(ALICE) == ""
-    site.write("crl_file", crl(ISSUING, 1000))
+    server_files = TlsServerFiles(tmp_path, crl(ISSUING))
+    assert server_files.refusal(ALICE) == ""
+    server_files.write("crl_file", crl(ISSUING, 1000))
     reloading.reload_all()
-    assert "revoked" in site.refusal(ALICE)
+    assert "revoked" in server_files.refusal(ALICE)

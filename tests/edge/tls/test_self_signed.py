@@ -10,7 +10,7 @@ from cryptography import x509
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
 from dualmode.edge.tls.self_signed import self_signed_pair
 from dualmode.errors import StartError
-from tests.edge.tls.test_contexts import exchange
+from tests.edge.tls.sessions import exchange
 
 NOW = datetime.datetime.now(datetime.UTC)
 

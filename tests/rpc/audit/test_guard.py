@@ -31,7 +31,7 @@ APPLIED_TXN = pb.TxnResponse(header={"revision": 7}, succeeded=True)
 
 
 @dataclass
-class Responding:
+class FixedResponseRoute:
     """A route that responds immediately with a message or an error, or not at all if `response` is None."""
 
     response: Any
@@ -53,7 +53,7 @@ class Responding:
     refuse_body = serve
 
 
-class Call:
+class AuditedCall:
     """One audited call."""
 
     def __init__(
@@ -65,7 +65,7 @@ class Call:
         json_head = RequestHead(b"POST", b"http", b"localhost", JSON_PATHS[method], ())
         self.head = grpc_head(f"/etcdserverpb.{method}".encode()) if self.is_grpc else json_head
         guard = AuditGuard(self.records.append, lambda call: name, LIMIT_BYTES)
-        self.route = guard(self.head, self.link.peer, Responding(response, self.is_grpc, body_limit))
+        self.route = guard(self.head, self.link.peer, FixedResponseRoute(response, self.is_grpc, body_limit))
 
     def body(self, request: Any) -> bytes:
         return frame(request.SerializeToString()) if self.is_grpc else json_encode.encode(request).encode()
@@ -95,7 +95,7 @@ def test_a_full_ordinary_transaction_is_listed_completely(transport: str) -> Non
     keys = [b"/registry/pods/%0200d" % number for number in range(128)]
     puts = list(map(put, keys))
     txn = pb.TxnRequest(compare=[{"key": key} for key in keys], success=puts, failure=puts)
-    record = Call(transport, "KV/Txn", APPLIED_TXN).send(txn)
+    record = AuditedCall(transport, "KV/Txn", APPLIED_TXN).send(txn)
     assert [one["key"].encode() for one in record["operations"]] == keys * 3
     assert "truncated" not in record
 
@@ -103,7 +103,7 @@ def test_a_full_ordinary_transaction_is_listed_completely(transport: str) -> Non
 @pytest.mark.parametrize("key", [b"", b"\0" * 2000], ids=["empty keys", "long keys"])
 def test_a_refused_transaction_has_a_small_record_with_its_first_key(transport: str, key: bytes) -> None:
     txn = pb.TxnRequest(compare=[{"key": b"first"}] + [{"key": key}] * (100 if key else 5000))
-    record = Call(transport, "KV/Txn", RpcError(Code.RESOURCE_EXHAUSTED, "rate limit")).send(txn)
+    record = AuditedCall(transport, "KV/Txn", RpcError(Code.RESOURCE_EXHAUSTED, "rate limit")).send(txn)
     assert len(json.dumps(record)) < REFUSED.size_bytes + 1024
     assert (record.get("operations", [record])[0]["key"], record["truncated"]) == ("first", True)
 
@@ -119,9 +119,9 @@ def test_a_refused_transaction_has_a_small_record_with_its_first_key(transport: 
     ids=["comparisons", "unknown outcome", "range limit", "other branch"],
 )
 def test_padding_does_not_hide_a_write(transport: str, padding: dict[str, Any], response: Any) -> None:
-    call, txn = Call(transport, "KV/Txn", None), pb.TxnRequest(success=[nested(put(b"hidden"))], **padding)
+    call, txn = AuditedCall(transport, "KV/Txn", None), pb.TxnRequest(success=[nested(put(b"hidden"))], **padding)
     audited: Any = call.route.serve(call.link, 1, call.head, call.body(txn))
-    Responding(response, call.is_grpc, 0).serve(audited, 1, call.head, b"")
+    FixedResponseRoute(response, call.is_grpc, 0).serve(audited, 1, call.head, b"")
     (record,) = call.records
     assert record["operations"] == [{"op": "success.success.put", "key": "hidden"}]
     assert record["truncated"]
@@ -131,14 +131,14 @@ def test_padding_does_not_hide_a_write(transport: str, padding: dict[str, Any], 
 def test_writes_beyond_the_budget_are_covered_by_a_range(transport: str, end: bytes, covered_to: str) -> None:
     writes = [put(b"k%04d" % number) for number in range(APPLIED.operations + 9)]
     writes.append(pb.RequestOp(request_delete_range={"key": b"z", "range_end": end}))
-    record = Call(transport, "KV/Txn", APPLIED_TXN).send(pb.TxnRequest(success=writes))
+    record = AuditedCall(transport, "KV/Txn", APPLIED_TXN).send(pb.TxnRequest(success=writes))
     assert len(record["operations"]) == APPLIED.operations
     assert record["other_writes"] == {"count": 10, "key": f"k{APPLIED.operations}", "range_end": covered_to}
 
 
 def test_long_keys_and_names_cannot_enlarge_a_record(transport: str) -> None:
     txn = pb.TxnRequest(success=[put(b"\1" * 2000)] * 100)
-    record = Call(transport, "KV/Txn", APPLIED_TXN, name="n" * 100_000).send(txn)
+    record = AuditedCall(transport, "KV/Txn", APPLIED_TXN, name="n" * 100_000).send(txn)
     assert len(json.dumps(record)) < APPLIED.size_bytes + 32 * 1024
     assert len(record["operations"]) + record["other_writes"]["count"] == 100
 
@@ -147,24 +147,24 @@ def test_a_write_that_only_the_fast_path_parses_is_named() -> None:
     """Members accept a length that is padded to six bytes, as etcd does, but the protobuf library does not."""
     padded = b"\x12\x11\x12\x0f\x0a\x86\x80\x80\x80\x80\x00hidden\x12\x00"
     body = frame(padded + pb.TxnRequest(success=[put(b"second")]).SerializeToString())
-    record = Call("grpc", "KV/Txn", APPLIED_TXN).send(body)
+    record = AuditedCall("grpc", "KV/Txn", APPLIED_TXN).send(body)
     assert [one["key"] for one in record["operations"]] == ["hidden", "second"]
     assert record["unreadable"]
 
 
 def test_a_forwarded_write_beyond_the_size_limit_is_named(transport: str) -> None:
-    call = Call(transport, "KV/Put", pb.PutResponse(), WHOLE_OR_STREAMED)
+    call = AuditedCall(transport, "KV/Put", pb.PutResponse(), WHOLE_OR_STREAMED)
     record = call.send(pb.PutRequest(key=b"large", value=bytes(call.route.limit_bytes)))
     assert (record["key"], record["unreadable"], record["result"]) == ("large", True, "OK")
 
 
 def test_no_key_is_taken_from_a_malformed_value() -> None:
     body = b'{"value": {"key": "%b"}}' % base64.b64encode(b"secret")
-    assert "key" not in Call("json", "KV/Put", errors.EMPTY_KEY).send(body)
+    assert "key" not in AuditedCall("json", "KV/Put", errors.EMPTY_KEY).send(body)
 
 
 def test_a_route_that_ignores_the_body_is_recorded_with_the_key(transport: str) -> None:
-    call = Call(transport, "KV/Put", errors.PERMISSION_DENIED, body_limit=0)
+    call = AuditedCall(transport, "KV/Put", errors.PERMISSION_DENIED, body_limit=0)
     assert call.route.body_limit >= LIMIT_BYTES
     assert call.send(pb.PutRequest(key=b"k"))["key"] == "k"
 
@@ -172,7 +172,7 @@ def test_a_route_that_ignores_the_body_is_recorded_with_the_key(transport: str) 
 @pytest.mark.parametrize("ending", ["end", "reset", "more"])
 @pytest.mark.parametrize("body_limit", [STREAMED, WHOLE_OR_STREAMED])
 def test_a_refusal_before_the_body_is_recorded_with_the_key(transport: str, body_limit: int, ending: str) -> None:
-    call = Call(transport, "KV/Put", errors.PERMISSION_DENIED, body_limit)
+    call = AuditedCall(transport, "KV/Put", errors.PERMISSION_DENIED, body_limit)
     sink = present(call.route.serve(call.link, 1, call.head, b""))
     body = call.body(pb.PutRequest(key=b"k", value=bytes(100_000 if ending == "more" else 1)))[:50_000]
     sink.on_data(body, len(body))
@@ -185,12 +185,12 @@ def test_a_refusal_before_the_body_is_recorded_with_the_key(transport: str, body
 
 
 def test_a_lease_is_recorded_with_the_id_that_the_member_chose(transport: str) -> None:
-    call = Call(transport, "Lease/LeaseGrant", pb.LeaseGrantResponse(header={"revision": 1}, ID=171, TTL=5))
+    call = AuditedCall(transport, "Lease/LeaseGrant", pb.LeaseGrantResponse(header={"revision": 1}, ID=171, TTL=5))
     assert call.send(pb.LeaseGrantRequest(TTL=5))["id"] == "ab"
 
 
 def test_an_oversized_request_is_recorded_with_its_key(transport: str) -> None:
-    call = Call(transport, "KV/Put", errors.REQUEST_TOO_LARGE)
+    call = AuditedCall(transport, "KV/Put", errors.REQUEST_TOO_LARGE)
     start = call.body(pb.PutRequest(key=b"k" * 1000, value=bytes(100_000)))[:BODY_START_BYTES]
     call.route.refuse_body(call.link, 1, call.head, start)
     assert [record["key"] for record in call.records] == ["k" * 1000]
@@ -210,7 +210,9 @@ def test_a_refusal_by_host_or_origin_is_recorded(hosts: list[str], fields: Any, 
 def test_a_watch_with_too_many_values_is_recorded_without_being_decoded() -> None:
     records: list[Any] = []
     link, head = FakeLink(), RequestHead(b"POST", b"http", b"localhost", b"/v3/watch", ())
-    route = AuditGuard(records.append, lambda call: "", LIMIT_BYTES)(head, link.peer, Responding(None, False, STREAMED))
+    route = AuditGuard(records.append, lambda call: "", LIMIT_BYTES)(
+        head, link.peer, FixedResponseRoute(None, False, STREAMED)
+    )
     sink = present(route.serve(link, 1, head, b""))
     sink.on_data(b'{"create_request": {"key": "YQ==", "filters": [%b0]}}' % (b"0," * 100_000), 0)
     sink.on_data(b'{"create_request": {"key": "Yg=="}}', 0)

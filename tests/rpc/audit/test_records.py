@@ -42,12 +42,12 @@ def test_no_method_reveals_a_value_or_password(method: str) -> None:
         (pb.RangeRequest(key=b"k" * (MAX_KEY_BYTES + 1)), {"key": "k" * MAX_KEY_BYTES, "truncated": True}),
     ],
 )
-def test_the_subject_of_a_request(message: Any, record: dict[str, object]) -> None:
+def test_a_request_is_described_by_its_key_name_or_id(message: Any, record: dict[str, object]) -> None:
     assert describe_request(message) == record
 
 
 @pytest.mark.parametrize("succeeded", [True, False])
-def test_the_outcome_of_a_transaction(succeeded: bool) -> None:
+def test_the_revision_and_branch_of_a_transaction_are_read_from_its_response(succeeded: bool) -> None:
     header = {"cluster_id": 2**64 - 1, "member_id": 2**64 - 1, "revision": 2**62, "raft_term": 2**64 - 1}
     response = pb.TxnResponse(header=header, succeeded=succeeded, responses=[{"response_put": {}}])
     assert read_grpc_header(frame(response.SerializeToString())) == (2**62, succeeded)

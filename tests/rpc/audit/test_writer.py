@@ -35,7 +35,7 @@ async def test_records_follow_a_rotation_and_are_written_at_shutdown(tmp_path: P
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
 
 
-async def test_a_stalled_reader_loses_records_and_learns_how_many(tmp_path: Path, nursery: trio.Nursery) -> None:
+async def test_a_stalled_reader_loses_records_and_is_sent_their_count(tmp_path: Path, nursery: trio.Nursery) -> None:
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     reader = trio.lowlevel.FdStream(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK))

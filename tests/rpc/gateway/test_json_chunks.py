@@ -12,32 +12,34 @@ from dualmode.rpc.gateway.json_chunks import JsonChunks
 from dualmode.rpc.gateway.json_encode import encode
 
 
-def some_range(dice: Random) -> Any:
-    answer = pb.RangeResponse(more=dice.random() < 0.5, count=dice.randrange(3))
-    answer.header.revision = 7
-    for number in range(dice.randrange(30)):
-        answer.kvs.add(key=b"k%d" % number, value=dice.randbytes(dice.randrange(300)), version=dice.randrange(2))
-    return answer
+def random_range_response(rng: Random) -> Any:
+    response = pb.RangeResponse(more=rng.random() < 0.5, count=rng.randrange(3))
+    response.header.revision = 7
+    for number in range(rng.randrange(30)):
+        response.kvs.add(key=b"k%d" % number, value=rng.randbytes(rng.randrange(300)), version=rng.randrange(2))
+    return response
 
 
-def some_txn(dice: Random) -> Any:
-    answer = pb.TxnResponse(succeeded=True)
-    for _ in range(dice.randrange(5)):
-        answer.responses.add(response_range=some_range(dice))
-        answer.responses.add(response_txn=pb.TxnResponse(responses=[pb.ResponseOp(response_range=some_range(dice))]))
-        answer.responses.add(response_put=pb.PutResponse())
-    return answer
+def random_txn_response(rng: Random) -> Any:
+    response = pb.TxnResponse(succeeded=True)
+    for _ in range(rng.randrange(5)):
+        response.responses.add(response_range=random_range_response(rng))
+        response.responses.add(
+            response_txn=pb.TxnResponse(responses=[pb.ResponseOp(response_range=random_range_response(rng))])
+        )
+        response.responses.add(response_put=pb.PutResponse())
+    return response
 
 
-@pytest.mark.parametrize("make", [some_range, some_txn])
+@pytest.mark.parametrize("make", [random_range_response, random_txn_response])
 def test_chunked_conversion_matches_converting_the_whole_message(make: Any) -> None:
-    dice = Random(1)
+    rng = Random(1)
     for _ in range(200):
-        message = make(dice)
+        message = make(rng)
         data, text, position = message.SerializeToString(), "", 0
-        pieces = JsonChunks(message.DESCRIPTOR, len(data), opened_bytes=dice.choice([0, 50, 1 << 20]))
+        converter = JsonChunks(message.DESCRIPTOR, len(data), opened_bytes=rng.choice([0, 50, 1 << 20]))
         while position < len(data):
-            size = dice.choice([1, 20, 500])
-            text += pieces.take(data[position : position + size])
+            size = rng.choice([1, 20, 500])
+            text += converter.take(data[position : position + size])
             position += size
-        assert text + pieces.take(b"") == encode(message)
+        assert text + converter.take(b"") == encode(message)

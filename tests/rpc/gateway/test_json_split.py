@@ -31,9 +31,9 @@ def test_objects_are_split_correctly_for_any_chunking(objects: list[object], dat
     splitter = JsonSplitter(LIMIT)
     received = []
     while rest:
-        cut = data.draw(st.integers(1, len(rest)))
-        splitter.feed(rest[:cut])
-        rest = rest[cut:]
+        split = data.draw(st.integers(1, len(rest)))
+        splitter.feed(rest[:split])
+        rest = rest[split:]
         received += drain(splitter)
     splitter.check_end()
     assert [json.loads(text) for text in received] == objects
@@ -41,12 +41,12 @@ def test_objects_are_split_correctly_for_any_chunking(objects: list[object], dat
 
 def test_two_objects_are_split_correctly_at_every_chunk_boundary() -> None:
     wire = rb'{"a\\":["}\"",{}]} {"b":"\u007d"}'
-    for cut in range(len(wire) + 1):
+    for split in range(len(wire) + 1):
         splitter = JsonSplitter(LIMIT)
-        splitter.feed(wire[:cut])
+        splitter.feed(wire[:split])
         received = drain(splitter)
-        splitter.feed(wire[cut:])
-        assert received + drain(splitter) == [rb'{"a\\":["}\"",{}]}', rb'{"b":"\u007d"}'], cut
+        splitter.feed(wire[split:])
+        assert received + drain(splitter) == [rb'{"a\\":["}\"",{}]}', rb'{"b":"\u007d"}'], split
         assert splitter.buffered_bytes == 0
 
 

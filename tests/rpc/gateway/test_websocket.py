@@ -65,7 +65,7 @@ def routes(watch: Any = echo) -> dict[bytes, Any]:
     )
 
 
-class Client:
+class WebSocketClient:
     """The client end of one WebSocket."""
 
     def __init__(self, link: FakeLink, head: RequestHead, route: Any = None) -> None:
@@ -75,13 +75,13 @@ class Client:
         path = head.path.partition(b"?")[0]
         self.sink: Sink | None = WebSocketRoute(route or routes()[path]).serve(link, 1, head, b"")
 
-    def send(self, *events: Event, cut: int = 0) -> None:
-        """Serialize the events and send them in chunks of `cut` bytes."""
+    def send(self, *events: Event, chunk_bytes: int = 0) -> None:
+        """Serialize the events and send them in chunks of `chunk_bytes` bytes."""
         data = b"".join(self._frames.send(event) for event in events)
-        for start in range(0, len(data), cut or len(data)):
-            piece = data[start : start + (cut or len(data))]
+        for start in range(0, len(data), chunk_bytes or len(data)):
+            chunk = data[start : start + (chunk_bytes or len(data))]
             if self.sink is not None:
-                self.sink.on_data(piece, len(piece))
+                self.sink.on_data(chunk, len(chunk))
 
     def events(self) -> list[Event]:
         body = self.link.answer().body
@@ -92,23 +92,25 @@ class Client:
     def texts(self) -> list[Any]:
         return [json.loads(event.data) for event in self.events() if isinstance(event, TextMessage)]
 
-    def closing(self) -> list[int]:
+    def close_codes(self) -> list[int]:
         return [event.code for event in self.events() if isinstance(event, CloseConnection)]
 
 
-def ask(key: str, watch_id: int = 0) -> str:
+def watch_request(key: str, watch_id: int = 0) -> str:
+    """Return the JSON request that creates a watch."""
     return json.dumps({"create_request": {"key": key, "watch_id": watch_id}})
 
 
-def told(key: str) -> dict[str, Any]:
+def echoed(key: str) -> dict[str, Any]:
+    """Return the JSON response with which `echo` echoes a key."""
     return {"result": {"cancel_reason": key}}
 
 
-A, B = ask("QQ=="), ask("Qg==")
+A, B = watch_request("QQ=="), watch_request("Qg==")
 
 
-async def test_the_handshake_response(nursery: trio.Nursery) -> None:
-    client = Client(FakeLink(nursery), upgrade_head())
+async def test_the_handshake_response_accepts_the_upgrade(nursery: trio.Nursery) -> None:
+    client = WebSocketClient(FakeLink(nursery), upgrade_head())
     head = client.link.answer().head
     assert head is not None
     assert head.get(b":status") == b"101"
@@ -118,40 +120,40 @@ async def test_the_handshake_response(nursery: trio.Nursery) -> None:
     assert head.get(b"sec-websocket-protocol") is None
 
 
-@pytest.mark.parametrize("cut", range(1, 40))
-async def test_each_message_is_a_request_and_each_line_a_response(nursery: trio.Nursery, cut: int) -> None:
-    client = Client(FakeLink(nursery), upgrade_head())
+@pytest.mark.parametrize("chunk_bytes", range(1, 40))
+async def test_each_message_is_a_request_and_each_line_a_response(nursery: trio.Nursery, chunk_bytes: int) -> None:
+    client = WebSocketClient(FakeLink(nursery), upgrade_head())
     half = TextMessage(data=A[:7], message_finished=False)
     rest = TextMessage(data=A[7:])
-    client.send(half, rest, BytesMessage(data=B.encode()), TextMessage(data=""), cut=cut)
+    client.send(half, rest, BytesMessage(data=B.encode()), TextMessage(data=""), chunk_bytes=chunk_bytes)
     await settle()
-    assert client.texts() == [told("A"), told("B")]
+    assert client.texts() == [echoed("A"), echoed("B")]
     assert not client.link.answer().is_ended
 
 
 async def test_the_end_of_the_call_closes_the_socket(nursery: trio.Nursery) -> None:
-    client = Client(FakeLink(nursery), upgrade_head())
-    client.send(TextMessage(data=ask("QQ==", 9)), TextMessage(data=A))
+    client = WebSocketClient(FakeLink(nursery), upgrade_head())
+    client.send(TextMessage(data=watch_request("QQ==", 9)), TextMessage(data=A))
     await settle()
-    assert client.closing() == [1000]
+    assert client.close_codes() == [1000]
     assert client.link.answer().is_ended
 
 
 async def test_an_error_is_the_last_message(nursery: trio.Nursery) -> None:
-    client = Client(FakeLink(nursery), upgrade_head())
-    client.send(TextMessage(data=A), TextMessage(data=ask("QQ==", 8)))
+    client = WebSocketClient(FakeLink(nursery), upgrade_head())
+    client.send(TextMessage(data=A), TextMessage(data=watch_request("QQ==", 8)))
     await settle()
-    answers = client.texts()
-    assert answers[0] == told("A")
-    assert answers[1]["error"]["grpc_code"] == Code.UNAVAILABLE
+    responses = client.texts()
+    assert responses[0] == echoed("A")
+    assert responses[1]["error"]["grpc_code"] == Code.UNAVAILABLE
     assert client.link.answer().is_ended
 
 
 async def test_invalid_json_is_refused(nursery: trio.Nursery) -> None:
-    client = Client(FakeLink(nursery), upgrade_head())
+    client = WebSocketClient(FakeLink(nursery), upgrade_head())
     client.send(TextMessage(data="[1]"))
     await settle()
-    assert [answer["error"]["grpc_code"] for answer in client.texts()] == [Code.INVALID_ARGUMENT]
+    assert [response["error"]["grpc_code"] for response in client.texts()] == [Code.INVALID_ARGUMENT]
 
 
 async def test_a_client_that_closes_cancels_the_call(nursery: trio.Nursery) -> None:
@@ -163,47 +165,47 @@ async def test_a_client_that_closes_cancels_the_call(nursery: trio.Nursery) -> N
         finally:
             ended.set()
 
-    client = Client(FakeLink(nursery), upgrade_head(), routes(wait)[b"/v3/watch"])
+    client = WebSocketClient(FakeLink(nursery), upgrade_head(), routes(wait)[b"/v3/watch"])
     await settle()
     assert not ended.is_set()
     client.send(CloseConnection(code=1001, reason="going"))
     await ended.wait()
-    assert client.closing() == [1001]
+    assert client.close_codes() == [1001]
     assert client.link.answer().is_ended
 
 
-async def test_a_close_without_a_code(nursery: trio.Nursery) -> None:
-    client = Client(FakeLink(nursery), upgrade_head())
+async def test_a_close_frame_without_a_code_closes_the_socket(nursery: trio.Nursery) -> None:
+    client = WebSocketClient(FakeLink(nursery), upgrade_head())
     assert client.sink is not None
     client.sink.on_data(b"\x88\x80\0\0\0\0", 6)
-    assert len(client.closing()) == 1
+    assert len(client.close_codes()) == 1
     assert client.link.answer().is_ended
 
 
 async def test_a_connection_that_is_lost_cancels_the_call(nursery: trio.Nursery) -> None:
-    client = Client(FakeLink(nursery), upgrade_head())
+    client = WebSocketClient(FakeLink(nursery), upgrade_head())
     assert client.sink is not None
     client.sink.on_reset(ErrorCode.CANCEL)
     await settle()
     assert client.events() == []
 
 
-async def test_pings_are_answered(nursery: trio.Nursery) -> None:
-    client = Client(FakeLink(nursery), upgrade_head())
+async def test_a_ping_gets_a_pong(nursery: trio.Nursery) -> None:
+    client = WebSocketClient(FakeLink(nursery), upgrade_head())
     client.send(Ping(payload=b"x"))
     assert client.events() == [Pong(payload=b"x")]
 
 
 async def test_a_unary_call_takes_one_message(nursery: trio.Nursery) -> None:
-    client = Client(FakeLink(nursery), upgrade_head(path=b"/v3/kv/put"))
+    client = WebSocketClient(FakeLink(nursery), upgrade_head(path=b"/v3/kv/put"))
     client.send(TextMessage(data='{"key":"QQ=="}'), TextMessage(data='{"key":"Qg=="}'))
-    assert [answer["prev_kv"] for answer in client.texts()] == [{"key": "QQ=="}]
+    assert [response["prev_kv"] for response in client.texts()] == [{"key": "QQ=="}]
     assert client.link.answer().is_ended
 
 
 def test_an_unknown_path_is_not_found() -> None:
-    client = Client(FakeLink(), upgrade_head(path=b"/v3/nothing"), JsonNotFoundRoute())
-    assert [answer["code"] for answer in client.texts()] == [Code.NOT_FOUND]
+    client = WebSocketClient(FakeLink(), upgrade_head(path=b"/v3/nothing"), JsonNotFoundRoute())
+    assert [response["code"] for response in client.texts()] == [Code.NOT_FOUND]
 
 
 @pytest.mark.parametrize(
@@ -218,37 +220,37 @@ def test_an_unknown_path_is_not_found() -> None:
     ],
 )
 async def test_invalid_frames_close_the_socket(nursery: trio.Nursery, data: bytes, code: int) -> None:
-    client = Client(FakeLink(nursery), upgrade_head())
+    client = WebSocketClient(FakeLink(nursery), upgrade_head())
     assert client.sink is not None
     client.sink.on_data(data, len(data))
-    assert client.closing() == [code]
+    assert client.close_codes() == [code]
     assert client.link.answer().is_ended
 
 
 async def test_an_oversized_message_closes_the_socket(nursery: trio.Nursery) -> None:
-    client = Client(FakeLink(nursery), upgrade_head())
-    piece = TextMessage(data="x" * (WEBSOCKET_MESSAGE_BYTES // 4), message_finished=False)
-    client.send(*[piece] * 4)
-    assert client.closing() == []
+    client = WebSocketClient(FakeLink(nursery), upgrade_head())
+    chunk = TextMessage(data="x" * (WEBSOCKET_MESSAGE_BYTES // 4), message_finished=False)
+    client.send(*[chunk] * 4)
+    assert client.close_codes() == []
     client.send(TextMessage(data="x", message_finished=False))
-    assert client.closing() == [1009]
+    assert client.close_codes() == [1009]
 
 
 async def test_a_client_that_floods_is_not_read_from(nursery: trio.Nursery) -> None:
     """Credit is returned only for data that the call has read, and only while the client reads its responses."""
     sent = 0
 
-    async def deaf(stream: ServerStream) -> None:
+    async def never_read(stream: ServerStream) -> None:
         await trio.sleep_forever()
 
-    client = Client(FakeLink(nursery), upgrade_head(), routes(deaf)[b"/v3/watch"])
+    client = WebSocketClient(FakeLink(nursery), upgrade_head(), routes(never_read)[b"/v3/watch"])
     text = json.dumps({"create_request": {"key": "QQ==" * 4000}})
     for _ in range(100):
         client.send(TextMessage(data=text))
         sent += len(text)
     assert client.link.acknowledged_bytes < 2 * WEBSOCKET_HELD_BYTES < sent
 
-    client = Client(FakeLink(nursery), upgrade_head())
+    client = WebSocketClient(FakeLink(nursery), upgrade_head())
     client.link.unsent = limits.STREAM_UNSENT_BYTES + 1
     client.send(*[Ping(payload=b"x" * 100)] * 100)
     assert client.link.acknowledged_bytes == 0
@@ -269,10 +271,10 @@ async def test_a_client_that_floods_is_not_read_from(nursery: trio.Nursery) -> N
     ],
 )
 def test_invalid_handshakes_are_refused(head: RequestHead) -> None:
-    client = Client(FakeLink(), head)
-    answer = client.link.answer()
-    assert answer.field(b":status") == b"400"
-    assert answer.field(b"sec-websocket-version") == b"13"
+    client = WebSocketClient(FakeLink(), head)
+    response = client.link.answer()
+    assert response.field(b":status") == b"400"
+    assert response.field(b"sec-websocket-version") == b"13"
     assert client.sink is None
 
 
@@ -299,7 +301,7 @@ async def test_the_origin_header_is_checked(
     assert link.answer().field(b":status") == status.encode()
 
 
-async def test_the_host_whitelist_and_other_routes(nursery: trio.Nursery) -> None:
+async def test_the_host_whitelist_applies_and_other_routes_are_not_upgraded(nursery: trio.Nursery) -> None:
     head = upgrade_head()
     link = FakeLink()
     AccessGuard(AccessRules(["other"], []), upgraded)(head, PLAIN, routes()[b"/v3/watch"]).serve(link, 1, head, b"")
@@ -343,9 +345,9 @@ def test_the_token_is_taken_from_the_handshake(fields: tuple[tuple[bytes, bytes]
 async def test_the_bearer_subprotocol_is_echoed(nursery: trio.Nursery) -> None:
     seen: list[CallMetadata] = []
 
-    async def look(stream: ServerStream) -> None:
+    async def record_metadata(stream: ServerStream) -> None:
         seen.append(stream.metadata)  # type: ignore[arg-type]
 
     head = upgrade_head((b"sec-websocket-protocol", b"Bearer, secret"))
-    client = Client(FakeLink(nursery), head, routes(look)[b"/v3/watch"])
+    client = WebSocketClient(FakeLink(nursery), head, routes(record_metadata)[b"/v3/watch"])
     assert client.link.answer().field(b"sec-websocket-protocol") == b"Bearer"

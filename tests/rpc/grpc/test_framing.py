@@ -19,7 +19,7 @@ def compressed(data: bytes) -> bytes:
     return struct.pack(">BI", 1, len(packed)) + packed
 
 
-def test_a_frame_is_flag_length_message() -> None:
+def test_a_frame_consists_of_the_flag_the_length_and_the_message() -> None:
     assert frame(b"abc") == b"\0\0\0\0\3abc"
 
 
@@ -71,9 +71,9 @@ def test_messages_are_unframed_for_any_chunking(messages: list[bytes], data: st.
     unframer = Unframer(b"gzip", 2 * LIMIT)
     received = []
     while wire:
-        cut = data.draw(st.integers(1, len(wire)))
-        unframer.feed(wire[:cut])
-        wire = wire[cut:]
+        split = data.draw(st.integers(1, len(wire)))
+        unframer.feed(wire[:split])
+        wire = wire[split:]
         while (message := unframer.take()) is not None:
             received.append(message)
     unframer.check_end()
@@ -81,13 +81,13 @@ def test_messages_are_unframed_for_any_chunking(messages: list[bytes], data: st.
     assert unframer.buffered_bytes == 0
 
 
-def outcome(pieces: list[bytes]) -> list[bytes | str]:
+def outcome(chunks: list[bytes]) -> list[bytes | str]:
     """Return the messages and errors that result from a body with this chunking."""
     unframer = Unframer(None, LIMIT)
     received: list[bytes | str] = []
     try:
-        for piece in pieces:
-            unframer.feed(piece)
+        for chunk in chunks:
+            unframer.feed(chunk)
             received += iter(unframer.take, None)
         unframer.check_end()
     except RpcError as error:
@@ -96,27 +96,27 @@ def outcome(pieces: list[bytes]) -> list[bytes | str]:
 
 
 @given(st.lists(st.binary(max_size=8) | st.sampled_from([frame(b"ab"), b"\0\0\0\0"]), max_size=6), st.integers(0, 60))
-def test_the_result_for_arbitrary_bytes_does_not_depend_on_the_split(parts: list[bytes], cut: int) -> None:
+def test_the_result_for_arbitrary_bytes_does_not_depend_on_the_split(parts: list[bytes], split: int) -> None:
     wire = b"".join(parts)
-    assert outcome([wire[:cut], wire[cut:]]) == outcome([wire])
+    assert outcome([wire[:split], wire[split:]]) == outcome([wire])
 
 
 def test_chunks_of_whole_messages_are_unframed_directly() -> None:
     wire = frame(b"") + frame(b"four") + frame(b"")
     assert Unframer(None, 4).whole(wire) == [b"", b"four", b""]
     assert Unframer(None, 4).whole(b"") == []
-    for piece in (wire[:-1], wire[:7], wire + b"\0", b"\1" + wire[1:], b"\0\xff\xff\xff\xff"):
-        assert Unframer(None, 4).whole(piece) == []
-    assert Unframer(None, 3).whole(wire) == [], "the long way says what is wrong"
+    for chunk in (wire[:-1], wire[:7], wire + b"\0", b"\1" + wire[1:], b"\0\xff\xff\xff\xff"):
+        assert Unframer(None, 4).whole(chunk) == []
+    assert Unframer(None, 3).whole(wire) == [], "the general path reports the error"
 
 
 def test_two_messages_are_unframed_at_every_split() -> None:
     wire = frame(b"one") + frame(b"two")
-    for cut in range(len(wire) + 1):
+    for split in range(len(wire) + 1):
         unframer = Unframer(None, LIMIT)
-        unframer.feed(wire[:cut])
+        unframer.feed(wire[:split])
         first = list(iter(unframer.take, None))
-        unframer.feed(wire[cut:])
+        unframer.feed(wire[split:])
         assert first + list(iter(unframer.take, None)) == [b"one", b"two"]
 
 
@@ -135,7 +135,7 @@ def test_eof_within_a_message_is_an_error() -> None:
         unframer.check_end()
 
 
-def test_known_encodings_pass() -> None:
+def test_known_encodings_are_accepted() -> None:
     for encoding in (None, b"identity", b"gzip"):
         check_encoding(encoding)
 
@@ -155,7 +155,9 @@ def test_the_size_error_is_derived_from_the_start_of_a_dropped_body(start: bytes
 
 
 @given(st.binary(max_size=20), st.lists(st.binary(min_size=1, max_size=3), min_size=1, max_size=20), st.binary())
-def test_messages_that_differ_in_their_middle(head: bytes, middles: list[bytes], tail: bytes) -> None:
+def test_messages_that_differ_only_in_their_middle_are_framed_together(
+    head: bytes, middles: list[bytes], tail: bytes
+) -> None:
     data = b"".join(framing.frames_around(head, alike, tail) for alike in framing.by_length(middles))
     expected = [head + middle + tail for alike in framing.by_length(middles) for middle in alike]
     assert list(framing.unframed(data)) == expected
@@ -175,16 +177,16 @@ def test_a_shared_message_matches_individually_framed_ones(
         assert shared.frames_for(framing.by_length(middles)) is shared.frames_for(alike)
 
 
-@pytest.mark.parametrize(("behind", "is_lent"), [(b"", True), (frame(b""), False), (b"\0", False)])
-def test_a_large_message_that_fills_the_buffer_is_lent_without_a_copy(behind: bytes, is_lent: bool) -> None:
-    unframer, long = Unframer(None, 1 << 20), bytes(range(256)) * 4
-    data = frame(long)
+@pytest.mark.parametrize(("following", "is_lent"), [(b"", True), (frame(b""), False), (b"\0", False)])
+def test_a_large_message_that_fills_the_buffer_is_lent_without_a_copy(following: bytes, is_lent: bool) -> None:
+    unframer, large = Unframer(None, 1 << 20), bytes(range(256)) * 4
+    data = frame(large)
     for start in range(0, len(data), 100):
         assert unframer.lend(1000) is None
         unframer.feed(data[start : start + 100])
-    unframer.feed(behind)
+    unframer.feed(following)
     lent = unframer.lend(1000)
-    assert (lent == long) if is_lent else (lent is None and unframer.take() == long)
-    assert unframer.buffered_bytes == (0 if is_lent else len(behind))
+    assert (lent == large) if is_lent else (lent is None and unframer.take() == large)
+    assert unframer.buffered_bytes == (0 if is_lent else len(following))
     unframer.feed(frame(b"short"))
     assert unframer.lend(1000) is None
