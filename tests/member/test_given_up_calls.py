@@ -30,7 +30,7 @@ from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.method_table import MethodTable
 from tests.member.cluster.group import until
 from tests.member.harness import QUICK_DISK, running_member, submit
-from tests.storage.wal.disk import TestedDisk, no_room
+from tests.storage.wal.disk import FaultyDisk, no_space_error
 
 PUT = Fields(
     (b":method", b"POST"),
@@ -130,13 +130,13 @@ async def test_json_writes_abandoned_while_the_member_is_frozen_are_not_applied(
 
 
 async def test_writes_abandoned_while_the_disk_is_full_are_not_applied(tmp_path: Path) -> None:
-    disk = TestedDisk()
+    disk = FaultyDisk()
     async with (
         running_member(tmp_path, disk=disk.calls, disk_full_retry_seconds=0.01) as member,
         serving(member) as port,
     ):
         await submit(member, requests.PUT, pb.PutRequest(key=b"a"))
-        disk.faults["write"] = no_room
+        disk.faults["write"] = no_space_error
         client, closes, resets = (GrpcClient(port) for _ in range(3))
         client.put(b"in the log")  # a proposed write cannot be withdrawn
         client.send()

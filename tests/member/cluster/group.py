@@ -50,9 +50,9 @@ class Group:
 
     def __init__(self, directory: Path, nursery: trio.Nursery, **options: Any) -> None:
         self.members: dict[str, MemberServer] = {}
-        self.cut_off: set[int] = set()
+        self.isolated: set[int] = set()
         #: Called with every message before delivery; returning False drops it.
-        self.passes: Callable[[Message], bool] = lambda message: True
+        self.should_deliver: Callable[[Message], bool] = lambda message: True
         self.snapshots_sent = 0
         self._directory = directory
         self._nursery = nursery
@@ -97,14 +97,14 @@ class Group:
     def name_of(self, member: MemberServer) -> str:
         return next(name for name, one in self.members.items() if one is member)
 
-    async def leader(self, but: MemberServer | None = None) -> MemberServer:
-        """Wait until all reachable members agree on a leader other than `but`, and return it."""
+    async def leader(self, excluding: MemberServer | None = None) -> MemberServer:
+        """Wait until all reachable members agree on a leader other than `excluding`, and return it."""
 
         def agreed() -> MemberServer | None:
-            reachable = [one for one in self.members.values() if one.replica.node.id not in self.cut_off]
+            reachable = [one for one in self.members.values() if one.replica.node.id not in self.isolated]
             leaders = {one.replica.node.leader for one in reachable}
             found = self.by_id(leaders.pop()) if len(leaders) == 1 else None
-            return found if found is not but else None
+            return found if found is not excluding else None
 
         await until(agreed)
         found = agreed()
@@ -117,21 +117,21 @@ class Group:
 
     # --- The network -------------------------------------------------------------------------------------------
 
-    def cut(self, member: MemberServer) -> None:
-        self.cut_off.add(member.replica.node.id)
+    def isolate(self, member: MemberServer) -> None:
+        self.isolated.add(member.replica.node.id)
 
     def heal(self) -> None:
-        self.cut_off.clear()
+        self.isolated.clear()
 
     def deliver(self, sender: int, message: Message) -> None:
         target = self.by_id(message.to)
         origin = self.by_id(sender)
-        if target is None or self.cut_off & {sender, message.to}:
+        if target is None or self.isolated & {sender, message.to}:
             if origin is not None:
                 if message.type is MessageType.PROPOSAL:
                     origin.replica.peer_messages.return_proposal(message)
                 origin.replica.peer_messages.report_unreachable(message.to)
-        elif self.passes(message):
+        elif self.should_deliver(message):
             target.replica.peer_messages.receive(message)
 
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:
@@ -144,7 +144,7 @@ class Group:
             with path.open("wb") as file:
                 async for chunk in source.chunks():
                     file.write(chunk)
-            if target is not None and not self.cut_off & {message.to, message.sender}:
+            if target is not None and not self.isolated & {message.to, message.sender}:
                 await target.snapshot_receiver.receive(message, path)
                 self.snapshots_sent += 1
                 ok = True
@@ -157,20 +157,12 @@ class Group:
 
     # --- Consistency -------------------------------------------------------------------------------------------
 
-    async def check_equal(self) -> None:
+    async def assert_converged(self) -> None:
         """Wait until all members have the same applied index, then assert that their data is equal."""
         await until(lambda: len({one.store.applied_index for one in self.members.values()}) == 1)
         stores = [one.store for one in self.members.values()]
         assert len({store.hash_by_revision(0) for store in stores}) == 1
         assert len({tuple(one.replica.applier.membership.members()) for one in self.members.values()}) == 1
-
-
-async def ask(member: MemberServer, kind: int, request: Any) -> bytes:
-    """Propose a request and return its response, or raise its RpcError."""
-    reply = AwaitableReply()
-    member.replica.pending.propose(kind, request.SerializeToString(), request, reply)
-    with trio.fail_after(20):
-        return await reply.result()
 
 
 async def outcome(reply: AwaitableReply) -> bytes | RpcError:
@@ -183,7 +175,7 @@ async def outcome(reply: AwaitableReply) -> bytes | RpcError:
 
 
 @asynccontextmanager
-async def running(directory: Path, **options: Any) -> AsyncIterator[Group]:
+async def running_group(directory: Path, **options: Any) -> AsyncIterator[Group]:
     """Run three members and yield the group once it has a leader."""
     async with trio.open_nursery() as nursery:
         group = Group(directory, nursery, **options)

@@ -28,7 +28,8 @@ from dualmode.member.state import requests
 from dualmode.peer.client import PeerClient
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member_state import MemberState
-from tests.member.cluster.group import Group, ask, running, until
+from tests.member.cluster.group import Group, running_group, until
+from tests.member.harness import submit
 
 PUT = pb.PutRequest(key=b"a", value=b"v")
 
@@ -99,10 +100,10 @@ class Cluster:
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
-        await ask(leader, requests.PUT, PUT)
-        await group.check_equal()
+        await submit(leader, requests.PUT, PUT)
+        await group.assert_converged()
         yield Cluster(group, leader, follower)
 
 
@@ -114,8 +115,8 @@ def other_hash(found: KvHash) -> KvHash:
 async def test_consistent_members_pass_the_periodic_and_compaction_checks(cluster: Cluster) -> None:
     for member in (cluster.leader, cluster.follower):
         member.compactor.before_deletion = member.maintenance.hasher.keep_compaction_hash
-    await ask(cluster.leader, requests.PUT, PUT)
-    await ask(cluster.leader, requests.COMPACTION, pb.CompactionRequest(revision=3))
+    await submit(cluster.leader, requests.PUT, PUT)
+    await submit(cluster.leader, requests.COMPACTION, pb.CompactionRequest(revision=3))
     await until(lambda: all(one.store.state.compaction_finished == 3 for one in cluster.group.members.values()))
     assert await cluster.checks.check()
     assert await cluster.checks.check_compaction()
@@ -127,20 +128,20 @@ async def test_a_different_hash_raises_the_alarm_and_stops_writes(cluster: Clust
     cluster.peers.tampered[cluster.follower] = other_hash
     await cluster.checks.check()
     assert cluster.alarmed == [cluster.follower]
-    await cluster.group.check_equal()
+    await cluster.group.assert_converged()
     for member in cluster.group.members.values():
         with pytest.raises(RpcError) as caught:
-            await ask(member, requests.PUT, PUT)
+            await submit(member, requests.PUT, PUT)
         assert caught.value == errors.CORRUPT
 
 
 async def test_a_compaction_is_compared_after_the_next_write(cluster: Cluster) -> None:
-    await ask(cluster.leader, requests.COMPACTION, pb.CompactionRequest(revision=2))
+    await submit(cluster.leader, requests.COMPACTION, pb.CompactionRequest(revision=2))
     cluster.peers.tampered[cluster.follower] = other_hash
     await cluster.checks.check_compaction()
     assert cluster.alarmed == []
-    await ask(cluster.leader, requests.PUT, PUT)
-    await cluster.group.check_equal()
+    await submit(cluster.leader, requests.PUT, PUT)
+    await cluster.group.assert_converged()
     await cluster.checks.check_compaction()
     assert cluster.alarmed == [cluster.follower]
 
@@ -217,7 +218,7 @@ async def test_a_different_auth_revision_is_detected(cluster: Cluster, is_etcd: 
         cluster.peers.like_etcd.add(follower)
         await leader.announcer.announce_version("3.5.0")
         await follower.announcer.publish("etcd", [f"http://{cluster.group.name_of(follower)}:2379"])
-    await cluster.group.check_equal()
+    await cluster.group.assert_converged()
     follower.management.accounts.revision -= 1
     with capture_logs() as lines:
         await cluster.checks.check()
@@ -225,11 +226,11 @@ async def test_a_different_auth_revision_is_detected(cluster: Cluster, is_etcd: 
         f"{follower.replica.node.id:x}"
     ]
     assert cluster.alarmed == [], "nothing is lost while authentication is disabled"
-    change = partial(ask, leader)
+    change = partial(submit, leader)
     await change(requests.AUTH_USER_ADD, pb.AuthUserAddRequest(name="root", options={"no_password": True}))
     await change(requests.AUTH_USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user="root", role="root"))
     await change(requests.AUTH_ENABLE, pb.AuthEnableRequest())
-    await cluster.group.check_equal()
+    await cluster.group.assert_converged()
     await cluster.checks.check()
     assert cluster.alarmed == [follower]
 
@@ -238,7 +239,7 @@ async def test_metrics_of_another_server_are_not_compared(cluster: Cluster) -> N
     cluster.peers.like_etcd.add(cluster.follower)
     await cluster.leader.announcer.announce_version("3.5.0")
     await cluster.follower.announcer.publish("etcd", ["http://localhost:2379"])
-    await cluster.group.check_equal()
+    await cluster.group.assert_converged()
     cluster.peers.load_balanced_to = cluster.leader
     with capture_logs() as lines:
         await cluster.checks.check()

@@ -22,7 +22,8 @@ from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.legacy_requests import is_legacy
 from dualmode.peer.client import PeerClient
-from tests.member.cluster.group import ask, running, until
+from tests.member.cluster.group import running_group, until
+from tests.member.harness import submit
 
 
 def put(key: bytes) -> pb.PutRequest:
@@ -34,14 +35,14 @@ def put(key: bytes) -> pb.PutRequest:
 
 @pytest.mark.parametrize("version", [None, "3.4.0", "3.6.0"])
 async def test_members_announce_themselves_in_a_format_that_all_support(tmp_path: Path, version: str | None) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader = await group.leader()
         if version is not None:
             await leader.announcer.announce_version(version)
         for name, member in group.members.items():
             with trio.fail_after(20):
                 await member.announcer.publish(name, [f"http://{name}:2379"])
-        await group.check_equal()
+        await group.assert_converged()
         for member in group.members.values():
             found = {one.name: one.client_urls for one in member.replica.applier.membership.members()}
             assert found == {name: (f"http://{name}:2379",) for name in group.members}
@@ -61,7 +62,7 @@ async def test_a_new_cluster_checks_peer_versions_before_announcing(
     tmp_path: Path, others: str, is_old: bool, version: str | None
 ) -> None:
     """etcd 3.4 exits on requests in the new format, and 3.7 on requests in the old one."""
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader = await group.leader()
         leader.replica.applier.membership.cluster_version = version  # 3.0 means that some member versions were unknown
         announcer = hearing(leader, others)
@@ -88,7 +89,7 @@ async def test_peers_are_queried_while_the_cluster_version_is_undecided(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster_version: str | None, others: str | None, expected: bool
 ) -> None:
     monkeypatch.setattr(announcing, "PEER_VERSIONS_TIMEOUT_SECONDS", 0.3)
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader = await group.leader()
         leader.replica.applier.membership.cluster_version = cluster_version
         announcer = hearing(leader, others)
@@ -98,7 +99,7 @@ async def test_peers_are_queried_while_the_cluster_version_is_undecided(
 
 async def test_a_joining_member_waits_for_the_membership_before_announcing_itself(tmp_path: Path) -> None:
     """A joining member knows neither that the cluster version is 3.4 nor who the members are."""
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader = await group.leader()
         await leader.announcer.announce_version("3.4.0")
         membership, storage = leader.replica.applier.membership, leader.opened.raft_storage
@@ -114,7 +115,7 @@ async def test_a_joining_member_waits_for_the_membership_before_announcing_itsel
 @pytest.mark.slow
 async def test_the_log_is_compacted_past_entries_that_the_newest_etcd_rejects(tmp_path: Path) -> None:
     """A joining member gets a snapshot and none of the earlier entries."""
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader = await group.leader()
         await leader.announcer.announce_version("3.4.0")
         away = group.name_of(await group.follower())
@@ -130,18 +131,18 @@ async def test_the_log_is_compacted_past_entries_that_the_newest_etcd_rejects(tm
             await old.check()
             assert has_old(), "members of 3.4 write them, and may need them"
             await leader.announcer.announce_version("3.6.0")
-            await ask(leader, requests.PUT, put(b"k"))
+            await submit(leader, requests.PUT, put(b"k"))
             await old.check()
         assert not has_old()
         assert (await group.start(away)).store.get(b"k") is None
-        await group.check_equal()
+        await group.assert_converged()
         assert group.snapshots_sent == 1
 
 
 @pytest.mark.slow
 async def test_the_log_is_compacted_past_versions_from_before_a_downgrade(tmp_path: Path) -> None:
     """An etcd member exits when it reads a cluster version above its own, even a superseded one."""
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader = await group.leader()
         away = group.name_of(await group.follower())
         await group.stop(away)
@@ -157,16 +158,16 @@ async def test_the_log_is_compacted_past_versions_from_before_a_downgrade(tmp_pa
             await old.check()
             assert versions() == ["3.6.0"], "who joins now can read it"
             await leader.announcer.announce_version("3.5.0")
-            await ask(leader, requests.PUT, put(b"k"))
+            await submit(leader, requests.PUT, put(b"k"))
             await old.check()
         assert "3.6.0" not in versions()
         await group.start(away)
-        await group.check_equal()
+        await group.assert_converged()
         assert group.snapshots_sent == 1
 
 
 async def test_a_name_with_special_characters_is_announced_intact(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader = await group.leader()
         with trio.fail_after(20):
             await leader.announcer.publish('ü"\\/', [])
@@ -180,7 +181,7 @@ async def test_a_name_with_special_characters_is_announced_intact(tmp_path: Path
 
 @pytest.mark.slow
 async def test_leadership_confirmation_requires_a_quorum_and_expires(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
         at_leader = ClusterLeader(leader.replica, PeerClient(None), 1000.0)
         assert not at_leader.is_confirmed
@@ -201,10 +202,10 @@ async def test_leadership_confirmation_requires_a_quorum_and_expires(tmp_path: P
 
 @pytest.mark.slow
 async def test_force_new_cluster_recovers_a_member_that_lost_its_quorum(tmp_path: Path) -> None:
-    async with running(tmp_path, snapshot_count=10) as group:
+    async with running_group(tmp_path, snapshot_count=10) as group:
         for number in range(25):
-            await ask(await group.leader(), requests.PUT, put(b"k%d" % number))
-        await group.check_equal()
+            await submit(await group.leader(), requests.PUT, put(b"k%d" % number))
+        await group.assert_converged()
     member_dir = tmp_path / "two" / "member"
     nobody = Bootstrap("", {}, "")
     for urls in (("http://two:2380",), None):  # the second start is a normal one
@@ -215,7 +216,7 @@ async def test_force_new_cluster_recovers_a_member_that_lost_its_quorum(tmp_path
             async with trio.open_nursery() as nursery:
                 await nursery.start(member.run)
                 await until(lambda member=member: member.replica.is_leader)
-                await ask(member, requests.PUT, put(b"alone"))
+                await submit(member, requests.PUT, put(b"alone"))
                 assert member.replica.has_sole_voter
                 assert [one.id for one in member.replica.applier.membership.members()] == [opened.member_id]
                 assert len(member.replica.applier.membership.removed) == 2

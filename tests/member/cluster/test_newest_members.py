@@ -12,7 +12,7 @@ from dualmode.errors import PeerError
 from dualmode.member.cluster.version_monitor import VersionMonitor
 from dualmode.member.server import MemberServer
 from dualmode.member.state.downgrade import Downgrade
-from tests.member.cluster.group import running
+from tests.member.cluster.group import running_group
 
 
 class Played:
@@ -40,7 +40,7 @@ async def decided(leader: MemberServer, highest: str, *others: str | None) -> st
 
 @pytest.mark.slow
 async def test_the_version_rises_with_all_members_and_falls_only_by_downgrade(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader = await group.leader()
         assert await decided(leader, "3.6", "3.7.1", "3.7.1") == "3.6.0", "it counts as 3.6 itself"
         assert await decided(leader, "3.7", "3.7.1", None) == "3.6.0", "one has not been heard"

@@ -20,7 +20,8 @@ from dualmode.member.state.cluster.conf_changes import add_change, promote_chang
 from dualmode.peer.member import Member
 from dualmode.raft import ConfChange, ConfChangeType, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.cluster.group import Group, ask, outcome, running, until
+from tests.member.cluster.group import Group, outcome, running_group, until
+from tests.member.harness import submit
 
 pytestmark = pytest.mark.slow
 
@@ -43,21 +44,21 @@ async def change(member: MemberServer, wanted: ConfChange) -> None:
 
 
 async def test_a_proposal_on_any_member_is_applied_on_all(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         revisions = []
         for number in range(5):
             for member in group.members.values():
-                answer = await ask(member, requests.PUT, put(b"k%d" % number, group.name_of(member).encode()))
+                answer = await submit(member, requests.PUT, put(b"k%d" % number, group.name_of(member).encode()))
                 revisions.append(pb.PutResponse.FromString(answer).header.revision)
         assert revisions == list(range(2, 17))
-        await group.check_equal()
+        await group.assert_converged()
 
 
 async def test_a_read_on_any_member_sees_all_acknowledged_writes(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         members = list(group.members.values())
         for number in range(10):
-            await ask(members[number % 3], requests.PUT, put(b"k", b"%d" % number))
+            await submit(members[number % 3], requests.PUT, put(b"k", b"%d" % number))
             for reader in members:
                 with trio.fail_after(20):
                     await reader.replica.pending.wait_until_readable()
@@ -67,7 +68,7 @@ async def test_a_read_on_any_member_sees_all_acknowledged_writes(tmp_path: Path)
 
 
 async def test_a_hundred_reads_on_a_follower_cost_few_messages(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         follower = await group.follower()
         await follower.replica.pending.wait_until_readable()
         asked = 0
@@ -77,7 +78,7 @@ async def test_a_hundred_reads_on_a_follower_cost_few_messages(tmp_path: Path) -
             asked += message.type is MessageType.READ_INDEX
             return True
 
-        group.passes = note
+        group.should_deliver = note
         with trio.fail_after(20):
             async with trio.open_nursery() as nursery:
                 for _ in range(100):
@@ -86,7 +87,7 @@ async def test_a_hundred_reads_on_a_follower_cost_few_messages(tmp_path: Path) -
 
 
 async def test_a_read_is_retried_if_its_response_is_lost(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         follower = await group.follower()
         lost = 0
 
@@ -97,52 +98,52 @@ async def test_a_read_is_retried_if_its_response_is_lost(tmp_path: Path) -> None
                 return False
             return True
 
-        group.passes = lose_one
+        group.should_deliver = lose_one
         with trio.fail_after(20):
             await follower.replica.pending.wait_until_readable()
         assert lost == 1
 
 
 async def test_a_partitioned_leader_serves_no_reads_and_loses_uncommitted_writes(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         former = await group.leader()
-        await ask(former, requests.PUT, put(b"before"))
-        group.cut(former)
+        await submit(former, requests.PUT, put(b"before"))
+        group.isolate(former)
         lost = [propose(former, b"lost%d" % number) for number in range(3)]
         read = AwaitableReply()
         former.replica.pending.when_readable(lambda: read.reply(b"stale"), read)
-        leader = await group.leader(but=former)
+        leader = await group.leader(excluding=former)
         for number in range(5):
-            await ask(leader, requests.PUT, put(b"new%d" % number))
+            await submit(leader, requests.PUT, put(b"new%d" % number))
         group.heal()
         told = [await outcome(reply) for reply in lost]
         assert all(isinstance(one, RpcError) for one in told), told
         assert told[0] == errors.LEADER_CHANGED, "another entry stands in its place"
         assert await outcome(read) == b"stale"  # served after the partition healed, from the current state
-        await group.check_equal()
+        await group.assert_converged()
         assert former.store.get(b"lost0") is None
         assert former.store.get(b"new4") is not None
 
 
 async def test_a_new_leader_counts_as_one_change_after_any_leaderless_period(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         former, follower = await group.leader(), await group.follower()
         leadership = follower.replica.leadership
         heard: list[int] = []
         leadership.on_leader.append(heard.append)
         before = follower.counters.leader_changes
-        group.passes = lambda message: message.type is not MessageType.PRE_VOTE  # prevent an election
-        group.cut(former)
+        group.should_deliver = lambda message: message.type is not MessageType.PRE_VOTE  # prevent an election
+        group.isolate(former)
         await until(lambda: not leadership.leader)
         assert follower.counters.leader_changes == before
-        group.passes = lambda message: True
+        group.should_deliver = lambda message: True
         await until(lambda: leadership.leader)
         assert follower.counters.leader_changes == before + len(heard)
 
 
 async def test_a_leader_transfer_during_batches_loses_no_acknowledged_write(tmp_path: Path) -> None:
     """Every acknowledged write is stored, and no definitely rejected write is."""
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         acknowledged: list[bytes] = []
         refused: list[bytes] = []
 
@@ -166,14 +167,14 @@ async def test_a_leader_transfer_during_batches_loses_no_acknowledged_write(tmp_
                 await until(lambda enough=enough: len(acknowledged) > enough)
                 leader.replica.transfer_leadership(target.replica.node.id)
         assert len(acknowledged) > 100
-        await group.check_equal()
+        await group.assert_converged()
         store = (await group.leader()).store
         assert all(store.get(key) is not None for key in acknowledged)
         assert all(store.get(key) is None for key in refused)
 
 
 async def test_invalid_membership_changes_have_no_effect_and_block_nothing(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
         before = leader.replica.applier.membership.members()
         known = before[0]
@@ -204,13 +205,13 @@ async def test_invalid_membership_changes_have_no_effect_and_block_nothing(tmp_p
         with pytest.raises(RpcError) as caught:
             await change(leader, add_change(23, learner))
         assert caught.value == errors.MEMBER_NOT_FOUND  # its id is never used again
-        await ask(follower, requests.PUT, put(b"a"))
-        await group.check_equal()
+        await submit(follower, requests.PUT, put(b"a"))
+        await group.assert_converged()
 
 
 async def test_concurrent_membership_changes_are_serialized(tmp_path: Path) -> None:
     """No change waits for the request timeout, even on a follower that is unaware of another in flight."""
-    async with running(tmp_path, max_learners=9) as group:
+    async with running_group(tmp_path, max_learners=9) as group:
         leader, follower = await group.leader(), await group.follower()
         with trio.fail_after(5):
             async with trio.open_nursery() as nursery:
@@ -218,16 +219,16 @@ async def test_concurrent_membership_changes_are_serialized(tmp_path: Path) -> N
                     learner = Member(70 + number, (f"http://learner{number}:1",), is_learner=True)
                     nursery.start_soon(change, (leader, follower)[number % 2], add_change(20 + number, learner))
         assert leader.replica.conf_state.learners == tuple(range(70, 76))
-        await group.check_equal()
+        await group.assert_converged()
 
 
 async def test_refused_changes_are_refused_again_after_a_restart(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader = await group.leader()
         with pytest.raises(RpcError):
             await change(leader, add_change(2, Member(77, leader.replica.applier.membership.members()[0].peer_urls)))
         await change(leader, add_change(3, Member(78, ("http://learner:1",), is_learner=True)))
-        await group.check_equal()
+        await group.assert_converged()
         for name in list(group.members):
             await group.stop(name)
             await group.start(name)
@@ -239,18 +240,18 @@ async def test_refused_changes_are_refused_again_after_a_restart(tmp_path: Path)
 
 async def _leave_behind(group: Group, leader: MemberServer, count: int) -> None:
     for number in range(count):
-        await ask(leader, requests.PUT, put(b"away/%d" % number))
+        await submit(leader, requests.PUT, put(b"away/%d" % number))
         await leader.log_compactor.wait_until_taken()
 
 
 async def test_a_follower_installs_a_snapshot_while_serving_a_watch(tmp_path: Path) -> None:
-    async with running(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
+    async with running_group(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
         leader, follower = await group.leader(), await group.follower()
-        await ask(leader, requests.PUT, put(b"here"))
-        await group.check_equal()
+        await submit(leader, requests.PUT, put(b"here"))
+        await group.assert_converged()
         create = pb.WatchCreateRequest(key=b"away/", range_end=b"away0")
         with LocalWatch(follower.watch_hub, create) as watch:
-            group.cut(follower)
+            group.isolate(follower)
             await _leave_behind(group, leader, 40)
             group.heal()
             seen: list[bytes] = []
@@ -259,33 +260,33 @@ async def test_a_follower_installs_a_snapshot_while_serving_a_watch(tmp_path: Pa
                     seen += [event.kv.key for event in (await watch.next()).events]
             assert seen == [b"away/%d" % number for number in range(40)]
             await until(lambda: group.snapshots_sent)
-            await ask(follower, requests.PUT, put(b"away/after"))
+            await submit(follower, requests.PUT, put(b"away/after"))
             with trio.fail_after(30):
                 assert [event.kv.key for event in (await watch.next()).events] == [b"away/after"]
-        await group.check_equal()
+        await group.assert_converged()
         name = group.name_of(follower)
         await group.stop(name)
         assert len(list((tmp_path / name / "member").glob("store*"))) == 1
         restarted = await group.start(name)
         assert restarted.store.get(b"away/39") is not None
-        await group.check_equal()
+        await group.assert_converged()
 
 
 async def test_a_member_that_restarts_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
-    async with running(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
+    async with running_group(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
         name = group.name_of(await group.follower())
         await group.stop(name)
         await _leave_behind(group, await group.leader(), 40)
         await group.start(name)
-        await group.check_equal()
+        await group.assert_converged()
         assert group.snapshots_sent
-        await ask(group.members[name], requests.PUT, put(b"after"))
-        await group.check_equal()
+        await submit(group.members[name], requests.PUT, put(b"after"))
+        await group.assert_converged()
 
 
 async def test_a_returning_member_needs_only_one_snapshot_under_write_load(tmp_path: Path) -> None:
     """Even with minimal log retention, entries are kept for members that are catching up or following."""
-    async with running(tmp_path, snapshot_count=2, snapshot_catch_up_entries=1) as group:
+    async with running_group(tmp_path, snapshot_count=2, snapshot_catch_up_entries=1) as group:
         name = group.name_of(await group.follower())
         await group.stop(name)
         leader = await group.leader()
@@ -295,7 +296,7 @@ async def test_a_returning_member_needs_only_one_snapshot_under_write_load(tmp_p
         async def write() -> None:
             nonlocal written
             while True:
-                await ask(leader, requests.PUT, put(b"k"))
+                await submit(leader, requests.PUT, put(b"k"))
                 written += 1
 
         async with trio.open_nursery() as writers:
@@ -306,15 +307,15 @@ async def test_a_returning_member_needs_only_one_snapshot_under_write_load(tmp_p
             enough = written + 200
             await until(lambda: written > enough)
             writers.cancel_scope.cancel()
-        await group.check_equal()
+        await group.assert_converged()
         assert group.snapshots_sent == 1
 
 
 async def test_writes_abandoned_without_a_leader_are_not_applied_later(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
-        group.passes = lambda message: message.type is not MessageType.PRE_VOTE  # prevent an election
-        group.cut(leader)  # it is still the known leader, so proposals are sent to it and returned
+        group.should_deliver = lambda message: message.type is not MessageType.PRE_VOTE  # prevent an election
+        group.isolate(leader)  # it is still the known leader, so proposals are sent to it and returned
         keys = [b"given up %d" % number for number in range(20)]
         given_up = [propose(follower, key) for key in keys[:10]]
         await until(lambda: not follower.replica.has_leader)
@@ -323,16 +324,16 @@ async def test_writes_abandoned_without_a_leader_are_not_applied_later(tmp_path:
         for reply in given_up:
             with trio.move_on_after(0):
                 await reply.result()
-        group.passes = lambda message: True
+        group.should_deliver = lambda message: True
         assert isinstance(await outcome(awaited), bytes)
         assert [await outcome(reply) for reply in given_up] == [errors.REQUEST_CANCELED] * 20
         group.heal()
-        await group.check_equal()
+        await group.assert_converged()
         assert all(follower.store.get(key) is None for key in keys)
 
 
 async def test_writes_time_out_without_a_quorum(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader = await group.leader()
         for name in list(group.members):
             if group.members[name] is not leader:
@@ -345,7 +346,7 @@ async def test_writes_time_out_without_a_quorum(tmp_path: Path) -> None:
 
 async def test_an_empty_entry_follows_a_snapshot_in_an_idle_cluster(tmp_path: Path) -> None:
     """An etcd 3.7 that joins by snapshot can hang until the next entry."""
-    async with running(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
+    async with running_group(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
         leader, name = await group.leader(), group.name_of(await group.follower())
         await group.stop(name)
         await _leave_behind(group, leader, 20)

@@ -18,7 +18,7 @@ from dualmode.member.state.kv.counts import CountBounds, KeyBlocks
 from dualmode.raft import ConfState
 from tests.member.harness import running_member, submit
 from tests.rpc.calling import call_unary
-from tests.storage.wal.disk import TestedDisk, no_room
+from tests.storage.wal.disk import FaultyDisk, no_space_error
 
 FIELDS = {"key": b"a", "range_end": b"b"}
 
@@ -47,14 +47,14 @@ async def test_cached_records_get_a_current_header(tmp_path: Path) -> None:
 
 
 async def test_a_linearizable_read_waits_even_if_its_records_are_cached(tmp_path: Path) -> None:
-    disk, got, at_once = TestedDisk(), list[bytes](), list[bytes]()
+    disk, got, at_once = FaultyDisk(), list[bytes](), list[bytes]()
     hasty = {"disk_full_retry_seconds": 0.01}
     async with running_member(tmp_path, disk=disk.calls, **hasty) as member, trio.open_nursery() as nursery:
         await put(member, b"a1")
         for _ in range(3):
             await read(member)
             await read(member, serializable=True)
-        disk.faults["write"] = no_room
+        disk.faults["write"] = no_space_error
         nursery.start_soon(put, member, b"a2")
         await trio.testing.wait_all_tasks_blocked()
         member.replica.pending.can_read_now = False

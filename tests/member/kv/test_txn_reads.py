@@ -20,7 +20,7 @@ from dualmode.rpc.calls import Turn
 from dualmode.rpc.local_calls import LocalCall
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from tests.member.cluster.group import running
+from tests.member.cluster.group import running_group
 from tests.member.harness import running_member
 from tests.member.kv.incremental_reads import RANGE_OPTIONS
 from tests.member.state.harness import ApplierHarness
@@ -92,18 +92,18 @@ async def test_only_the_responding_member_reads(tmp_path: Path) -> None:
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a", value=bytes(1_000_000)))
     read = pb.RequestOp(request_range=pb.RangeRequest(key=b"a", range_end=b"b"))
     future = pb.RequestOp(request_range=pb.RangeRequest(key=b"a", revision=1000))
-    async with running(tmp_path, election_seconds=2.0) as group:
+    async with running_group(tmp_path, election_seconds=2.0) as group:
         for responder in (await group.leader(), await group.follower()):
             with pytest.raises(RpcError) as caught:
                 await call_unary(responder.kv.txn, pb.TxnRequest(success=[put, future]).SerializeToString())
             assert caught.value == errors.FUTURE_REVISION
-            await group.check_equal()
+            await group.assert_converged()
             call = DiscardingCall()
             tracemalloc.start()
             try:
                 responder.kv.txn(call, pb.TxnRequest(success=[put] + [read] * 100).SerializeToString())
                 assert int(await call.result()) > 100_000_000
-                await group.check_equal()
+                await group.assert_converged()
                 assert tracemalloc.get_traced_memory()[1] < 50_000_000
             finally:
                 tracemalloc.stop()

@@ -19,8 +19,8 @@ from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
-from tests.member.cluster.group import Port, ask, running, until
-from tests.member.harness import running_member
+from tests.member.cluster.group import Port, running_group, until
+from tests.member.harness import running_member, submit
 from tests.member.lease.fakes import FakeStream
 
 
@@ -29,12 +29,12 @@ async def test_a_call_to_a_frozen_leader_is_abandoned_when_another_is_elected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PEER_CALL_SECONDS", 1000.0)
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader, follower, urls = await group.leader(), await group.follower(), list[str]()
 
         async def freeze(url: str, lease_ids: list[int]) -> None:
             urls.append(url)
-            group.cut(leader)
+            group.isolate(leader)
             await trio.sleep_forever()
 
         client: Any = SimpleNamespace(keep_alive=freeze)
@@ -51,7 +51,7 @@ async def test_a_confirmation_is_reused_only_without_etcd_members(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_etcd_peers: bool
 ) -> None:
     monkeypatch.setattr(Port, "runs_dualmode", lambda port, member_id: not has_etcd_peers)
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         member = await group.leader()
         leader = ClusterLeader(member.replica, member.peer_client, 1000.0)
         await leader.confirm()
@@ -61,14 +61,14 @@ async def test_a_confirmation_is_reused_only_without_etcd_members(
 @pytest.mark.slow
 async def test_a_lease_that_a_new_leader_applies_late_is_extended_too(tmp_path: Path) -> None:
     """The former leader may still renew it, although its successor learns of the grant only after the election."""
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         former, successor = await group.leader(), await group.follower()
-        await ask(successor, requests.PUT, pb.PutRequest(key=b"a"))
+        await submit(successor, requests.PUT, pb.PutRequest(key=b"a"))
         index = former.replica.node.last_index + 1
-        group.passes = lambda message: message.commit < index or message.sender != former.replica.node.id
-        await ask(former, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
-        group.cut(former)
-        leader = await group.leader(but=former)
+        group.should_deliver = lambda message: message.commit < index or message.sender != former.replica.node.id
+        await submit(former, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
+        group.isolate(former)
+        leader = await group.leader(excluding=former)
         await until(lambda: leader.lessor.has(7) and leader.lessor.is_primary)
         late = leader.lessor.get(7)
         assert late is not None

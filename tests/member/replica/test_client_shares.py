@@ -13,7 +13,7 @@ from dualmode.http.routing import PeerIdentity
 from dualmode.member.replica.large_writes import LargeWrites
 from dualmode.member.replica.pending_requests import WAITING_PROPOSALS, WAITING_READS
 from dualmode.rpc.local_calls import LocalCall
-from tests.member.cluster.group import outcome, running
+from tests.member.cluster.group import outcome, running_group
 
 PUT = pb.PutRequest(key=b"a").SerializeToString()
 RANGE = pb.RangeRequest(key=b"a").SerializeToString()
@@ -37,7 +37,7 @@ def call_from(address: str) -> LocalCall:
 async def test_a_client_that_fills_a_queue_leaves_room_for_another(
     tmp_path: Path, method: str, message: bytes, limit: int
 ) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         serve = getattr((await group.follower()).kv, method)
         flood = call_from("10.0.0.1:1")
         for _ in range(limit):
@@ -55,7 +55,7 @@ async def test_a_client_that_fills_a_queue_leaves_room_for_another(
 @pytest.mark.slow
 async def test_the_bytes_of_a_connections_waiting_writes_are_limited(tmp_path: Path) -> None:
     message = pb.PutRequest(key=b"a", value=bytes(100_000)).SerializeToString()
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         member = await group.leader()
         member.replica.pending.large_writes = LargeWrites(limit_bytes=250_000)
         for _ in range(2):  # Completed writes are refunded.

@@ -14,7 +14,8 @@ from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.cluster.group import NAMES, Group, ask, outcome, until
+from tests.member.cluster.group import NAMES, Group, outcome, until
+from tests.member.harness import submit
 
 PUT = pb.PutRequest(key=b"a")
 
@@ -87,7 +88,7 @@ async def without_heartbeats(directory: Path, delay_seconds: float) -> AsyncIter
         members[0].replica.hurry(0)
         leader = await group.leader()
         for _ in range(3):
-            await ask(leader, requests.PUT, PUT)
+            await submit(leader, requests.PUT, PUT)
         yield group, leader
         for name in NAMES:
             await group.stop(name)
@@ -101,15 +102,15 @@ async def test_clients_of_a_follower_never_wait_for_a_held_notice(tmp_path):
         read = AwaitableReply()
         reader.replica.pending.when_readable(lambda: read.reply(b"%d" % reader.store.revision), read)
         assert await outcome(read) == b"4"
-        assert pb.PutResponse.FromString(await ask(writer, requests.PUT, PUT)).header.revision == 5
+        assert pb.PutResponse.FromString(await submit(writer, requests.PUT, PUT)).header.revision == 5
 
 
 async def test_followers_apply_the_last_write_after_the_delay(tmp_path):
     async with without_heartbeats(tmp_path, delay_seconds=0.1) as (group, _):
-        await group.check_equal()
+        await group.assert_converged()
 
 
 async def test_followers_learn_immediately_of_anything_but_key_value_writes(tmp_path):
     async with without_heartbeats(tmp_path, delay_seconds=1000) as (group, leader):
-        await ask(leader, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
-        await group.check_equal()
+        await submit(leader, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
+        await group.assert_converged()

@@ -14,7 +14,8 @@ from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.cluster.group import Group, ask, outcome, running, until
+from tests.member.cluster.group import Group, outcome, running_group, until
+from tests.member.harness import submit
 
 PUT = pb.PutRequest(key=b"a")
 
@@ -32,9 +33,9 @@ async def response(reply: AwaitableReply) -> bytes:
 
 
 async def test_a_lost_write_and_a_lost_read_succeed_once_there_is_a_new_leader(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
-        await ask(follower, requests.PUT, PUT)
+        await submit(follower, requests.PUT, PUT)
         leader_id, lost = leader.replica.node.id, list[MessageType]()
 
         def passes(message: Message) -> bool:
@@ -42,7 +43,7 @@ async def test_a_lost_write_and_a_lost_read_succeed_once_there_is_a_new_leader(t
                 lost.append(message.type)
             return leader_id not in (message.to, message.sender)
 
-        group.passes = passes
+        group.should_deliver = passes
         write, read = propose(follower), AwaitableReply()
         follower.replica.pending.when_readable(lambda: read.reply(b"read"), read)
         with trio.fail_after(20):
@@ -55,9 +56,9 @@ async def test_a_lost_write_and_a_lost_read_succeed_once_there_is_a_new_leader(t
 
 @pytest.mark.slow
 async def test_a_write_that_was_forwarded_during_a_transfer_succeeds(tmp_path: Path) -> None:
-    async with running(tmp_path, election_seconds=2.0) as group:
+    async with running_group(tmp_path, election_seconds=2.0) as group:
         leader, follower = await group.leader(), await group.follower()
-        await ask(follower, requests.PUT, PUT)
+        await submit(follower, requests.PUT, PUT)
         delayed: list[Message] = []
 
         def passes(message: Message) -> bool:
@@ -66,7 +67,7 @@ async def test_a_write_that_was_forwarded_during_a_transfer_succeeds(tmp_path: P
                 return False
             return True
 
-        group.passes = passes
+        group.should_deliver = passes
         write, term = propose(follower), leader.replica.node.term
         with trio.fail_after(20):
             await until(lambda: bool(delayed))
@@ -74,7 +75,7 @@ async def test_a_write_that_was_forwarded_during_a_transfer_succeeds(tmp_path: P
             await until(lambda: follower.store.applied_term > term)
         leader.replica.peer_messages.receive(delayed[0])
         assert pb.PutResponse.FromString(await response(write)).header.revision == 3
-        await ask(leader, requests.PUT, PUT)
+        await submit(leader, requests.PUT, PUT)
         assert leader.store.revision == 4
 
 
@@ -82,9 +83,9 @@ async def test_a_write_that_was_forwarded_during_a_transfer_succeeds(tmp_path: P
 @pytest.mark.parametrize("moves", [["failure"], ["transfer"], ["restart"], ["transfer", "failure"], ["restart"] * 2])
 async def test_a_delayed_write_is_applied_once_and_before_its_response(tmp_path: Path, moves: list[str]) -> None:
     """All forwarded copies are held up until leadership has moved, and reach their recipients after a newer write."""
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         follower, delayed = await group.follower(), list[Message]()
-        await ask(follower, requests.PUT, PUT)
+        await submit(follower, requests.PUT, PUT)
 
         def passes(message: Message) -> bool:
             if message.type is MessageType.PROPOSAL and not delayed:
@@ -92,18 +93,18 @@ async def test_a_delayed_write_is_applied_once_and_before_its_response(tmp_path:
                 return False
             return True
 
-        group.passes = passes
+        group.should_deliver = passes
         write = propose(follower)
         await until(lambda: delayed)
         for move in moves:
             await move_leadership(group, move, follower)
         await response(write)
-        await ask(follower, requests.PUT, pb.PutRequest(key=b"a", value=b"new"))
+        await submit(follower, requests.PUT, pb.PutRequest(key=b"a", value=b"new"))
         recipient = group.by_id(delayed[0].to)
         assert recipient is not None
-        await ask(recipient, requests.PUT, pb.PutRequest(key=b"before"))
+        await submit(recipient, requests.PUT, pb.PutRequest(key=b"before"))
         recipient.replica.peer_messages.receive(delayed[0])
-        await ask(recipient, requests.PUT, pb.PutRequest(key=b"after"))
+        await submit(recipient, requests.PUT, pb.PutRequest(key=b"after"))
         assert recipient.store.revision == 6
         assert b"new" in (recipient.store.get(b"a") or b"")
 
@@ -112,11 +113,11 @@ async def move_leadership(group: Group, move: str, follower: MemberServer) -> No
     """Replace the leader, by the member that is not `follower` unless the leader fails."""
     leader = await group.leader()
     if move == "failure":
-        group.cut(leader)
+        group.isolate(leader)
     else:
         successor = next(one for one in group.members.values() if one not in (leader, follower))
         leader.replica.transfer_leadership(successor.replica.node.id)
-    await group.leader(but=leader)
+    await group.leader(excluding=leader)
     group.heal()
     if move == "restart":
         name = group.name_of(leader)
@@ -127,20 +128,20 @@ async def move_leadership(group: Group, move: str, follower: MemberServer) -> No
 
 @pytest.mark.slow
 async def test_a_write_that_arrives_in_a_snapshot_is_not_repeated(tmp_path: Path) -> None:
-    async with running(tmp_path, snapshot_count=5, snapshot_catch_up_entries=1) as group:
+    async with running_group(tmp_path, snapshot_count=5, snapshot_catch_up_entries=1) as group:
         leader, follower = await group.leader(), await group.follower()
-        await ask(follower, requests.PUT, PUT)
-        group.passes = lambda message: message.to != follower.replica.node.id
+        await submit(follower, requests.PUT, PUT)
+        group.should_deliver = lambda message: message.to != follower.replica.node.id
         write = propose(follower)
         await until(lambda: leader.store.revision == 3)
-        group.cut(follower)
+        group.isolate(follower)
         successor = next(one for one in group.members.values() if one not in (leader, follower))
         leader.replica.transfer_leadership(successor.replica.node.id)
-        successor, index = await group.leader(but=leader), leader.store.applied_index
+        successor, index = await group.leader(excluding=leader), leader.store.applied_index
         while successor.opened.raft_storage.first_index() <= index + 2:
-            await ask(successor, requests.PUT, pb.PutRequest(key=b"other"))
-        revision, group.passes = successor.store.revision, lambda message: True
+            await submit(successor, requests.PUT, pb.PutRequest(key=b"other"))
+        revision, group.should_deliver = successor.store.revision, lambda message: True
         group.heal()
         assert await outcome(write) in (errors.TIMEOUT_LEADER_FAIL, errors.TIMEOUT)
-        await ask(follower, requests.PUT, pb.PutRequest(key=b"other"))
+        await submit(follower, requests.PUT, pb.PutRequest(key=b"other"))
         assert (group.snapshots_sent > 0, follower.store.revision) == (True, revision + 1)

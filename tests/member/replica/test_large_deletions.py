@@ -16,7 +16,7 @@ from dualmode.member.state import requests
 from dualmode.member.state.applier import LARGE_DELETION_KEYS
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.cluster.group import outcome, running, until
+from tests.member.cluster.group import outcome, running_group, until
 from tests.member.harness import running_member, submit
 
 COUNT = LARGE_DELETION_KEYS + 500
@@ -139,10 +139,10 @@ async def test_a_deletion_does_not_time_out_while_it_is_prepared(tmp_path: Path)
 
 @pytest.mark.slow
 async def test_members_converge_and_watchers_receive_every_deletion(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
         await fill(leader)
-        await group.check_equal()
+        await group.assert_converged()
         term = leader.replica.node.term
         keys = pb.WatchCreateRequest(key=b"k", range_end=b"l", prev_kv=True)
         other = pb.WatchCreateRequest(key=b"other")
@@ -157,7 +157,7 @@ async def test_members_converge_and_watchers_receive_every_deletion(tmp_path: Pa
         assert [one.kv.key for one in response.events] == [b"k%05d" % number for number in range(COUNT)]
         assert all(one.type == one.DELETE and one.prev_kv.value == b"v" for one in response.events)
         assert [one.kv.key for one in after.events] == [b"k1"]
-        await group.check_equal()
+        await group.assert_converged()
         assert leader.replica.node.term == term
 
 
@@ -165,15 +165,15 @@ async def test_members_converge_and_watchers_receive_every_deletion(tmp_path: Pa
 @pytest.mark.plain  # It replaces a method of a compiled class.
 async def test_a_leader_snapshot_cancels_a_deletion_being_prepared(tmp_path: Path) -> None:
     """The snapshot already includes the deletion, and the log continues after it."""
-    async with running(tmp_path, snapshot_count=10, snapshot_catch_up_entries=1) as group:
+    async with running_group(tmp_path, snapshot_count=10, snapshot_catch_up_entries=1) as group:
         leader, follower = await group.leader(), await group.follower()
         await fill(leader)
-        await group.check_equal()
+        await group.assert_converged()
         long = follower.replica.applying.large_deletions
         step, long.step = long.step, lambda: False  # the deletion never completes
         await submit(leader, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
         await until(lambda: long.is_preparing)
-        group.cut(follower)
+        group.isolate(follower)
         for number in range(40):
             await submit(leader, requests.PUT, pb.PutRequest(key=b"away/%d" % number, value=b"v"))
             await leader.log_compactor.wait_until_taken()
@@ -181,23 +181,23 @@ async def test_a_leader_snapshot_cancels_a_deletion_being_prepared(tmp_path: Pat
         await until(lambda: group.snapshots_sent)
         long.step = step
         await submit(leader, requests.PUT, pb.PutRequest(key=b"after", value=b"v"))
-        await group.check_equal()
+        await group.assert_converged()
         assert not long.is_preparing
 
 
 @pytest.mark.slow
 async def test_a_former_leader_applies_the_deletion_that_replaced_its_own_entry(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
+    async with running_group(tmp_path) as group:
         former = await group.leader()
         await fill(former)
-        await group.check_equal()
-        group.cut(former)
+        await group.assert_converged()
+        group.isolate(former)
         lost = [propose(former, requests.PUT, pb.PutRequest(key=b"lost", value=b"v")) for _ in range(10)]
         await submit(
-            await group.leader(but=former), requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l")
+            await group.leader(excluding=former), requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l")
         )
         group.heal()
         outcomes = [await outcome(reply) for reply in lost]
-        await group.check_equal()
+        await group.assert_converged()
         assert (count(former), former.store.get(b"lost")) == (0, None)
         assert all(isinstance(one, RpcError) for one in outcomes)

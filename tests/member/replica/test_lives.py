@@ -26,7 +26,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.wal.records import SNAPSHOT
 from tests.member.cluster.group import until
 from tests.member.harness import BOOTSTRAP, running_member, submit
-from tests.storage.wal.disk import TestedDisk, no_room
+from tests.storage.wal.disk import FaultyDisk, no_space_error
 
 SMALL_SEGMENTS = 1 << 20
 
@@ -126,7 +126,7 @@ async def test_a_truncated_log_is_reported_and_force_new_cluster_keeps_the_store
 
 
 async def test_a_log_snapshot_is_retried_until_there_is_disk_space(tmp_path: Path) -> None:
-    disk = TestedDisk()
+    disk = FaultyDisk()
     async with running_member(tmp_path, disk.calls, snapshot_count=20, disk_full_retry_seconds=0.01) as member:
         await put_many(member, 5)
         refused = 0
@@ -137,7 +137,7 @@ async def test_a_log_snapshot_is_retried_until_there_is_disk_space(tmp_path: Pat
             if disk.record_type != SNAPSHOT or refused == 3:
                 return None
             refused += 1
-            return no_room()
+            return no_space_error()
 
         disk.faults["write"] = refuse
         await put_many(member, 20)
@@ -177,7 +177,7 @@ def entries(first: int, count: int) -> list[Entry]:
 async def test_a_follower_stopped_on_a_full_disk_acknowledges_no_unwritten_entries(tmp_path: Path) -> None:
     """The test acts as the leader: it sends entries that fit on the disk, then entries that do not."""
     urls = {f"m{number}": (f"http://127.0.0.1:{number}",) for number in range(1, 4)}
-    bootstrap, disk = Bootstrap("m1", urls, "t"), TestedDisk()
+    bootstrap, disk = Bootstrap("m1", urls, "t"), FaultyDisk()
     (tmp_path / "member").mkdir()
     for _ in range(2):
         opened = open_member(tmp_path / "member", tmp_path / "member" / "wal", bootstrap, disk=disk.calls)
@@ -189,10 +189,10 @@ async def test_a_follower_stopped_on_a_full_disk_acknowledges_no_unwritten_entri
             leader = next(voter for voter in member.replica.conf_state.voters if voter != own)
             exchange.receive(Message(MessageType.APPEND, own, leader, 2, 1, 3, entries(4, 2), 5))
             await until(lambda: member.store.applied_index == 5)  # noqa: B023
-            disk.faults["write"] = no_room
-            disk.notes.clear()
+            disk.faults["write"] = no_space_error
+            disk.call_log.clear()
             exchange.receive(Message(MessageType.APPEND, own, leader, 2, 2, 5, entries(6, 10), 15))
-            await until(lambda: "write" in disk.notes)
+            await until(lambda: "write" in disk.call_log)
             nursery.cancel_scope.cancel()
         disk.faults.clear()
         opened.close()

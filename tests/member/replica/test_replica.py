@@ -22,7 +22,7 @@ from tests.member.cluster.group import outcome, until
 from tests.member.harness import QUICK_DISK, FakeFreeSpace, read_round, running_member, submit
 from tests.storage.full_disk import full_disk
 from tests.storage.own_mounts import run_with_own_mounts
-from tests.storage.wal.disk import TestedDisk, no_room
+from tests.storage.wal.disk import FaultyDisk, no_space_error
 
 
 def put(key: bytes, value: bytes = b"v") -> pb.PutRequest:
@@ -30,16 +30,16 @@ def put(key: bytes, value: bytes = b"v") -> pb.PutRequest:
 
 
 async def test_concurrent_proposals_are_synced_and_applied_together(tmp_path: Path) -> None:
-    disk = TestedDisk()
+    disk = FaultyDisk()
     async with running_member(tmp_path, disk=disk.calls) as member:
-        disk.notes.clear()
+        disk.call_log.clear()
         replies = [AwaitableReply() for _ in range(50)]
         for number, reply in enumerate(replies):
             request = put(b"%d" % number)
             member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
         revisions = [pb.PutResponse.FromString(await reply.result()).header.revision for reply in replies]
         assert revisions == list(range(2, 52))
-        assert disk.notes.count("sync") == 1
+        assert disk.call_log.count("sync") == 1
 
 
 async def test_acknowledged_writes_survive_a_restart(tmp_path: Path) -> None:
@@ -102,7 +102,7 @@ async def test_a_change_that_was_refused_stays_refused(tmp_path: Path, snapshot_
 
 
 async def test_a_full_disk_blocks_writes_until_space_is_freed(tmp_path: Path) -> None:
-    disk, refusals = TestedDisk(), [no_room()] * 3
+    disk, refusals = FaultyDisk(), [no_space_error()] * 3
     async with running_member(tmp_path, disk=disk.calls, disk_full_retry_seconds=0.01) as member:
         disk.faults["write"] = lambda: refusals.pop() if refusals else None
         answer = pb.PutResponse.FromString(await submit(member, requests.PUT, put(b"a")))
@@ -133,9 +133,9 @@ async def test_a_request_that_is_too_large_is_refused_before_the_log(tmp_path: P
 
 
 async def test_pending_requests_fail_at_shutdown(tmp_path: Path) -> None:
-    reply, disk = AwaitableReply(), TestedDisk()
+    reply, disk = AwaitableReply(), FaultyDisk()
     async with running_member(tmp_path, disk=disk.calls) as member:
-        disk.faults["write"] = no_room
+        disk.faults["write"] = no_space_error
         request = put(b"a")
         member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
     with pytest.raises(RpcError) as caught:
@@ -147,9 +147,9 @@ async def test_pending_requests_fail_at_shutdown(tmp_path: Path) -> None:
 
 
 async def test_an_uncommitted_proposal_times_out(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
-    disk = TestedDisk()
+    disk = FaultyDisk()
     async with running_member(tmp_path, disk=disk.calls) as member:
-        disk.faults["write"] = no_room
+        disk.faults["write"] = no_space_error
         reply = AwaitableReply()
         request = put(b"a")
         member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
@@ -174,10 +174,10 @@ class Answers:
 
 
 async def test_a_write_to_a_full_disk_waits_for_space(tmp_path: Path) -> None:
-    disk, bounds = TestedDisk(), {"disk_full_retry_seconds": 0.01}
+    disk, bounds = FaultyDisk(), {"disk_full_retry_seconds": 0.01}
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **bounds) as member:
         await trio.testing.wait_all_tasks_blocked()
-        disk.faults["write"] = no_room
+        disk.faults["write"] = no_space_error
         request, reply = put(b"a"), AwaitableReply()
         with read_round(member):
             member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
@@ -231,7 +231,7 @@ def test_a_member_survives_a_disk_that_has_space_but_cannot_create_files(tmp_pat
 
 @pytest.mark.parametrize("is_from_read", [True, False])
 async def test_a_write_is_not_published_while_its_log_sync_lacks_space(tmp_path: Path, is_from_read: bool) -> None:
-    disk, bounds = TestedDisk(), {"disk_full_retry_seconds": 0.01}
+    disk, bounds = FaultyDisk(), {"disk_full_retry_seconds": 0.01}
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **bounds) as member:
         await submit(member, requests.PUT, put(b"a"))
         published: list[int] = []
@@ -241,7 +241,7 @@ async def test_a_write_is_not_published_while_its_log_sync_lacks_space(tmp_path:
 
         def refuse() -> OSError:
             refused.set()
-            return no_room()
+            return no_space_error()
 
         disk.faults["sync"] = refuse
         reply = propose(member, requests.PUT, put(b"b"), is_from_read)

@@ -13,7 +13,7 @@ from dualmode.raft import HardState
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import WriteAheadLog
-from tests.storage.wal.disk import no_room
+from tests.storage.wal.disk import no_space_error
 
 INDEX = 0x1F
 
@@ -63,7 +63,7 @@ def test_a_store_install_that_lacked_space_succeeds_on_retry(member_dir: Path, m
 
 
 def refuse(*_: object) -> None:
-    raise no_room()
+    raise no_space_error()
 
 
 def settled(member_dir: Path) -> tuple[Path, int]:

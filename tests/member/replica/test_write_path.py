@@ -23,7 +23,7 @@ from dualmode.peer.renewal_batches import NOT_FOUND
 from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.harness import QUICK_DISK, read_round, running_member, submit
-from tests.storage.wal.disk import TestedDisk, is_broken, no_room
+from tests.storage.wal.disk import FaultyDisk, io_error, no_space_error
 
 PUT = pb.PutRequest(key=b"a", value=b"v")
 
@@ -63,11 +63,11 @@ async def test_a_write_is_sent_to_a_learner_immediately(tmp_path: Path) -> None:
 
 
 async def test_a_failed_sync_stops_the_member_and_applies_nothing(tmp_path: Path) -> None:
-    reply, revision, disk = AwaitableReply(), 0, TestedDisk()
+    reply, revision, disk = AwaitableReply(), 0, FaultyDisk()
     with pytest.RaisesGroup(StorageError, allow_unwrapped=True, flatten_subgroups=True):
         async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
             await submit(member, requests.PUT, PUT)
-            disk.faults["sync"] = is_broken
+            disk.faults["sync"] = io_error
             put_from_read(member, reply)  # The error must not reach the connection.
             disk.faults.clear()
             put_from_read(member, AwaitableReply())
@@ -79,7 +79,7 @@ async def test_a_failed_sync_stops_the_member_and_applies_nothing(tmp_path: Path
 
 
 async def test_a_round_of_writes_shares_one_sync_that_precedes_the_responses(tmp_path: Path) -> None:
-    disk, replies = TestedDisk(), [AwaitableReply() for _ in range(5)]
+    disk, replies = FaultyDisk(), [AwaitableReply() for _ in range(5)]
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
         await submit(member, requests.PUT, PUT)
         at_sync: list[tuple[int, bool]] = []
@@ -92,7 +92,7 @@ async def test_a_round_of_writes_shares_one_sync_that_precedes_the_responses(tmp
 
 
 async def test_a_write_waits_for_disk_space_and_is_applied_once(tmp_path: Path) -> None:
-    disk, refusals = TestedDisk(), [no_room()]
+    disk, refusals = FaultyDisk(), [no_space_error()]
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
         await submit(member, requests.PUT, PUT)
         revision, reply = member.store.revision, AwaitableReply()
@@ -171,11 +171,11 @@ async def test_writes_that_arrive_during_a_sync_share_the_next_one(tmp_path: Pat
 
 
 async def test_a_write_is_applied_although_the_next_one_finds_the_disk_full(tmp_path: Path) -> None:
-    held, disk = HeldDisk(), TestedDisk()
+    held, disk = HeldDisk(), FaultyDisk()
     async with running_member(tmp_path, disk=disk.calls, environment=held.environment) as member:
         held.is_holding = True
         replies = [await put_and_settle(member) for _ in range(2)]
-        disk.faults["write"] = no_room
+        disk.faults["write"] = no_space_error
         with trio.fail_after(20):
             await held.finish_sync()
         assert [reply.is_over for reply in replies] == [True, False]

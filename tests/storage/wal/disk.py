@@ -10,22 +10,20 @@ from pathlib import Path
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
 
 
-def no_room() -> OSError:
+def no_space_error() -> OSError:
     return OSError(errno.ENOSPC, "No space left on device")
 
 
-def is_broken() -> OSError:
+def io_error() -> OSError:
     return OSError(errno.EIO, "Input/output error")
 
 
-class TestedDisk:
+class FaultyDisk:
     """A disk with injectable errors. Pass `calls` to the log."""
 
-    __test__ = False
-
-    def __init__(self, notes: list[str] | None = None) -> None:
+    def __init__(self, call_log: list[str] | None = None) -> None:
         #: The names of all calls, in order.
-        self.notes: list[str] = [] if notes is None else notes
+        self.call_log: list[str] = [] if call_log is None else call_log
         #: The type of the first record in the latest write.
         self.record_type = 0
         #: Functions by call name that return the error for the next call, or None.
@@ -35,10 +33,10 @@ class TestedDisk:
         self.calls = DiskCalls(new_segment=self._new_segment, write=self._write, sync=self._sync)
 
     def _enter(self, name: str) -> None:
-        self.notes.append(name)
-        fault = self.faults[name]() if name in self.faults else None
-        if fault is not None:
-            raise fault
+        self.call_log.append(name)
+        error = self.faults[name]() if name in self.faults else None
+        if error is not None:
+            raise error
 
     def _new_segment(self, path: Path, size: int) -> int:
         self._enter("new_segment")

@@ -16,7 +16,7 @@ from dualmode.errors import NoSpaceError, StorageError
 from dualmode.storage.wal import LogEntry, WriteAheadLog, read_snapshots
 from dualmode.storage.wal.records import SNAPSHOT, encode_snapshot
 from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME
-from tests.storage.wal.disk import TestedDisk, is_broken, no_room
+from tests.storage.wal.disk import FaultyDisk, io_error, no_space_error
 
 SEGMENT_BYTES = 4096
 METADATA = b"\x08\x01\x10\x02"
@@ -339,10 +339,10 @@ def test_using_a_closed_log_is_an_error(tmp_path: Path) -> None:
 # --- Disk failures ---
 
 
-def on_disk(directory: Path) -> tuple[WriteAheadLog, TestedDisk]:
+def on_disk(directory: Path) -> tuple[WriteAheadLog, FaultyDisk]:
     """Create a log on a fake disk and provide both."""
     create(directory).close()
-    disk = TestedDisk()
+    disk = FaultyDisk()
     log, _ = WriteAheadLog.open(directory, segment_bytes=SEGMENT_BYTES, disk=disk.calls)
     return log, disk
 
@@ -350,7 +350,7 @@ def on_disk(directory: Path) -> tuple[WriteAheadLog, TestedDisk]:
 def test_a_full_disk_leaves_the_log_unchanged(tmp_path: Path) -> None:
     log, disk = on_disk(tmp_path / "wal")
     log.append(entries(1, 3), (1, 9, 1))
-    disk.faults["write"] = no_room
+    disk.faults["write"] = no_space_error
     for _ in range(2):
         with pytest.raises(NoSpaceError, match="no space left"):
             log.append(entries(4, 4), (2, 9, 3))
@@ -368,7 +368,7 @@ def test_a_full_disk_during_rotation_leaves_the_old_segment_in_use(tmp_path: Pat
     log, disk = on_disk(directory)
     while not log.is_full:
         log.append(entries(log.last_index + 1, log.last_index + 1))
-    disk.faults["new_segment"] = no_room
+    disk.faults["new_segment"] = no_space_error
     with pytest.raises(NoSpaceError, match=r"cannot cut .* no space left"):
         log.rotate_if_full()
     disk.faults.clear()
@@ -387,7 +387,7 @@ def test_data_dropped_by_a_full_disk_during_a_sync_is_rewritten(tmp_path: Path) 
     log.sync()
     log.append(entries(4, 5))
     log.append(entries(6, 6), (1, 9, 3))
-    disk.faults["sync"] = no_room
+    disk.faults["sync"] = no_space_error
     for _ in range(2):
         with pytest.raises(NoSpaceError, match="no space left"):
             log.sync()
@@ -401,7 +401,7 @@ def test_data_dropped_by_a_full_disk_during_a_sync_is_rewritten(tmp_path: Path) 
 def test_a_failed_sync_is_never_retried(tmp_path: Path) -> None:
     log, disk = on_disk(tmp_path / "wal")
     log.append(entries(1, 1))
-    disk.faults["sync"] = is_broken
+    disk.faults["sync"] = io_error
     with pytest.raises(StorageError, match="on disk is unknown"):
         log.sync()
     disk.faults.clear()
@@ -413,7 +413,7 @@ def test_a_failed_sync_is_never_retried(tmp_path: Path) -> None:
 
 def test_a_write_error_is_permanent(tmp_path: Path) -> None:
     log, disk = on_disk(tmp_path / "wal")
-    disk.faults["write"] = is_broken
+    disk.faults["write"] = io_error
     with pytest.raises(StorageError, match="cannot write"):
         log.append(entries(1, 1))
     disk.faults.clear()

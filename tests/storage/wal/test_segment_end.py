@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 
 from dualmode.storage.wal.segment_end import ZEROS_AHEAD_BYTES, SegmentEnd
-from tests.storage.wal.disk import TestedDisk, no_room
+from tests.storage.wal.disk import FaultyDisk, no_space_error
 
 ROOM_BYTES = 3 * ZEROS_AHEAD_BYTES
 RECORD = b"r" * 4096
 
 
-def segment_end(path: Path, room_bytes: int = ROOM_BYTES, is_synced: bool = True) -> tuple[SegmentEnd, TestedDisk]:
+def segment_end(path: Path, room_bytes: int = ROOM_BYTES, is_synced: bool = True) -> tuple[SegmentEnd, FaultyDisk]:
     path.write_bytes(bytes(room_bytes))
-    disk = TestedDisk()
+    disk = FaultyDisk()
     return SegmentEnd(os.open(path, os.O_RDWR), 0, disk.calls, is_synced), disk
 
 
@@ -26,7 +26,7 @@ def test_zero_filling_takes_few_writes(tmp_path: Path) -> None:
     for _ in range(records):
         end.write(RECORD)
         end.sync()
-    assert 2 <= disk.notes.count("write") - records <= ROOM_BYTES // ZEROS_AHEAD_BYTES
+    assert 2 <= disk.call_log.count("write") - records <= ROOM_BYTES // ZEROS_AHEAD_BYTES
     assert (tmp_path / "segment").read_bytes() == RECORD * records
     os.close(end.descriptor)
 
@@ -36,17 +36,17 @@ def test_no_zeros_are_written_without_preallocation_or_syncs(tmp_path: Path, roo
     end, disk = segment_end(tmp_path / "segment", room_bytes, is_synced)
     end.write(RECORD)
     end.write(RECORD)
-    assert disk.notes == ["write", "write"]
+    assert disk.call_log == ["write", "write"]
     assert (tmp_path / "segment").stat().st_size == max(room_bytes, 2 * len(RECORD))
     os.close(end.descriptor)
 
 
 def test_a_record_is_written_even_if_zero_filling_runs_out_of_space(tmp_path: Path) -> None:
     end, disk = segment_end(tmp_path / "segment")
-    disk.faults["write"] = lambda: no_room() if disk.record_type == 0 else None
+    disk.faults["write"] = lambda: no_space_error() if disk.record_type == 0 else None
     end.write(RECORD)
     end.write(RECORD)
     end.sync()
-    assert disk.notes.count("write") == 3
+    assert disk.call_log.count("write") == 3
     assert (tmp_path / "segment").read_bytes()[: 3 * len(RECORD)] == RECORD * 2 + bytes(len(RECORD))
     os.close(end.descriptor)
