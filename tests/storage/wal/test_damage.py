@@ -45,42 +45,42 @@ def is_prefix(entries: list[LogEntry], of: list[LogEntry]) -> bool:
     return entries == of[: len(entries)]
 
 
-class Verdict(NamedTuple):
+class ReplayResult(NamedTuple):
     """The outcome of opening a log that consists of one segment."""
 
     entries: list[LogEntry]
     torn_at: int | None
-    fault: str | None
+    corruption: str | None
 
 
-def judge(content: bytes) -> Verdict:
+def replay_segment(content: bytes) -> ReplayResult:
     replay = Replay()
     try:
         replay.take(content)
     except Damage as damage:
         assert damage.offset == replay.end  # noqa: PT017
         if is_torn(content, damage, replay.crc or 0, replay.hard_state[2] if replay.hard_state else 0):
-            return Verdict(replay.entries, damage.offset, None)
-        return Verdict(replay.entries, None, damage.reason)
+            return ReplayResult(replay.entries, damage.offset, None)
+        return ReplayResult(replay.entries, None, damage.reason)
     if replay.metadata is None or not replay.snapshots:
-        return Verdict(replay.entries, None, "a record is missing")
-    return Verdict(replay.entries, None, None)
+        return ReplayResult(replay.entries, None, "a record is missing")
+    return ReplayResult(replay.entries, None, None)
 
 
 @pytest.mark.parametrize("preallocated", [False, True])
 def test_a_tail_truncated_at_any_byte_is_a_torn_write(tmp_path: Path, preallocated: bool) -> None:
     entries, end = make_log(tmp_path / "wal")
     content = only_segment(tmp_path / "wal").read_bytes()[:end]
-    read_before = 0
-    for cut in range(end + 1):
-        verdict = judge(content[:cut] + bytes(SEGMENT_BYTES - cut if preallocated else 0))
-        assert is_prefix(verdict.entries, entries)
-        assert len(verdict.entries) >= read_before
-        read_before = len(verdict.entries)
-        if preallocated and has_no_zero_sector(content, cut):
+    previous_count = 0
+    for size in range(end + 1):
+        result = replay_segment(content[:size] + bytes(SEGMENT_BYTES - size if preallocated else 0))
+        assert is_prefix(result.entries, entries)
+        assert len(result.entries) >= previous_count
+        previous_count = len(result.entries)
+        if preallocated and has_no_zero_sector(content, size):
             continue  # etcd's rule cannot distinguish this from a flipped bit
-        assert verdict.fault in (None, "a record is missing")
-    assert read_before == len(entries)
+        assert result.corruption in (None, "a record is missing")
+    assert previous_count == len(entries)
 
 
 @pytest.mark.parametrize("preallocated", [False, True])
@@ -89,10 +89,10 @@ def test_a_torn_tail_is_truncated_and_the_original_kept(tmp_path: Path, prealloc
     path = only_segment(tmp_path / "wal")
     content = path.read_bytes()[:end]
     repaired = path.with_name(path.name + ".broken")
-    for cut in range(120, end + 1, 31):
-        if preallocated and has_no_zero_sector(content, cut):
+    for size in range(120, end + 1, 31):
+        if preallocated and has_no_zero_sector(content, size):
             continue
-        path.write_bytes(content[:cut] + bytes(SEGMENT_BYTES - cut if preallocated else 0))
+        path.write_bytes(content[:size] + bytes(SEGMENT_BYTES - size if preallocated else 0))
         repaired.unlink(missing_ok=True)
         (tmp_path / "wal" / SYNC_MARK_NAME).unlink(missing_ok=True)  # the tail was never synced
         log, recovered = WriteAheadLog.open(tmp_path / "wal", segment_bytes=SEGMENT_BYTES)
@@ -100,7 +100,7 @@ def test_a_torn_tail_is_truncated_and_the_original_kept(tmp_path: Path, prealloc
         assert (recovered.repaired is not None) == repaired.exists()
         if recovered.repaired:
             assert str(path) in recovered.repaired
-            assert repaired.read_bytes()[:cut] == content[:cut]
+            assert repaired.read_bytes()[:size] == content[:size]
         added = LogEntry(0, 2, log.last_index + 1, b"after the crash")
         log.append([added], (2, VOTE, 1))
         log.close()
@@ -110,17 +110,17 @@ def test_a_torn_tail_is_truncated_and_the_original_kept(tmp_path: Path, prealloc
         assert recovered.repaired is None
 
 
-def has_no_zero_sector(content: bytes, cut: int) -> bool:
+def has_no_zero_sector(content: bytes, size: int) -> bool:
     """Return whether the truncation left no sector of the affected record entirely zero."""
     offset = 0
     while offset < len(content):
         length = int.from_bytes(content[offset : offset + 7], "little")
         end = offset + 8 + length
         following = end + (-length & 7)
-        if offset < cut < end:
-            if cut < offset + 8:  # in the length field
-                return int.from_bytes(content[offset:cut], "little") != 0
-            lost = content[:cut] + bytes(end - cut)
+        if offset < size < end:
+            if size < offset + 8:  # in the length field
+                return int.from_bytes(content[offset:size], "little") != 0
+            lost = content[:size] + bytes(end - size)
             starts = [offset + 8, *range((offset + 8) // 512 * 512 + 512, end, 512)]
             sectors = [lost[start:stop] for start, stop in zip(starts, [*starts[1:], end], strict=True)]
             return all(any(sector) for sector in sectors)
@@ -133,20 +133,20 @@ def test_every_flipped_bit_is_detected(tmp_path: Path) -> None:
     entries, end = make_log(tmp_path / "wal")
     content = only_segment(tmp_path / "wal").read_bytes()
     assert len(content) == SEGMENT_BYTES
-    assert judge(content) == (entries, None, None)
-    believed = []
+    assert replay_segment(content) == (entries, None, None)
+    undetected = []
     for offset in range(SEGMENT_BYTES):
         for bit in range(8) if offset < end else [offset % 8]:
             damaged = bytearray(content)
             damaged[offset] ^= 1 << bit
-            verdict = judge(bytes(damaged))
+            result = replay_segment(bytes(damaged))
             if offset < end:
-                if verdict.fault is None:
-                    believed.append((offset, bit))
+                if result.corruption is None:
+                    undetected.append((offset, bit))
             else:
-                assert verdict.entries == entries
-                assert verdict.fault is not None or verdict.torn_at is not None
-    assert believed == []
+                assert result.entries == entries
+                assert result.corruption is not None or result.torn_at is not None
+    assert undetected == []
 
 
 def test_a_flipped_bit_names_file_and_offset(tmp_path: Path) -> None:
@@ -207,8 +207,8 @@ def test_a_lost_sector_that_ends_with_a_length_field_is_a_torn_write(tmp_path: P
     content = bytearray(path.read_bytes())
     offset = content.index(b"x" * 500) // 512 * 512
     content[offset - 8 : offset] = bytes(8)
-    verdict = judge(bytes(content))
-    assert (len(verdict.entries), verdict.torn_at, verdict.fault) == (index, offset - 8, None)
+    result = replay_segment(bytes(content))
+    assert (len(result.entries), result.torn_at, result.corruption) == (index, offset - 8, None)
 
 
 # --- Only the last unsynced write can be torn --------------------------------------------------------------------
@@ -233,7 +233,7 @@ def test_a_zeroed_sector_before_a_later_sync_is_corruption_without_the_sync_mark
     write_synced(tmp_path / "wal", 40)
     content = only_segment(tmp_path / "wal").read_bytes()
     for sector in range(content.index(b"value 038") // 512):
-        assert judge(zero_sector(content, sector)).fault is not None, sector
+        assert replay_segment(zero_sector(content, sector)).corruption is not None, sector
 
 
 def test_any_sector_of_one_large_last_write_can_be_torn(tmp_path: Path) -> None:
@@ -249,9 +249,9 @@ def test_any_sector_of_one_large_last_write_can_be_torn(tmp_path: Path) -> None:
     log.close()
     content = only_segment(tmp_path / "wal").read_bytes()
     for sector in range(start // 512 + 1, end // 512):
-        verdict = judge(zero_sector(content, sector))
-        assert verdict.torn_at is not None, sector
-        assert len(verdict.entries) >= 10
+        result = replay_segment(zero_sector(content, sector))
+        assert result.torn_at is not None, sector
+        assert len(result.entries) >= 10
 
 
 @pytest.mark.parametrize("damage", ["truncated", "zeroed", "deleted"])

@@ -23,28 +23,28 @@ pytestmark = pytest.mark.interop
 WRITES = 30
 
 
-def ctl(server: Server, *words: str) -> str:
-    command = [str(ETCDCTL), f"--endpoints={server.url}", *words]
+def etcdctl(server: Server, *arguments: str) -> str:
+    command = [str(ETCDCTL), f"--endpoints={server.url}", *arguments]
     finished = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
     return finished.stdout
 
 
-def encode_again(segment: bytes) -> bytes:
+def reencode(segment: bytes) -> bytes:
     """Re-encode the same records with dualmode's encoder."""
     encoder = Encoder()
-    pieces = []
+    frames = []
     for record in scan(segment):
         if record.type == wal_records.CRC:
             encoder.crc = record.crc
-        pieces.append(encoder.record(record.type, record.data))
-    return b"".join(pieces)
+        frames.append(encoder.record(record.type, record.data))
+    return b"".join(frames)
 
 
 @pytest.mark.slow
 def test_a_log_written_by_etcd_is_read_and_rewritten(tmp_path: Path) -> None:
     with start_etcd(tmp_path, flags=("--snapshot-count=10",)) as server:
         for number in range(WRITES):
-            ctl(server, "put", f"key{number % 7}", f"value {number}")
+            etcdctl(server, "put", f"key{number % 7}", f"value {number}")
     (wal_directory,) = tmp_path.rglob("wal")
 
     contents = [path.read_bytes() for _, _, path in list_segments(wal_directory)]
@@ -52,9 +52,9 @@ def test_a_log_written_by_etcd_is_read_and_rewritten(tmp_path: Path) -> None:
     for content in contents:
         for record in scan(content):
             crc = chained_crc(record, crc)
-        again = encode_again(content)
-        assert content[: len(again)] == again
-        assert not any(content[len(again) :])
+        reencoded = reencode(content)
+        assert content[: len(reencoded)] == reencoded
+        assert not any(content[len(reencoded) :])
 
     log, recovered = WriteAheadLog.open(wal_directory)
     assert recovered.repaired is None
@@ -78,5 +78,5 @@ def test_a_log_written_by_etcd_is_read_and_rewritten(tmp_path: Path) -> None:
     log.close()
     server.start()
     with server:
-        assert ctl(server, "get", "key1", "--print-value-only").strip() == "value 29"
-        assert f'"raft_term":{term + 2}' in ctl(server, "get", "key1", "--write-out=json")
+        assert etcdctl(server, "get", "key1", "--print-value-only").strip() == "value 29"
+        assert f'"raft_term":{term + 2}' in etcdctl(server, "get", "key1", "--write-out=json")

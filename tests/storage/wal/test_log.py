@@ -1,4 +1,4 @@
-"""Appending, syncing, cutting, releasing and locking the log, also when the disk fails."""
+"""Appending, syncing, rotating, releasing and locking the log, also when the disk fails."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ METADATA = b"\x08\x01\x10\x02"
 
 
 def entries(first: int, last: int, term: int = 1) -> list[LogEntry]:
+    """Return entries with the indexes `first` to `last`, inclusive."""
     return [LogEntry(0, term, index, b"entry %d" % index) for index in range(first, last + 1)]
 
 
@@ -31,6 +32,7 @@ def create(directory: Path) -> WriteAheadLog:
 
 
 def reopen(directory: Path, index: int = 0, term: int = 0) -> tuple[list[LogEntry], tuple[int, int, int] | None]:
+    """Read the log after the snapshot at `index`, and return its entries and hard state."""
     log, recovered = WriteAheadLog.open(directory, index, term, SEGMENT_BYTES)
     log.close()
     assert recovered.metadata == METADATA
@@ -118,9 +120,9 @@ def test_a_replaced_tail_stays_gone_when_reading_from_any_snapshot(tmp_path: Pat
     log.append(entries(1, 6, term=1), (1, 9, 2))
     log.append(entries(3, 4, term=2), (2, 9, 4))
     log.close()
-    left = (entries(1, 2, term=1) + entries(3, 4, term=2))[snapshot_index:]
+    expected = (entries(1, 2, term=1) + entries(3, 4, term=2))[snapshot_index:]
     term = 1 if snapshot_index < 3 else 2
-    assert reopen(tmp_path / "wal", snapshot_index, term)[0] == left
+    assert reopen(tmp_path / "wal", snapshot_index, term)[0] == expected
 
 
 def test_segments_are_rotated_and_read_from_a_snapshot(tmp_path: Path) -> None:
@@ -142,7 +144,7 @@ def test_segments_are_rotated_and_read_from_a_snapshot(tmp_path: Path) -> None:
 
 
 def test_opening_needs_no_snapshot_record_and_takes_the_term_from_the_log(tmp_path: Path) -> None:
-    filled(tmp_path / "wal", 300)
+    write_log(tmp_path / "wal", 300)
     for index, term in ((150, 1), (200, 7)):
         log, recovered = WriteAheadLog.open(tmp_path / "wal", index, term, SEGMENT_BYTES)
         log.close()
@@ -164,7 +166,7 @@ def test_a_snapshot_from_the_leader_overrides_the_entry_at_its_index(tmp_path: P
 
 
 def test_a_log_that_ends_before_the_snapshot_reports_its_last_index(tmp_path: Path) -> None:
-    filled(tmp_path / "wal", 300)
+    write_log(tmp_path / "wal", 300)
     log, recovered = WriteAheadLog.open(tmp_path / "wal", 301, 1, SEGMENT_BYTES)
     assert (log.last_index, recovered.entries) == (300, [])
     log.close()
@@ -252,7 +254,8 @@ def test_released_segments_are_deleted_except_the_newest(tmp_path: Path) -> None
     assert read_snapshots(directory) == [(350, 1)]
 
 
-def filled(directory: Path, last: int) -> None:
+def write_log(directory: Path, last: int) -> None:
+    """Write a closed log of `last` entries, with a snapshot record after every 100."""
     log = create(directory)
     for index in range(1, last + 1):
         log.append(entries(index, index), (1, 9, index))
@@ -264,7 +267,7 @@ def filled(directory: Path, last: int) -> None:
 
 def test_segments_skipped_at_startup_are_released_too(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
-    filled(directory, 400)
+    write_log(directory, 400)
     before = sorted(path.name for path in directory.iterdir())
     log, _ = WriteAheadLog.open(
         directory, 300, 1, SEGMENT_BYTES
@@ -277,7 +280,7 @@ def test_segments_skipped_at_startup_are_released_too(tmp_path: Path) -> None:
 
 def test_the_retention_count_applies_to_segments_skipped_at_startup(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
-    filled(directory, 400)
+    write_log(directory, 400)
     before = sorted(path.name for path in directory.iterdir())
     log, _ = WriteAheadLog.open(directory, 400, 1, SEGMENT_BYTES)
     assert log.release(400, keep=3) == before[:-3]
@@ -288,7 +291,7 @@ def test_the_retention_count_applies_to_segments_skipped_at_startup(tmp_path: Pa
 
 def test_snapshot_records_after_a_leftover_segment_are_read(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
-    filled(directory, 400)
+    write_log(directory, 400)
     segments = sorted(directory.iterdir())
     for path in segments[1:-3]:
         path.unlink()
@@ -339,8 +342,8 @@ def test_using_a_closed_log_is_an_error(tmp_path: Path) -> None:
 # --- Disk failures ---
 
 
-def on_disk(directory: Path) -> tuple[WriteAheadLog, FaultyDisk]:
-    """Create a log on a fake disk and provide both."""
+def log_on_faulty_disk(directory: Path) -> tuple[WriteAheadLog, FaultyDisk]:
+    """Create a log on a disk with injectable errors, and return both."""
     create(directory).close()
     disk = FaultyDisk()
     log, _ = WriteAheadLog.open(directory, segment_bytes=SEGMENT_BYTES, disk=disk.calls)
@@ -348,7 +351,7 @@ def on_disk(directory: Path) -> tuple[WriteAheadLog, FaultyDisk]:
 
 
 def test_a_full_disk_leaves_the_log_unchanged(tmp_path: Path) -> None:
-    log, disk = on_disk(tmp_path / "wal")
+    log, disk = log_on_faulty_disk(tmp_path / "wal")
     log.append(entries(1, 3), (1, 9, 1))
     disk.faults["write"] = no_space_error
     for _ in range(2):
@@ -365,7 +368,7 @@ def test_a_full_disk_leaves_the_log_unchanged(tmp_path: Path) -> None:
 
 def test_a_full_disk_during_rotation_leaves_the_old_segment_in_use(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
-    log, disk = on_disk(directory)
+    log, disk = log_on_faulty_disk(directory)
     while not log.is_full:
         log.append(entries(log.last_index + 1, log.last_index + 1))
     disk.faults["new_segment"] = no_space_error
@@ -382,7 +385,7 @@ def test_a_full_disk_during_rotation_leaves_the_old_segment_in_use(tmp_path: Pat
 
 def test_data_dropped_by_a_full_disk_during_a_sync_is_rewritten(tmp_path: Path) -> None:
     """Some file systems allocate space for written data only when it is synced."""
-    log, disk = on_disk(tmp_path / "wal")
+    log, disk = log_on_faulty_disk(tmp_path / "wal")
     log.append(entries(1, 3), (1, 9, 1))
     log.sync()
     log.append(entries(4, 5))
@@ -399,7 +402,7 @@ def test_data_dropped_by_a_full_disk_during_a_sync_is_rewritten(tmp_path: Path) 
 
 
 def test_a_failed_sync_is_never_retried(tmp_path: Path) -> None:
-    log, disk = on_disk(tmp_path / "wal")
+    log, disk = log_on_faulty_disk(tmp_path / "wal")
     log.append(entries(1, 1))
     disk.faults["sync"] = io_error
     with pytest.raises(StorageError, match="on disk is unknown"):
@@ -412,7 +415,7 @@ def test_a_failed_sync_is_never_retried(tmp_path: Path) -> None:
 
 
 def test_a_write_error_is_permanent(tmp_path: Path) -> None:
-    log, disk = on_disk(tmp_path / "wal")
+    log, disk = log_on_faulty_disk(tmp_path / "wal")
     disk.faults["write"] = io_error
     with pytest.raises(StorageError, match="cannot write"):
         log.append(entries(1, 1))
@@ -429,22 +432,22 @@ def test_log_operations_are_serialized(tmp_path: Path, monkeypatch: pytest.Monke
         log.append(entries(log.last_index + 1, log.last_index + 1), (1, 9, 0))
     is_syncing, may_sync, fsync = threading.Event(), threading.Event(), os.fsync
 
-    def slow(descriptor: int) -> None:
+    def slow_fsync(descriptor: int) -> None:
         is_syncing.set()
         may_sync.wait(10)
         fsync(descriptor)
 
-    monkeypatch.setattr(os, "fsync", slow)
-    cut = threading.Thread(target=log.rotate_if_full)
-    cut.start()
+    monkeypatch.setattr(os, "fsync", slow_fsync)
+    rotation = threading.Thread(target=log.rotate_if_full)
+    rotation.start()
     assert is_syncing.wait(10)
-    note = threading.Thread(target=log.save_snapshot, args=(5, 1))
-    note.start()
-    note.join(0.05)
-    assert note.is_alive()
+    snapshot = threading.Thread(target=log.save_snapshot, args=(5, 1))
+    snapshot.start()
+    snapshot.join(0.05)
+    assert snapshot.is_alive()
     may_sync.set()
-    note.join()
-    cut.join()
+    snapshot.join()
+    rotation.join()
     last = log.last_index
     log.append(entries(last + 1, last + 3))
     log.close()
@@ -480,14 +483,14 @@ def test_a_snapshot_recorded_during_rotation_is_read(
         log.append(entries(log.last_index + 1, log.last_index + 1), (1, 9, log.last_index))
     last, fsync = log.last_index, os.fsync
 
-    def note_meanwhile(descriptor: int) -> None:
+    def record_snapshot_during_sync(descriptor: int) -> None:
         monkeypatch.undo()
         log._write(log._encoder.record(SNAPSHOT, encode_snapshot(5, 1, None)), 0)
         if crashes:
             raise OSError(errno.EIO, "the power is gone")
         fsync(descriptor)
 
-    monkeypatch.setattr(os, "fsync", note_meanwhile)
+    monkeypatch.setattr(os, "fsync", record_snapshot_during_sync)
     if crashes:
         with pytest.raises(StorageError):
             log.rotate_if_full()

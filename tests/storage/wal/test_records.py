@@ -163,7 +163,7 @@ def test_an_unparsable_record_is_corruption(record: bytes) -> None:
         ("0000000000000000_0000000000000000.wal", None),
     ],
 )
-def test_segment_names(name: str, parsed: tuple[int, int] | None) -> None:
+def test_only_valid_segment_names_are_parsed(name: str, parsed: tuple[int, int] | None) -> None:
     assert records.parse_segment_name(name) == parsed
     if parsed:
         assert records.segment_name(*parsed) == name

@@ -10,34 +10,40 @@ import pytest
 from dualmode.storage.wal.segment_end import ZEROS_AHEAD_BYTES, SegmentEnd
 from tests.storage.wal.disk import FaultyDisk, no_space_error
 
-ROOM_BYTES = 3 * ZEROS_AHEAD_BYTES
+PREALLOCATED_BYTES = 3 * ZEROS_AHEAD_BYTES
 RECORD = b"r" * 4096
 
 
-def segment_end(path: Path, room_bytes: int = ROOM_BYTES, is_synced: bool = True) -> tuple[SegmentEnd, FaultyDisk]:
-    path.write_bytes(bytes(room_bytes))
+def segment_end(
+    path: Path, preallocated_bytes: int = PREALLOCATED_BYTES, is_synced: bool = True
+) -> tuple[SegmentEnd, FaultyDisk]:
+    path.write_bytes(bytes(preallocated_bytes))
     disk = FaultyDisk()
     return SegmentEnd(os.open(path, os.O_RDWR), 0, disk.calls, is_synced), disk
 
 
 def test_zero_filling_takes_few_writes(tmp_path: Path) -> None:
     end, disk = segment_end(tmp_path / "segment")
-    records = ROOM_BYTES // len(RECORD)
+    records = PREALLOCATED_BYTES // len(RECORD)
     for _ in range(records):
         end.write(RECORD)
         end.sync()
-    assert 2 <= disk.call_log.count("write") - records <= ROOM_BYTES // ZEROS_AHEAD_BYTES
+    assert 2 <= disk.call_log.count("write") - records <= PREALLOCATED_BYTES // ZEROS_AHEAD_BYTES
     assert (tmp_path / "segment").read_bytes() == RECORD * records
     os.close(end.descriptor)
 
 
-@pytest.mark.parametrize(("room_bytes", "is_synced"), [(ZEROS_AHEAD_BYTES, True), (0, True), (ROOM_BYTES, False)])
-def test_no_zeros_are_written_without_preallocation_or_syncs(tmp_path: Path, room_bytes: int, is_synced: bool) -> None:
-    end, disk = segment_end(tmp_path / "segment", room_bytes, is_synced)
+@pytest.mark.parametrize(
+    ("preallocated_bytes", "is_synced"), [(ZEROS_AHEAD_BYTES, True), (0, True), (PREALLOCATED_BYTES, False)]
+)
+def test_no_zeros_are_written_without_preallocation_or_syncs(
+    tmp_path: Path, preallocated_bytes: int, is_synced: bool
+) -> None:
+    end, disk = segment_end(tmp_path / "segment", preallocated_bytes, is_synced)
     end.write(RECORD)
     end.write(RECORD)
     assert disk.call_log == ["write", "write"]
-    assert (tmp_path / "segment").stat().st_size == max(room_bytes, 2 * len(RECORD))
+    assert (tmp_path / "segment").stat().st_size == max(preallocated_bytes, 2 * len(RECORD))
     os.close(end.descriptor)
 
 

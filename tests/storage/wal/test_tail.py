@@ -20,7 +20,7 @@ PAGE = 4096
 SEGMENT_BYTES = 1 << 20
 
 
-class Disk:
+class PageCacheDisk:
     """A fake disk behind `os`; `cut_power` keeps only the data that reached the disk."""
 
     def __init__(self) -> None:
@@ -64,8 +64,8 @@ class Disk:
 
 
 @pytest.fixture
-def disk(monkeypatch: pytest.MonkeyPatch) -> Iterator[Disk]:
-    disk = Disk()
+def disk(monkeypatch: pytest.MonkeyPatch) -> Iterator[PageCacheDisk]:
+    disk = PageCacheDisk()
     monkeypatch.setattr(os, "pwrite", disk.pwrite)
     monkeypatch.setattr(os, "ftruncate", disk.ftruncate)
     monkeypatch.setattr(os, "fsync", disk.sync)
@@ -84,7 +84,9 @@ def open_log(directory: Path) -> tuple[WriteAheadLog, list[LogEntry]]:
 
 @pytest.mark.parametrize("moves_commit", [False, True])
 @pytest.mark.parametrize("batches", [0, 1, 5])
-def test_data_lost_by_a_failed_sync_is_rewritten(tmp_path: Path, disk: Disk, batches: int, moves_commit: bool) -> None:
+def test_data_lost_by_a_failed_sync_is_rewritten(
+    tmp_path: Path, disk: PageCacheDisk, batches: int, moves_commit: bool
+) -> None:
     directory = tmp_path / "wal"
     WriteAheadLog.create(directory, b"", SEGMENT_BYTES).close()
     log, _ = open_log(directory)
@@ -110,7 +112,7 @@ def test_data_lost_by_a_failed_sync_is_rewritten(tmp_path: Path, disk: Disk, bat
     assert len(found) == last + 31
 
 
-def test_opening_a_copied_log_syncs_all_its_files(tmp_path: Path, disk: Disk) -> None:
+def test_opening_a_copied_log_syncs_all_its_files(tmp_path: Path, disk: PageCacheDisk) -> None:
     directory = tmp_path / "wal"
     WriteAheadLog.create(directory, b"", 1 << 16).close()
     log, _ = WriteAheadLog.open(directory, segment_bytes=1 << 16)
