@@ -11,10 +11,17 @@ from tests.member.state.harness import ApplierHarness
 
 
 @pytest.fixture
-def harness(tmp_path: Path) -> Iterator[ApplierHarness]:
+def store(tmp_path: Path) -> Iterator[Store]:
+    """An empty store."""
     backend = Backend.open(tmp_path / "store")
-    yield ApplierHarness(Store(backend))
+    yield Store(backend)
     backend.close()
+
+
+@pytest.fixture
+def harness(store: Store) -> ApplierHarness:
+    """An applier on an empty store."""
+    return ApplierHarness(store)
 
 
 @pytest.fixture

@@ -34,7 +34,7 @@ READS = {
 }
 
 
-class Call(LocalCall):
+class RecordingCall(LocalCall):
     """A call from `host` that appends its host to `served` when it succeeds."""
 
     unread_bytes = 0
@@ -48,13 +48,13 @@ class Call(LocalCall):
         super().reply(b"")
 
 
-class SlowCall(Call):
+class SlowCall(RecordingCall):
     def reply(self, message: bytes) -> None:
         time.sleep(0.001)
         super().reply(message)
 
 
-async def put(member: MemberServer) -> None:
+async def put_large_value(member: MemberServer) -> None:
     await submit(member, requests.PUT, pb.PutRequest(key=b"a", value=bytes(500_000)))
 
 
@@ -64,9 +64,9 @@ async def test_a_burst_of_reads_is_queued_and_another_client_overtakes_it(
     tmp_path: Path, method: str, message: bytes
 ) -> None:
     async with running_member(tmp_path) as member:
-        await put(member)
+        await put_large_value(member)
         served: list[str] = []
-        calls = [*(SlowCall("greedy", served) for _ in range(100)), Call("modest", served)]
+        calls = [*(SlowCall("greedy", served) for _ in range(100)), RecordingCall("modest", served)]
         with read_round(member):
             for call in calls:
                 getattr(member.kv, method)(call, message)
@@ -80,9 +80,9 @@ async def test_a_burst_of_reads_is_queued_and_another_client_overtakes_it(
 @pytest.mark.slow
 async def test_reads_wait_while_their_connection_is_not_reading(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
-        await put(member)
+        await put_large_value(member)
         served: list[str] = []
-        calls = [Call("stalled", served) for _ in range(4)]
+        calls = [RecordingCall("stalled", served) for _ in range(4)]
         with read_round(member):
             for call in calls:
                 call.unread_bytes = UNREAD_BYTES + 1

@@ -33,10 +33,10 @@ async def put_many(member: object, first: int, last: int) -> None:
 @pytest.mark.slow
 async def test_a_copy_is_a_separate_cluster_with_all_the_data(tmp_path: Path) -> None:
     """The source member was killed, had peers, and replays its log from a log snapshot."""
-    running, killed, copy = tmp_path / "running", tmp_path / "killed", tmp_path / "copy"
-    datadir.claim(running, Mode.MEMBER)
+    live_dir, killed_dir, copy = tmp_path / "running", tmp_path / "killed", tmp_path / "copy"
+    datadir.claim(live_dir, Mode.MEMBER)
     options = {"segment_bytes": SMALL_SEGMENTS, "snapshot_count": 30}
-    async with running_member(running, **options) as member:
+    async with running_member(live_dir, **options) as member:
         await put_many(member, 0, 40)
         added = AwaitableReply()
         member.replica.pending.propose_change(
@@ -45,13 +45,13 @@ async def test_a_copy_is_a_separate_cluster_with_all_the_data(tmp_path: Path) ->
         await added.result()
         await put_many(member, 40, 60)
         await member.log_compactor.wait_until_taken()
-        shutil.copytree(running, killed)
+        shutil.copytree(live_dir, killed_dir)
         identity, revision = (member.opened.member_id, member.opened.cluster_id), member.store.revision
         with pytest.raises(InUseError, match="running member: stop the member first"):
-            offline.copy_data_dir(running, copy, None, None, lambda *_: None)
-    before = {path: path.read_bytes() for path in killed.rglob("*") if path.is_file()}
-    copied = offline.copy_data_dir(killed, copy, None, tmp_path / "copied-log", lambda *_: None)
-    assert {path: path.read_bytes() for path in killed.rglob("*") if path.is_file()} == before
+            offline.copy_data_dir(live_dir, copy, None, None, lambda *_: None)
+    before = {path: path.read_bytes() for path in killed_dir.rglob("*") if path.is_file()}
+    copied = offline.copy_data_dir(killed_dir, copy, None, tmp_path / "copied-log", lambda *_: None)
+    assert {path: path.read_bytes() for path in killed_dir.rglob("*") if path.is_file()} == before
     assert copied.revision <= revision
     assert copied.waiting_entries > 0
     (tmp_path / "copied-log").rename(copy / "member" / "wal")
@@ -59,7 +59,7 @@ async def test_a_copy_is_a_separate_cluster_with_all_the_data(tmp_path: Path) ->
         async with running_member(copy, **options) as member:
             assert member.store.revision == revision
             assert member.replica.conf_state.voters == (identity[0],)
-            assert [one.id for one in member.replica.applier.membership.members()] == [identity[0]]
+            assert [other.id for other in member.replica.applier.membership.members()] == [identity[0]]
             assert member.opened.member_id == identity[0]
             assert member.opened.cluster_id != identity[1]
             await put_many(member, 0, 1)
@@ -113,14 +113,14 @@ async def test_an_export_is_refused_while_the_member_runs_and_inside_its_directo
 
 
 async def test_an_export_detects_a_truncated_log(tmp_path: Path) -> None:
-    running, killed = tmp_path / "running", tmp_path / "killed"
-    datadir.claim(running, Mode.MEMBER)
-    async with running_member(running, segment_bytes=SMALL_SEGMENTS) as member:
+    live_dir, killed_dir = tmp_path / "running", tmp_path / "killed"
+    datadir.claim(live_dir, Mode.MEMBER)
+    async with running_member(live_dir, segment_bytes=SMALL_SEGMENTS) as member:
         for _ in range(4):
             await submit(member, requests.PUT, pb.PutRequest(key=b"k", value=bytes(SMALL_SEGMENTS)))
         await put_many(member, 0, 3)
-        shutil.copytree(running, killed)
-    list_segments(killed / "member" / "wal")[-1][2].unlink()
+        shutil.copytree(live_dir, killed_dir)
+    list_segments(killed_dir / "member" / "wal")[-1][2].unlink()
     with pytest.raises(CorruptionError):
-        offline.export(killed, tmp_path / "snapshot.db", None, lambda *_: None)
+        offline.export(killed_dir, tmp_path / "snapshot.db", None, lambda *_: None)
     assert sorted(os.listdir(tmp_path)) == ["killed", "running"]

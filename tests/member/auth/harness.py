@@ -17,7 +17,7 @@ from tests.member.state.harness import ApplierHarness
 READ, WRITE, READWRITE = 0, 1, 2
 
 #: Maps the kind of an entry to the name of its messages.
-CHANGES = {
+MESSAGE_NAMES = {
     requests.AUTH_ENABLE: "AuthEnable",
     requests.AUTH_DISABLE: "AuthDisable",
     requests.AUTH_USER_ADD: "AuthUserAdd",
@@ -32,7 +32,7 @@ CHANGES = {
 }
 
 
-def hashed(password: str) -> str:
+def password_hash(password: str) -> str:
     """Return a minimum-cost password hash in the form that log entries carry."""
     return base64.b64encode(bcrypt.hashpw(password.encode(), bcrypt.gensalt(4, b"2a"))).decode()
 
@@ -50,14 +50,14 @@ class AuthHarness:
 
     def change(self, kind: int, caller: Caller | None = None, **fields: Any) -> Any:
         """Apply one entry, by default as root, and return its response or error."""
-        request = getattr(pb, CHANGES[kind] + "Request")(**fields)
+        request = getattr(pb, MESSAGE_NAMES[kind] + "Request")(**fields)
         caller = self.as_user("root") if caller is None else caller
-        return self.harness.apply(kind, request, getattr(pb, CHANGES[kind] + "Response"), caller)
+        return self.harness.apply(kind, request, getattr(pb, MESSAGE_NAMES[kind] + "Response"), caller)
 
     def must_change(self, kind: int, **fields: Any) -> None:
         """Apply an entry that must succeed."""
-        answer = self.change(kind, **fields)
-        assert not isinstance(answer, RpcError), answer
+        response = self.change(kind, **fields)
+        assert not isinstance(response, RpcError), response
 
     def as_user(self, name: str) -> Caller:
         """Return a caller for the user at the current auth revision."""
@@ -67,13 +67,13 @@ class AuthHarness:
         """Add a user with one role that has these permissions."""
         self.must_change(requests.AUTH_USER_ADD, name=user, options=authpb.UserAddOptions(no_password=True))
         self.must_change(requests.AUTH_ROLE_ADD, name=role)
-        for one in permissions:
-            self.must_change(requests.AUTH_ROLE_GRANT_PERMISSION, name=role, perm=one)
+        for granted in permissions:
+            self.must_change(requests.AUTH_ROLE_GRANT_PERMISSION, name=role, perm=granted)
         self.must_change(requests.AUTH_USER_GRANT_ROLE, user=user, role=role)
 
     def enable(self) -> None:
         """Add the root user and enable authentication."""
-        self.must_change(requests.AUTH_USER_ADD, name="root", hashedPassword=hashed("secret"))
+        self.must_change(requests.AUTH_USER_ADD, name="root", hashedPassword=password_hash("secret"))
         self.must_change(requests.AUTH_USER_GRANT_ROLE, user="root", role="root")
         self.must_change(requests.AUTH_ENABLE)
 

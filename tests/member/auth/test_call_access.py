@@ -30,18 +30,20 @@ def auth(harness: ApplierHarness) -> AuthHarness:
     return auth
 
 
-def access(auth: AuthHarness, *, trusts_certificates: bool = True) -> Access:
+def make_access(auth: AuthHarness, *, trusts_certificates: bool = True) -> Access:
+    """Return access checks for the harness's users and tokens."""
     tokens = auth.harness.applier._management.tokens
     return Access(auth.accounts, tokens, auth.harness.store.leases, trusts_certificates=trusts_certificates)
 
 
-def call(name: str | None = None, **fields: str) -> LocalCall:
+def make_call(name: str | None = None, **fields: str) -> LocalCall:
     """Return a call with this metadata, from a peer whose certificate has the common name `name`."""
     pairs = tuple((key.replace("_", "-").encode(), value.encode()) for key, value in fields.items())
     return LocalCall(CallMetadata(pairs), PeerIdentity("peer", is_tls=True, common_name=name))
 
 
-def token(auth: AuthHarness, name: str) -> str:
+def issue_token(auth: AuthHarness, name: str) -> str:
+    """Return a valid simple token for the user `name`."""
     return auth.harness.applier._management.tokens.assign(name, 1, name, 1)
 
 
@@ -54,61 +56,63 @@ def error_of(function: Any, *arguments: Any) -> RpcError | None:
 
 
 def test_a_token_identifies_the_caller(auth: AuthHarness) -> None:
-    text = token(auth, "alice")
+    token = issue_token(auth, "alice")
     alice = auth.as_user("alice")
-    for one in (call(token=text), call(authorization=text), call(authorization="Bearer " + text)):
-        assert access(auth).caller_of(one) == alice
-    assert access(auth).caller_of(call("root", token=text)) == alice, "before any certificate"
+    for call in (make_call(token=token), make_call(authorization=token), make_call(authorization="Bearer " + token)):
+        assert make_access(auth).caller_of(call) == alice
+    assert make_access(auth).caller_of(make_call("root", token=token)) == alice, (
+        "a token takes precedence over a certificate"
+    )
 
 
-@pytest.mark.parametrize("text", ["", "x", "Bearer", "alice.2"])
-def test_an_invalid_token_is_rejected_despite_a_valid_certificate(auth: AuthHarness, text: str) -> None:
-    token(auth, "alice")
-    for one in (call("root", token=text), call("root", authorization=text)):
-        assert error_of(access(auth).caller_of, one) == errors.INVALID_AUTH_TOKEN
+@pytest.mark.parametrize("token", ["", "x", "Bearer", "alice.2"])
+def test_an_invalid_token_is_rejected_despite_a_valid_certificate(auth: AuthHarness, token: str) -> None:
+    issue_token(auth, "alice")
+    for call in (make_call("root", token=token), make_call("root", authorization=token)):
+        assert error_of(make_access(auth).caller_of, call) == errors.INVALID_AUTH_TOKEN
 
 
 def test_a_certificate_identifies_the_caller_if_client_certificates_are_required(auth: AuthHarness) -> None:
-    assert access(auth).caller_of(call("alice")) == auth.as_user("alice")
-    assert access(auth, trusts_certificates=False).caller_of(call("alice")) is ANONYMOUS
-    assert access(auth).caller_of(call(None)) is ANONYMOUS
+    assert make_access(auth).caller_of(make_call("alice")) == auth.as_user("alice")
+    assert make_access(auth, trusts_certificates=False).caller_of(make_call("alice")) is ANONYMOUS
+    assert make_access(auth).caller_of(make_call(None)) is ANONYMOUS
 
 
 def test_a_gateway_certificate_does_not_identify_the_caller(auth: AuthHarness) -> None:
-    assert access(auth).caller_of(call("root", grpcgateway_accept="*/*")) is ANONYMOUS
+    assert make_access(auth).caller_of(make_call("root", grpcgateway_accept="*/*")) is ANONYMOUS
 
 
 def test_a_client_certificate_identifies_a_json_caller(auth: AuthHarness) -> None:
     """This differs from etcd, whose gateway calls the server with its own certificate."""
-    one = call("alice")
-    one.metadata.is_gateway = True
-    assert access(auth).caller_of(one) == auth.as_user("alice")
+    call = make_call("alice")
+    call.metadata.is_gateway = True
+    assert make_access(auth).caller_of(call) == auth.as_user("alice")
 
 
 def test_nothing_is_checked_while_authentication_is_disabled(auth: AuthHarness) -> None:
     auth.must_change(requests.AUTH_DISABLE)
-    off = access(auth)
-    stranger = call("eve", token="x")
-    assert not off.is_on
-    assert off.caller_of(stranger) is ANONYMOUS
-    assert off.named_caller_of(stranger) is ANONYMOUS
-    assert off.root() is ANONYMOUS
-    assert off.sees_every_lease(stranger)
+    access = make_access(auth)
+    unknown_caller = make_call("eve", token="x")
+    assert not access.is_on
+    assert access.caller_of(unknown_caller) is ANONYMOUS
+    assert access.named_caller_of(unknown_caller) is ANONYMOUS
+    assert access.root() is ANONYMOUS
+    assert access.sees_every_lease(unknown_caller)
     for check, *arguments in (
-        (off.check_user,),
-        (off.check_root,),
-        (off.check_read, b"x", b"\0"),
-        (off.check_txn, parse_transaction(pb.TxnRequest())),
-        (off.check_readable, [b"x"]),
-        (off.check_renewal, 5),
-        (off.check_user_get, "x"),
-        (off.check_role_get, "x"),
+        (access.check_user,),
+        (access.check_root,),
+        (access.check_read, b"x", b"\0"),
+        (access.check_txn, parse_transaction(pb.TxnRequest())),
+        (access.check_readable, [b"x"]),
+        (access.check_renewal, 5),
+        (access.check_user_get, "x"),
+        (access.check_role_get, "x"),
     ):
-        check(stranger, *arguments)
+        check(unknown_caller, *arguments)
 
 
 @pytest.mark.parametrize(
-    ("name", "user", "root"),
+    ("name", "user_error", "root_error"),
     [
         (None, errors.USER_EMPTY, errors.USER_EMPTY),
         ("", errors.USER_EMPTY, errors.USER_EMPTY),
@@ -117,23 +121,23 @@ def test_nothing_is_checked_while_authentication_is_disabled(auth: AuthHarness) 
         ("root", None, None),
     ],
 )
-def test_user_and_root_checks(
-    auth: AuthHarness, name: str | None, user: RpcError | None, root: RpcError | None
+def test_user_and_root_checks_return_the_error_for_each_caller(
+    auth: AuthHarness, name: str | None, user_error: RpcError | None, root_error: RpcError | None
 ) -> None:
-    assert error_of(access(auth).check_user, call(name)) == user
-    assert error_of(access(auth).check_root, call(name)) == root
+    assert error_of(make_access(auth).check_user, make_call(name)) == user_error
+    assert error_of(make_access(auth).check_root, make_call(name)) == root_error
 
 
 def test_reads_are_checked_against_current_permissions(auth: AuthHarness) -> None:
-    on = access(auth)
+    access = make_access(auth)
     for key, range_end, expected in ((b"r", b"s", None), (b"r", b"t", DENIED), (b"r", b"\0", DENIED)):
-        assert error_of(on.check_read, call("alice"), key, range_end) == expected
-    assert error_of(on.check_read, call(), b"r", b"") == errors.USER_EMPTY
-    assert error_of(on.check_read, call("eve"), b"r", b"") == DENIED
-    assert error_of(on.check_read, call("root"), b"\0", b"\0") is None
+        assert error_of(access.check_read, make_call("alice"), key, range_end) == expected
+    assert error_of(access.check_read, make_call(), b"r", b"") == errors.USER_EMPTY
+    assert error_of(access.check_read, make_call("eve"), b"r", b"") == DENIED
+    assert error_of(access.check_read, make_call("root"), b"\0", b"\0") is None
 
 
-class Claims:
+class FakeJwtTokens:
     """Tokens that carry their own auth revision, as JWTs do."""
 
     def caller_of(self, token: str, auth_revision: int) -> Caller:
@@ -141,49 +145,49 @@ class Claims:
 
 
 @pytest.mark.parametrize(("token", "expected"), [("0", None), ("-1", True), ("1", True), ("-8", errors.USER_EMPTY)])
-def test_a_token_from_another_auth_revision(auth: AuthHarness, token: str, expected: Any) -> None:
+def test_a_token_from_another_auth_revision_is_rejected(auth: AuthHarness, token: str, expected: Any) -> None:
     assert auth.accounts.revision == 8
-    claims: Any = Claims()
-    on = Access(auth.accounts, claims, auth.harness.store.leases, trusts_certificates=False)
+    claims: Any = FakeJwtTokens()
+    access = Access(auth.accounts, claims, auth.harness.store.leases, trusts_certificates=False)
     expected = errors.AUTH_OLD_REVISION if expected is True else expected
-    assert error_of(on.check_read, call(token=token), b"r", b"") == expected
-    reading = parse_transaction(pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"r"))]))
-    assert error_of(on.check_txn, call(token=token), reading) == expected
+    assert error_of(access.check_read, make_call(token=token), b"r", b"") == expected
+    read_txn = parse_transaction(pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"r"))]))
+    assert error_of(access.check_txn, make_call(token=token), read_txn) == expected
 
 
 def test_read_only_transactions_require_read_permission(auth: AuthHarness) -> None:
-    def reading(key: bytes) -> Any:
+    def read_txn(key: bytes) -> Any:
         inner = pb.TxnRequest(failure=[pb.RequestOp(request_range=pb.RangeRequest(key=key))])
         return parse_transaction(pb.TxnRequest(success=[pb.RequestOp(request_txn=inner)]))
 
-    on = access(auth)
-    assert error_of(on.check_txn, call("alice"), reading(b"r")) is None
-    assert error_of(on.check_txn, call("alice"), reading(b"w")) == DENIED
-    assert error_of(on.check_txn, call(), parse_transaction(pb.TxnRequest())) == errors.USER_EMPTY
+    access = make_access(auth)
+    assert error_of(access.check_txn, make_call("alice"), read_txn(b"r")) is None
+    assert error_of(access.check_txn, make_call("alice"), read_txn(b"w")) == DENIED
+    assert error_of(access.check_txn, make_call(), parse_transaction(pb.TxnRequest())) == errors.USER_EMPTY
 
 
 def test_lease_requests_require_permission_on_attached_keys(auth: AuthHarness) -> None:
-    on = access(auth)
+    access = make_access(auth)
     for lease_id, key in ((7, b"r"), (8, b"w")):
         auth.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease_id, TTL=9), "root")
         auth.apply(requests.PUT, pb.PutRequest(key=key, lease=lease_id), "root")
-    assert error_of(on.check_renewal, call("alice"), 7) == DENIED
-    assert error_of(on.check_renewal, call("alice"), 8) is None
-    assert error_of(on.check_renewal, call("alice"), 9) is None
-    assert error_of(on.check_renewal, call("root"), 7) is None
-    assert error_of(on.check_renewal, call(), 9) == errors.USER_EMPTY
-    assert error_of(on.check_readable, call("alice"), [b"r"]) is None
-    assert error_of(on.check_readable, call("alice"), [b"r", b"w"]) == DENIED
-    assert error_of(on.check_readable, call("root"), [b"r", b"w"]) is None
-    assert (on.sees_every_lease(call("root")), on.sees_every_lease(call("alice"))) == (True, False)
-    assert on.root() == auth.as_user("root")
+    assert error_of(access.check_renewal, make_call("alice"), 7) == DENIED
+    assert error_of(access.check_renewal, make_call("alice"), 8) is None
+    assert error_of(access.check_renewal, make_call("alice"), 9) is None
+    assert error_of(access.check_renewal, make_call("root"), 7) is None
+    assert error_of(access.check_renewal, make_call(), 9) == errors.USER_EMPTY
+    assert error_of(access.check_readable, make_call("alice"), [b"r"]) is None
+    assert error_of(access.check_readable, make_call("alice"), [b"r", b"w"]) == DENIED
+    assert error_of(access.check_readable, make_call("root"), [b"r", b"w"]) is None
+    assert (access.sees_every_lease(make_call("root")), access.sees_every_lease(make_call("alice"))) == (True, False)
+    assert access.root() == auth.as_user("root")
 
 
 def test_users_may_query_their_own_account(auth: AuthHarness) -> None:
-    on = access(auth)
-    assert error_of(on.check_user_get, call("alice"), "alice") is None
-    assert error_of(on.check_user_get, call("alice"), "root") == DENIED
-    assert error_of(on.check_user_get, call(), "root") == errors.USER_EMPTY
-    assert error_of(on.check_role_get, call("alice"), "reader") is None
-    assert error_of(on.check_role_get, call("alice"), "root") == DENIED
-    assert error_of(on.check_role_get, call("root"), "anything") is None
+    access = make_access(auth)
+    assert error_of(access.check_user_get, make_call("alice"), "alice") is None
+    assert error_of(access.check_user_get, make_call("alice"), "root") == DENIED
+    assert error_of(access.check_user_get, make_call(), "root") == errors.USER_EMPTY
+    assert error_of(access.check_role_get, make_call("alice"), "reader") is None
+    assert error_of(access.check_role_get, make_call("alice"), "root") == DENIED
+    assert error_of(access.check_role_get, make_call("root"), "anything") is None

@@ -19,7 +19,7 @@ from dualmode.errors import StartError
 from dualmode.member.auth.jwt_tokens import JWT_CHARACTERS, JwtTokens, read_keys
 from dualmode.member.state.auth.caller import Caller
 
-MAKERS: dict[str, Any] = {
+KEY_GENERATORS: dict[str, Any] = {
     "RS": lambda: rsa.generate_private_key(65537, 2048),
     "ES256": lambda: ec.generate_private_key(ec.SECP256R1()),
     "ES384": lambda: ec.generate_private_key(ec.SECP384R1()),
@@ -27,15 +27,15 @@ MAKERS: dict[str, Any] = {
     "EdDSA": ed25519.Ed25519PrivateKey.generate,
     "Ed448": ed448.Ed448PrivateKey.generate,
 }
-KEY_OF = {"RS": "RS", "PS": "RS"}
+KEY_NAME_BY_FAMILY = {"RS": "RS", "PS": "RS"}
 METHODS = [f"{family}{bits}" for family in ("RS", "PS", "ES", "HS") for bits in (256, 384, 512)] + ["EdDSA"]
 
 
 @pytest.fixture(scope="module")
-def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def key_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Create two key pairs of each kind (the second with an x in its name), a shared secret and a certificate."""
     directory = tmp_path_factory.mktemp("keys")
-    for name, make in MAKERS.items():
+    for name, make in KEY_GENERATORS.items():
         for suffix in ("", "x"):
             key = make()
             private = key.private_bytes(
@@ -53,71 +53,79 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def options(files: Path, method: str, *, private: bool = True, public: bool = True, ttl: str = "5m") -> str:
+def token_options(key_dir: Path, method: str, *, private: bool = True, public: bool = True, ttl: str = "5m") -> str:
+    """Return the --auth-token options for a signing method, with keys from `key_dir`."""
     if method.startswith("HS"):
-        return f"sign-method={method},priv-key={files}/secret,ttl={ttl}"
-    name = KEY_OF.get(method[:2], method)
+        return f"sign-method={method},priv-key={key_dir}/secret,ttl={ttl}"
+    name = KEY_NAME_BY_FAMILY.get(method[:2], method)
     parts = [f"sign-method={method}"]
-    parts += [f"priv-key={files}/{name}.key"] if private else []
-    parts += [f"pub-key={files}/{name}.pub"] if public else []
+    parts += [f"priv-key={key_dir}/{name}.key"] if private else []
+    parts += [f"pub-key={key_dir}/{name}.pub"] if public else []
     return ",".join([*parts, f"ttl={ttl}"])
 
 
-def tokens(options_text: str) -> JwtTokens:
+def make_tokens(options_text: str) -> JwtTokens:
     return JwtTokens(read_keys(options_text), time.time)
 
 
 @pytest.mark.parametrize("method", METHODS)
-def test_a_signed_token_is_accepted(files: Path, method: str) -> None:
-    ours = tokens(options(files, method))
-    text = ours.sign("alice", 7)
-    claims = jwt.decode(text, options={"verify_signature": False})
-    assert jwt.get_unverified_header(text)["alg"] == method
+def test_a_signed_token_is_accepted(key_dir: Path, method: str) -> None:
+    tokens = make_tokens(token_options(key_dir, method))
+    token = tokens.sign("alice", 7)
+    claims = jwt.decode(token, options={"verify_signature": False})
+    assert jwt.get_unverified_header(token)["alg"] == method
     assert set(claims) == {"username", "revision", "exp"}
     assert (claims["username"], claims["revision"]) == ("alice", 7)
     assert claims["exp"] == pytest.approx(time.time() + 300, abs=5)
     # The token carries its own auth revision, regardless of the current one.
-    assert ours.caller_of(text, 99) == Caller("alice", 7)
-    assert ours.caller_of(text, 99) == Caller("alice", 7), "from memory"
-    assert tokens(options(files, method)).caller_of(text, 1) == Caller("alice", 7), "on another member"
+    assert tokens.caller_of(token, 99) == Caller("alice", 7)
+    assert tokens.caller_of(token, 99) == Caller("alice", 7), "the cached result is the same"
+    assert make_tokens(token_options(key_dir, method)).caller_of(token, 1) == Caller("alice", 7), (
+        "another member accepts it too"
+    )
 
 
 @pytest.mark.parametrize("method", [method for method in METHODS if not method.startswith("HS")])
-def test_a_member_with_only_the_public_key_verifies_but_does_not_sign(files: Path, method: str) -> None:
-    text = tokens(options(files, method, public=False)).sign("alice", 7)
-    other = tokens(options(files, method, private=False))
-    assert other.caller_of(text, 7) == Caller("alice", 7)
+def test_a_member_with_only_the_public_key_verifies_but_does_not_sign(key_dir: Path, method: str) -> None:
+    token = make_tokens(token_options(key_dir, method, public=False)).sign("alice", 7)
+    verifier = make_tokens(token_options(key_dir, method, private=False))
+    assert verifier.caller_of(token, 7) == Caller("alice", 7)
     with pytest.raises(type(errors.TOKENS_NOT_SIGNED_HERE)) as caught:
-        other.sign("alice", 7)
+        verifier.sign("alice", 7)
     assert caught.value == errors.TOKENS_NOT_SIGNED_HERE
 
 
-def test_the_public_key_may_come_in_a_certificate(files: Path) -> None:
-    text = tokens(f"sign-method=RS256,priv-key={files}/cert.key").sign("alice", 7)
-    assert tokens(f"sign-method=RS256,pub-key={files}/cert.pem").caller_of(text, 7) == Caller("alice", 7)
+def test_the_public_key_may_come_in_a_certificate(key_dir: Path) -> None:
+    token = make_tokens(f"sign-method=RS256,priv-key={key_dir}/cert.key").sign("alice", 7)
+    assert make_tokens(f"sign-method=RS256,pub-key={key_dir}/cert.pem").caller_of(token, 7) == Caller("alice", 7)
 
 
-def encoded(files: Path, claims: Any, method: str = "RS256", key: str = "RS.key") -> str:
-    return jwt.encode(claims, (files / key).read_bytes(), algorithm=method)
+def signed_token(key_dir: Path, claims: Any, method: str = "RS256", key: str = "RS.key") -> str:
+    return jwt.encode(claims, (key_dir / key).read_bytes(), algorithm=method)
 
 
-def hand_made(header: dict[str, Any], claims: dict[str, Any], signature: bytes = b"") -> str:
+def forged_token(header: dict[str, Any], claims: dict[str, Any], signature: bytes = b"") -> str:
+    """Return a JWT with an arbitrary header and signature."""
     parts = [json.dumps(part).encode() for part in (header, claims)] + [signature]
     return ".".join(base64.urlsafe_b64encode(part).rstrip(b"=").decode() for part in parts)
 
 
-GOOD = {"username": "alice", "revision": 7, "exp": 4_000_000_000}
+VALID_CLAIMS = {"username": "alice", "revision": 7, "exp": 4_000_000_000}
 
 
 @pytest.mark.slow
-def test_required_claims_are_validated_and_others_are_ignored(files: Path) -> None:
+def test_required_claims_are_validated_and_others_are_ignored(key_dir: Path) -> None:
     """The two claims that etcd requires must be present and have the right types."""
-    ours = tokens(options(files, "RS256"))
-    for claims in (GOOD, GOOD | {"revision": 7.0}, GOOD | {"aud": "x", "iat": 4e9, "iss": "me", "sub": 5, "jti": 3}):
-        assert ours.caller_of(encoded(files, claims), 7) == Caller("alice", 7)
-    forever = {key: GOOD[key] for key in ("username", "revision")}
-    assert ours.caller_of(encoded(files, forever), 7) == Caller("alice", 7)
-    wrong: list[dict[str, Any]] = [
+    tokens = make_tokens(token_options(key_dir, "RS256"))
+    for claims in (
+        VALID_CLAIMS,
+        VALID_CLAIMS | {"revision": 7.0},
+        VALID_CLAIMS | {"aud": "x", "iat": 4e9, "iss": "me", "sub": 5, "jti": 3},
+    ):
+        assert tokens.caller_of(signed_token(key_dir, claims), 7) == Caller("alice", 7)
+    without_expiry = {key: VALID_CLAIMS[key] for key in ("username", "revision")}
+    assert tokens.caller_of(signed_token(key_dir, without_expiry), 7) == Caller("alice", 7)
+    invalid_claims: list[dict[str, Any]] = [
         {"username": 5},
         {"username": None},
         {"username": "\ud800"},
@@ -133,20 +141,20 @@ def test_required_claims_are_validated_and_others_are_ignored(files: Path) -> No
         {"exp": float("inf")},
         {"nbf": 4_000_000_000},
     ]
-    for changed in wrong:
-        assert ours.caller_of(encoded(files, GOOD | changed), 7) is None, changed
+    for changed in invalid_claims:
+        assert tokens.caller_of(signed_token(key_dir, VALID_CLAIMS | changed), 7) is None, changed
     for missing in ("username", "revision"):
-        left = {key: value for key, value in GOOD.items() if key != missing}
-        assert ours.caller_of(encoded(files, left), 7) is None
+        remaining = {key: value for key, value in VALID_CLAIMS.items() if key != missing}
+        assert tokens.caller_of(signed_token(key_dir, remaining), 7) is None
 
 
 @pytest.mark.slow
-def test_invalid_tokens_are_rejected(files: Path) -> None:
-    ours = tokens(options(files, "RS256"))
-    good = encoded(files, GOOD)
-    head, body, signature = good.split(".")
-    public_as_secret = base64.urlsafe_b64encode((files / "RS.pub").read_bytes()).decode()
-    for text in (
+def test_invalid_tokens_are_rejected(key_dir: Path) -> None:
+    tokens = make_tokens(token_options(key_dir, "RS256"))
+    valid = signed_token(key_dir, VALID_CLAIMS)
+    head, body, signature = valid.split(".")
+    public_as_secret = base64.urlsafe_b64encode((key_dir / "RS.pub").read_bytes()).decode()
+    for token in (
         "",
         ".",
         "..",
@@ -156,45 +164,45 @@ def test_invalid_tokens_are_rejected(files: Path) -> None:
         f"{head}.{body}",
         f"{head}.{body}.{signature[:-4]}AAAA",
         f"{head}.{body[:-2]}AA.{signature}",
-        hand_made({"alg": "none", "typ": "JWT"}, GOOD),
-        hand_made({"alg": "HS256", "typ": "JWT"}, GOOD, public_as_secret.encode()),
-        hand_made({"alg": "RS256", "typ": "JWT", "crit": ["x"]}, GOOD),
-        encoded(files, GOOD, "PS256"),
-        encoded(files, GOOD, "RS512"),
-        encoded(files, GOOD, "RS256", "RSx.key"),
-        good + "x" * JWT_CHARACTERS,
+        forged_token({"alg": "none", "typ": "JWT"}, VALID_CLAIMS),
+        forged_token({"alg": "HS256", "typ": "JWT"}, VALID_CLAIMS, public_as_secret.encode()),
+        forged_token({"alg": "RS256", "typ": "JWT", "crit": ["x"]}, VALID_CLAIMS),
+        signed_token(key_dir, VALID_CLAIMS, "PS256"),
+        signed_token(key_dir, VALID_CLAIMS, "RS512"),
+        signed_token(key_dir, VALID_CLAIMS, "RS256", "RSx.key"),
+        valid + "x" * JWT_CHARACTERS,
         "[" * 5000 + ".a.b",
     ):
-        assert ours.caller_of(text, 7) is None, text[:50]
+        assert tokens.caller_of(token, 7) is None, token[:50]
 
 
-def test_a_cached_token_still_expires(files: Path) -> None:
+def test_a_cached_token_still_expires(key_dir: Path) -> None:
     clock = [time.time()]
-    ours = JwtTokens(read_keys(options(files, "ES256", ttl="1h")), lambda: clock[0])
-    text = ours.sign("alice", 7)
-    assert ours.caller_of(text, 7) is not None
+    tokens = JwtTokens(read_keys(token_options(key_dir, "ES256", ttl="1h")), lambda: clock[0])
+    token = tokens.sign("alice", 7)
+    assert tokens.caller_of(token, 7) is not None
     clock[0] += 3601
-    assert ours.caller_of(text, 7) is None
+    assert tokens.caller_of(token, 7) is None
 
 
-def test_the_token_cache_is_bounded(files: Path) -> None:
-    ours = JwtTokens(read_keys(options(files, "HS256")), time.time, most_checked=2)
+def test_the_token_cache_is_bounded(key_dir: Path) -> None:
+    tokens = JwtTokens(read_keys(token_options(key_dir, "HS256")), time.time, most_checked=2)
     for name in ("a", "b", "c"):
-        ours.caller_of(ours.sign(name, 7), 7)
-    assert len(ours._checked) == 2
+        tokens.caller_of(tokens.sign(name, 7), 7)
+    assert len(tokens._checked) == 2
 
 
-def test_applying_a_login_entry_issues_no_token(files: Path) -> None:
-    ours = tokens(options(files, "HS256"))
-    assert ours.assign("alice", 7, "prefix", 5) == ""
-    text = ours.sign("alice", 7)
-    ours.forget_user("alice")
-    ours.clear()
-    assert ours.caller_of(text, 8) == Caller("alice", 7), "its revision is old by then"
+def test_applying_a_login_entry_issues_no_token(key_dir: Path) -> None:
+    tokens = make_tokens(token_options(key_dir, "HS256"))
+    assert tokens.assign("alice", 7, "prefix", 5) == ""
+    token = tokens.sign("alice", 7)
+    tokens.forget_user("alice")
+    tokens.clear()
+    assert tokens.caller_of(token, 8) == Caller("alice", 7), "the token keeps its outdated auth revision"
 
 
 @pytest.mark.parametrize(
-    ("text", "complaint"),
+    ("text", "message"),
     [
         ("sign-method=RS256", "neither"),
         ("sign-method=RS257,priv-key={}/RS.key", "unknown sign-method"),
@@ -220,6 +228,6 @@ def test_applying_a_login_entry_issues_no_token(files: Path) -> None:
         ("sign-method=RS256,sign-method=RS256", "repeats a name"),
     ],
 )
-def test_invalid_options_are_rejected(files: Path, text: str, complaint: str) -> None:
-    with pytest.raises(StartError, match=complaint):
-        read_keys(text.replace("{}", str(files)))
+def test_invalid_options_are_rejected(key_dir: Path, text: str, message: str) -> None:
+    with pytest.raises(StartError, match=message):
+        read_keys(text.replace("{}", str(key_dir)))

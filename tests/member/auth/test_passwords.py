@@ -66,49 +66,49 @@ async def test_a_row_without_a_hash_matches_nothing(passwords: Passwords, stored
 
 async def test_a_correct_password_runs_bcrypt_only_once() -> None:
     hashed = hash_now("secret", COST)
-    asked: list[bytes] = []
+    checked: list[bytes] = []
 
-    def check(password: bytes, given: bytes) -> bool:
-        asked.append(password)
+    def check(password: bytes, stored: bytes) -> bool:
+        checked.append(password)
         return password == b"secret"
 
     passwords = Passwords(COST, VerifiedPasswords(KEY), matches_now=check)
-    for password, is_right in (("wrong", False), ("secret", True), ("secret", True), ("wrong", False)):
-        assert await passwords.matches(password, hashed) is is_right
-    assert asked == [b"wrong", b"secret", b"wrong"], "a wrong one always costs"
+    for password, is_correct in (("wrong", False), ("secret", True), ("secret", True), ("wrong", False)):
+        assert await passwords.matches(password, hashed) is is_correct
+    assert checked == [b"wrong", b"secret", b"wrong"], "a wrong password is never cached"
     await passwords.matches("secret", hash_now("secret", COST))
-    assert len(asked) == 4, "after a change of the password, also to the same, it is checked anew"
+    assert len(checked) == 4, "a new hash of the same password is verified again"
 
 
 async def test_hashing_does_not_block_the_loop_and_its_queue_is_bounded() -> None:
     release = trio.Event()
 
-    def slow(password: bytes, given: bytes) -> bool:
+    def slow(password: bytes, stored: bytes) -> bool:
         trio.from_thread.run(release.wait)
         return True
 
     passwords = Passwords(COST, VerifiedPasswords(KEY), PasswordQueue(per_client=3), matches_now=slow)
-    refused: list[RpcError] = []
-    right: list[bool] = []
+    refusals: list[RpcError] = []
+    results: list[bool] = []
 
     async def log_in(number: int) -> None:
         try:
-            right.append(await passwords.matches(str(number), b"hash"))
+            results.append(await passwords.matches(str(number), b"hash"))
         except RpcError as error:
-            refused.append(error)
+            refusals.append(error)
 
     with trio.fail_after(5):
         async with trio.open_nursery() as nursery:
             for number in range(BCRYPT_THREADS + 5):
                 nursery.start_soon(log_in, number)
-            while len(refused) < 2:
+            while len(refusals) < 2:
                 await trio.lowlevel.checkpoint()
             release.set()
-    assert refused == [errors.TOO_MANY_REQUESTS] * 2
-    assert right == [True] * (BCRYPT_THREADS + 3)
+    assert refusals == [errors.TOO_MANY_REQUESTS] * 2
+    assert results == [True] * (BCRYPT_THREADS + 3)
 
 
-class Guessing:
+class Logins:
     """Logins of a user whose password is cached. Each bcrypt check lasts until `finish` allows it to end."""
 
     def __init__(self, nursery: trio.Nursery, queue: PasswordQueue) -> None:
@@ -146,14 +146,16 @@ class Guessing:
             self.results.append((password, error))
 
     def finish(self, checks: int) -> None:
+        """Let this many bcrypt checks finish."""
         for _ in range(checks):
             self._may_end.release()
 
 
 @asynccontextmanager
-async def guessing(**limits: int) -> AsyncIterator[Guessing]:
+async def running_logins(**limits: int) -> AsyncIterator[Logins]:
+    """Yield `Logins` with these queue limits, and let all checks finish afterwards."""
     async with trio.open_nursery() as nursery:
-        logins = Guessing(nursery, PasswordQueue(**limits))
+        logins = Logins(nursery, PasswordQueue(**limits))
         try:
             yield logins
         finally:
@@ -162,15 +164,15 @@ async def guessing(**limits: int) -> AsyncIterator[Guessing]:
 
 @pytest.mark.parametrize(("limits", "client"), [({"per_client": 3}, "a"), ({"in_all": 3}, "b")])
 async def test_a_full_queue_refuses_right_and_wrong_passwords_alike(limits: dict[str, int], client: str) -> None:
-    async with guessing(**limits) as logins:
+    async with running_logins(**limits) as logins:
         await logins.start("early", BCRYPT_THREADS + 3)
         await logins.start("wrong", client=client)
         await logins.start("right", client=client)
         assert logins.results == [("wrong", errors.TOO_MANY_REQUESTS), ("right", errors.TOO_MANY_REQUESTS)]
 
 
-async def test_cancelling_wrong_guesses_does_not_make_room_for_the_next() -> None:
-    async with guessing() as logins:
+async def test_cancelling_wrong_guesses_does_not_free_their_threads() -> None:
+    async with running_logins() as logins:
         (await logins.start("wrong", BCRYPT_THREADS)).cancel()
         await logins.start("right")
         assert logins.results == []
@@ -178,7 +180,7 @@ async def test_cancelling_wrong_guesses_does_not_make_room_for_the_next() -> Non
 
 
 async def test_a_client_that_fills_its_queue_delays_another_by_one_check() -> None:
-    async with guessing(per_client=20) as logins:
+    async with running_logins(per_client=20) as logins:
         await logins.start("wrong", BCRYPT_THREADS + 20)
         await logins.start("right", client="b")
         logins.finish(1)
@@ -187,7 +189,7 @@ async def test_a_client_that_fills_its_queue_delays_another_by_one_check() -> No
 
 
 async def test_guesses_for_one_user_delay_another_at_the_same_address_by_one_check() -> None:
-    async with guessing(per_client=32) as logins:
+    async with running_logins(per_client=32) as logins:
         await logins.start("wrong", BCRYPT_THREADS + 32, user="alice")
         await logins.start("right", user="alice")
         await logins.start("right", user="bob")
@@ -198,7 +200,7 @@ async def test_guesses_for_one_user_delay_another_at_the_same_address_by_one_che
 
 
 async def test_many_user_names_do_not_let_one_address_fill_the_queue() -> None:
-    async with guessing(per_client=32, in_all=64) as logins:
+    async with running_logins(per_client=32, in_all=64) as logins:
         for number in range(70):
             await logins.start("wrong", user=str(number))
         await logins.start("right", client="b")
@@ -206,7 +208,7 @@ async def test_many_user_names_do_not_let_one_address_fill_the_queue() -> None:
 
 
 async def test_a_burst_of_cached_logins_is_not_refused() -> None:
-    async with guessing(per_client=3) as logins:
+    async with running_logins(per_client=3) as logins:
         await logins.start("right", 50)
         assert logins.results == [("right", True)] * 50
 
@@ -224,11 +226,11 @@ def test_the_cache_matches_only_added_pairs() -> None:
 
 
 def test_the_cache_stores_no_password_or_unkeyed_hash() -> None:
-    one, other = VerifiedPasswords(KEY), VerifiedPasswords(b"o" * 32)
-    for verified in (one, other):
+    first, second = VerifiedPasswords(KEY), VerifiedPasswords(b"o" * 32)
+    for verified in (first, second):
         verified.add(b"secret", b"hash")
-    assert one._right != other._right
-    assert b"secret" not in b"".join(one._right.values())
+    assert first._right != second._right
+    assert b"secret" not in b"".join(first._right.values())
 
 
 def test_the_cache_evicts_the_least_recently_used_entry() -> None:
@@ -237,4 +239,4 @@ def test_the_cache_evicts_the_least_recently_used_entry() -> None:
     verified.add(b"b", b"2")
     verified.knows(b"a", b"1")
     verified.add(b"c", b"3")
-    assert [verified.knows(*one) for one in ((b"a", b"1"), (b"b", b"2"), (b"c", b"3"))] == [True, False, True]
+    assert [verified.knows(*pair) for pair in ((b"a", b"1"), (b"b", b"2"), (b"c", b"3"))] == [True, False, True]

@@ -36,7 +36,7 @@ from tests.member.auth.harness import READ, READWRITE, WRITE, permission
 from tests.member.harness import running_member
 from tests.member.watch.fakes import FakeStream
 
-CHEAP = AuthSettings(bcrypt_cost=4)
+FAST_BCRYPT = AuthSettings(bcrypt_cost=4)
 DENIED = errors.PERMISSION_DENIED
 
 
@@ -48,7 +48,7 @@ class Client:
         self.token = token
         self._methods = {f"{method.service.split('.')[-1]}.{method.name}": method for method in member.methods()}
 
-    def as_(self, token: str | None) -> Client:
+    def with_token(self, token: str | None) -> Client:
         return Client(self.member, token)
 
     def metadata(self) -> CallMetadata:
@@ -63,6 +63,7 @@ class Client:
             return method.response.FromString(await call.result())
 
     async def error(self, method_name: str, /, **fields: Any) -> RpcError | None:
+        """Call a method and return its error, or None if it succeeds."""
         try:
             await self(method_name, **fields)
         except RpcError as error:
@@ -70,10 +71,11 @@ class Client:
         return None
 
     async def log_in(self, name: str, password: str) -> Client:
-        return self.as_((await self("Auth.Authenticate", name=name, password=password)).token)
+        """Log in and return a client that sends the new token."""
+        return self.with_token((await self("Auth.Authenticate", name=name, password=password)).token)
 
 
-async def settle(client: Client) -> Client:
+async def set_up_users(client: Client) -> Client:
     """Create root and alice (read on r, write on w, both on b), and return a client logged in as root."""
     await client("Auth.UserAdd", name="root", password="secret")
     await client("Auth.UserGrantRole", user="root", role="root")
@@ -90,8 +92,8 @@ async def settle(client: Client) -> Client:
 
 @pytest.fixture
 async def root(tmp_path: Path) -> AsyncIterator[Client]:
-    async with running_member(tmp_path, auth=CHEAP) as member:
-        yield await settle(Client(member))
+    async with running_member(tmp_path, auth=FAST_BCRYPT) as member:
+        yield await set_up_users(Client(member))
 
 
 # --- Logging in --------------------------------------------------------------------------------------------------
@@ -101,7 +103,7 @@ async def test_a_login_returns_a_valid_token(root: Client) -> None:
     assert re.fullmatch(r"[a-zA-Z]{16}\.[0-9]+", root.token or "")
     assert root.token is not None
     assert int(root.token.split(".")[1]) == root.member.opened.store.applied_index - 1
-    alice = await root.as_(None).log_in("alice", "wonder")
+    alice = await root.with_token(None).log_in("alice", "wonder")
     assert (await alice("KV.Range", key=b"r1")).kvs[0].value == b"old"
     assert await alice.error("KV.Range", key=b"w1") == DENIED
     await alice("KV.Put", key=b"w1", value=b"new")
@@ -121,13 +123,13 @@ async def test_failed_logins_are_logged_briefly_and_at_a_limited_rate(
 
 
 async def test_a_cached_response_requires_read_permission(root: Client) -> None:
-    alice = await root.as_(None).log_in("alice", "wonder")
+    alice = await root.with_token(None).log_in("alice", "wonder")
     for low, high in ((b"r", b"s"), (b"w", b"x")):
         for _ in range(3):
             assert (await root("KV.Range", key=low, range_end=high)).count == 1
     assert (await alice("KV.Range", key=b"r", range_end=b"s")).count == 1
     assert await alice.error("KV.Range", key=b"w", range_end=b"x") == DENIED
-    assert await root.as_(None).error("KV.Range", key=b"r", range_end=b"s") == errors.USER_EMPTY
+    assert await root.with_token(None).error("KV.Range", key=b"r", range_end=b"s") == errors.USER_EMPTY
     await root("Auth.RoleRevokePermission", role="reader", key=b"r", range_end=b"s")
     assert await alice.error("KV.Range", key=b"r", range_end=b"s") is not None
 
@@ -144,31 +146,31 @@ async def test_a_cached_response_requires_read_permission(root: Client) -> None:
 )
 async def test_invalid_logins_fail(root: Client, name: str, password: str, expected: RpcError) -> None:
     await root("Auth.UserAdd", name="cert", options=authpb.UserAddOptions(no_password=True))
-    assert await root.as_(None).error("Auth.Authenticate", name=name, password=password) == expected
+    assert await root.with_token(None).error("Auth.Authenticate", name=name, password=password) == expected
 
 
 async def test_login_fails_while_authentication_is_disabled(root: Client) -> None:
     await root("Auth.AuthDisable")
     assert await root.error("Auth.Authenticate", name="root", password="secret") == errors.AUTH_NOT_ENABLED
-    assert await root.as_("no token at all").error("KV.Put", key=b"x") is None
+    assert await root.with_token("no token at all").error("KV.Put", key=b"x") is None
 
 
 async def test_a_login_is_rechecked_if_the_password_changes_during_verification(root: Client) -> None:
     """bcrypt is slow, so root can change the password during a login, which must then use the new one."""
     service = root.member.auth
-    ask = service._passwords.matches
-    asked = []
+    matches = service._passwords.matches
+    checked = []
 
-    async def change_meanwhile(password: str, hashed: bytes, client: str, user: str) -> bool:
-        asked.append(hashed)
-        is_right = await ask(password, hashed)
-        if len(asked) == 1:
+    async def change_password_during_check(password: str, hashed: bytes, client: str, user: str) -> bool:
+        checked.append(hashed)
+        is_correct = await matches(password, hashed)
+        if len(checked) == 1:
             await root("Auth.UserChangePassword", name="alice", password="land")
-        return is_right
+        return is_correct
 
-    service._passwords.matches = change_meanwhile  # type: ignore[method-assign]
-    assert await root.as_(None).error("Auth.Authenticate", name="alice", password="wonder") == errors.AUTH_FAILED
-    assert len(asked) == 2
+    service._passwords.matches = change_password_during_check  # type: ignore[method-assign]
+    assert await root.with_token(None).error("Auth.Authenticate", name="alice", password="wonder") == errors.AUTH_FAILED
+    assert len(checked) == 2
 
 
 def logged_since(member: MemberServer, index: int) -> list[bytes]:
@@ -211,10 +213,10 @@ async def test_the_plaintext_password_is_proposed_for_members_before_3_5(root: C
 
 
 async def test_a_pre_3_5_member_is_detected_before_the_cluster_version_shows_it(root: Client) -> None:
-    async def heard() -> bool:
+    async def has_old_members() -> bool:
         return True
 
-    root.member.auth.has_old_members = heard
+    root.member.auth.has_old_members = has_old_members
     before = root.member.store.applied_index
     await root("Auth.UserAdd", name="bob", password="plaintext")
     (proposed,) = (requests.decode(data).request for data in logged_since(root.member, before))
@@ -237,37 +239,37 @@ async def test_an_empty_password_works_at_creation_but_not_after_a_change(root: 
 async def test_unauthorized_password_requests_do_not_run_bcrypt(root: Client) -> None:
     alice = await root.log_in("alice", "wonder")
 
-    async def hashing(password: str) -> bytes:
+    async def fail_if_called(password: str) -> bytes:
         raise AssertionError
 
-    root.member.auth._passwords.hash = hashing  # type: ignore[method-assign]
+    root.member.auth._passwords.hash = fail_if_called  # type: ignore[method-assign]
     for name in ("Auth.UserAdd", "Auth.UserChangePassword"):
-        assert await root.as_(None).error(name, name="bob", password="x") == errors.USER_EMPTY
+        assert await root.with_token(None).error(name, name="bob", password="x") == errors.USER_EMPTY
         assert await alice.error(name, name="bob", password="x") == DENIED
 
 
 async def test_a_restart_keeps_users_and_invalidates_simple_tokens(tmp_path: Path) -> None:
-    async with running_member(tmp_path, auth=CHEAP) as member:
-        root = await settle(Client(member))
+    async with running_member(tmp_path, auth=FAST_BCRYPT) as member:
+        root = await set_up_users(Client(member))
         revision = (await root("Auth.AuthStatus")).authRevision
-    async with running_member(tmp_path, auth=CHEAP) as member:
-        again = Client(member)
-        status = await again("Auth.AuthStatus")
+    async with running_member(tmp_path, auth=FAST_BCRYPT) as member:
+        client = Client(member)
+        status = await client("Auth.AuthStatus")
         assert (status.enabled, status.authRevision) == (True, revision)
-        assert await again.as_(root.token).error("KV.Range", key=b"r1") == errors.INVALID_AUTH_TOKEN
-        root = await again.log_in("root", "secret")
+        assert await client.with_token(root.token).error("KV.Range", key=b"r1") == errors.INVALID_AUTH_TOKEN
+        root = await client.log_in("root", "secret")
         assert list((await root("Auth.UserGet", name="alice")).roles) == ["reader"]
 
 
-async def test_jwt_login(tmp_path: Path) -> None:
+async def test_a_jwt_needs_no_log_entry_and_is_invalidated_by_auth_changes(tmp_path: Path) -> None:
     (tmp_path / "secret").write_bytes(b"s" * 32)
     options = AuthSettings(f"jwt,sign-method=HS256,priv-key={tmp_path}/secret", bcrypt_cost=4)
     async with running_member(tmp_path, auth=options) as member:
-        root = await settle(Client(member))
+        root = await set_up_users(Client(member))
         applied = member.opened.store.applied_index
         alice = await root.log_in("alice", "wonder")
         assert (alice.token or "").count(".") == 2
-        assert member.opened.store.applied_index == applied, "the log has no part in it"
+        assert member.opened.store.applied_index == applied, "a JWT login writes no log entry"
         assert (await alice("KV.Range", key=b"r1")).kvs
         await root("Auth.RoleAdd", name="another")
         for name, fields in (("KV.Range", {"key": b"r1"}), ("KV.Put", {"key": b"w1"})):
@@ -285,8 +287,8 @@ async def test_users_and_roles_are_listed(root: Client) -> None:
     assert list((await root("Auth.UserList")).users) == ["alice", "root"]
     assert list((await root("Auth.RoleList")).roles) == ["reader", "root"]
     assert list((await root("Auth.UserGet", name="root")).roles) == ["root"]
-    told = (await root("Auth.RoleGet", role="reader")).perm
-    assert [one.key for one in told] == [b"b", b"r", b"w"]
+    permissions = (await root("Auth.RoleGet", role="reader")).perm
+    assert [granted_permission.key for granted_permission in permissions] == [b"b", b"r", b"w"]
     everything = authpb.Permission(permType=READWRITE, range_end=b"\0")
     assert list((await root("Auth.RoleGet", role="root")).perm) == [everything]
     assert await root.error("Auth.UserGet", name="eve") == errors.USER_NOT_FOUND
@@ -306,7 +308,7 @@ async def test_users_can_query_only_their_own_account_and_roles(root: Client) ->
         ("Auth.RoleList", {}),
     ):
         assert await alice.error(name, **fields) == DENIED
-        assert await root.as_(None).error(name, **fields) == errors.USER_EMPTY
+        assert await root.with_token(None).error(name, **fields) == errors.USER_EMPTY
 
 
 async def test_a_grant_without_a_permission_never_reaches_the_log(root: Client) -> None:
@@ -336,17 +338,18 @@ async def test_unknown_fields_never_reach_the_log(root: Client) -> None:
 
 # --- Every method ------------------------------------------------------------------------------------------------
 
-OPEN = {"Auth.Authenticate", "Auth.AuthStatus"}
+PUBLIC_METHODS = {"Auth.Authenticate", "Auth.AuthStatus"}
 
 
-async def every_method(client: Client, check: Callable[[Method], Awaitable[None]]) -> None:
+async def check_protected_methods(client: Client, check: Callable[[Method], Awaitable[None]]) -> None:
+    """Run `check` on every method that requires authentication."""
     for name, method in client._methods.items():
-        if name not in OPEN:
+        if name not in PUBLIC_METHODS:
             await check(method)
 
 
 #: Requests that pass validation.
-FORMS: dict[str, dict[str, Any]] = {
+VALID_REQUESTS: dict[str, dict[str, Any]] = {
     "Range": {"key": b"s1"},
     "RangeStream": {"key": b"s1"},
     "Put": {"key": b"s1"},
@@ -366,7 +369,7 @@ FORMS: dict[str, dict[str, Any]] = {
 
 async def outcome_of(client: Client, method: Method) -> Any:
     """Return the error of a call of any kind, the cancel reason of a watch, or None."""
-    message = method.request(**FORMS.get(method.name, {})).SerializeToString()
+    message = method.request(**VALID_REQUESTS.get(method.name, {})).SerializeToString()
     handler: Any = method.handler
     if method.kind is Kind.UNARY:
         call = LocalCall(client.metadata())
@@ -395,6 +398,7 @@ class OneMessageStream(FakeStream):
 
 
 async def stream_outcome(client: Client, method: Method, message: bytes) -> Any:
+    """Send one message on a stream, and return the call's error, a watch's cancel reason, or None."""
     stream = OneMessageStream(client.metadata(), message)
     handler: Any = method.handler
     outcome: list[RpcError] = []
@@ -411,18 +415,18 @@ async def stream_outcome(client: Client, method: Method, message: bytes) -> Any:
         nursery.cancel_scope.cancel()
     if outcome:
         return outcome[0]
-    answers = [method.response.FromString(one) for one in stream.sent]
-    reasons = [one.cancel_reason for one in answers if getattr(one, "canceled", False)]
+    responses = [method.response.FromString(message) for message in stream.sent]
+    reasons = [response.cancel_reason for response in responses if getattr(response, "canceled", False)]
     return reasons[0] if reasons else None
 
 
 async def test_methods_reject_unauthenticated_callers(root: Client) -> None:
     """CVE-2026-33413. This also covers methods that are added later."""
-    stranger = root.as_(None)
+    anonymous = root.with_token(None)
     before = root.member.opened.store.applied_index
 
     async def check(method: Method) -> None:
-        outcome = await outcome_of(stranger, method)
+        outcome = await outcome_of(anonymous, method)
         if method.service.startswith("v3"):
             assert isinstance(outcome, RpcError), method.path
             assert outcome.code is Code.UNKNOWN  # as etcd does for these two services
@@ -430,25 +434,25 @@ async def test_methods_reject_unauthenticated_callers(root: Client) -> None:
         else:
             assert outcome in (errors.USER_EMPTY, str(errors.USER_EMPTY)), method.path
 
-    await every_method(stranger, check)
-    assert root.member.opened.store.applied_index == before, "nothing was written to the log for a stranger"
+    await check_protected_methods(anonymous, check)
+    assert root.member.opened.store.applied_index == before, "rejected calls write no log entry"
 
 
 async def test_methods_reject_an_invalid_token(root: Client) -> None:
-    wrong = root.as_("x" * 16 + ".1")
+    client = root.with_token("x" * 16 + ".1")
 
     async def check(method: Method) -> None:
-        outcome = await outcome_of(wrong, method)
+        outcome = await outcome_of(client, method)
         if method.service.startswith("v3"):
             assert isinstance(outcome, RpcError)
         else:
             assert outcome in (errors.INVALID_AUTH_TOKEN, str(errors.INVALID_AUTH_TOKEN)), method.path
 
-    await every_method(wrong, check)
+    await check_protected_methods(client, check)
 
 
 #: The methods that alice may call, apart from those on keys.
-ALICES = {
+NON_ROOT_METHODS = {
     "PrefixUsage",
     "MemberList",
     "Status",
@@ -467,20 +471,20 @@ async def test_non_root_users_can_call_only_permitted_methods(root: Client) -> N
         if method.service.startswith("v3"):
             return
         outcome = await outcome_of(alice, method)
-        if method.name in ALICES:
+        if method.name in NON_ROOT_METHODS:
             assert outcome in (None, errors.LEASE_NOT_FOUND), method.path
         else:
             assert outcome in (DENIED, str(DENIED)), method.path
 
-    await every_method(alice, check)
+    await check_protected_methods(alice, check)
     assert await alice.error("Maintenance.Alarm", action=0) is None
 
 
 async def test_every_method_is_in_the_access_table(root: Client) -> None:
     assert {f"{method.service}/{method.name}" for method in root._methods.values()} <= set(METHODS)
-    for_root = {name for name, method in root._methods.items() if caller_of(method) is Caller.ROOT}
-    assert "KV.Compact" in for_root
-    assert {name for name in root._methods if name.startswith("KV.")} - for_root <= {
+    root_only = {name for name, method in root._methods.items() if caller_of(method) is Caller.ROOT}
+    assert "KV.Compact" in root_only
+    assert {name for name in root._methods if name.startswith("KV.")} - root_only <= {
         "KV.Range",
         "KV.Put",
         "KV.DeleteRange",
@@ -494,7 +498,7 @@ def test_an_unlisted_method_requires_root() -> None:
     assert caller_of(method) is Caller.ROOT
 
 
-async def test_hot_methods_are_not_wrapped(root: Client) -> None:
+async def test_kv_methods_other_than_compact_skip_the_access_wrapper(root: Client) -> None:
     kv = root.member.kv
     for method in kv.methods():
         is_wrapped = guarded(method, root.member.access).handler != method.handler
@@ -540,8 +544,8 @@ async def test_lease_responses_are_filtered_by_read_permission(root: Client) -> 
         await root("KV.Put", key=key, lease=lease_id)
     await root("Lease.LeaseGrant", ID=10, TTL=100)
     alice = await root.log_in("alice", "wonder")
-    assert {one.ID for one in (await alice("Lease.LeaseLeases")).leases} == {8, 10}
-    assert {one.ID for one in (await root("Lease.LeaseLeases")).leases} == {7, 8, 9, 10}
+    assert {lease.ID for lease in (await alice("Lease.LeaseLeases")).leases} == {8, 10}
+    assert {lease.ID for lease in (await root("Lease.LeaseLeases")).leases} == {7, 8, 9, 10}
     assert (await alice("Lease.LeaseTimeToLive", ID=7)).grantedTTL == 100
     assert await alice.error("Lease.LeaseTimeToLive", ID=7, keys=True) == DENIED
     assert list((await alice("Lease.LeaseTimeToLive", ID=8, keys=True)).keys) == [b"r1"]
@@ -566,7 +570,7 @@ async def test_an_expired_lease_is_revoked_while_authentication_is_enabled(root:
 
 async def test_a_lock_uses_the_permissions_of_its_caller(root: Client) -> None:
     alice = await root.log_in("alice", "wonder")
-    answer = await alice("Lock.Lock", name=b"b/lock")
-    assert answer.key.startswith(b"b/lock/")
-    refused = await alice.error("Lock.Lock", name=b"s/lock")
-    assert refused == RpcError(Code.UNKNOWN, DENIED.message)
+    response = await alice("Lock.Lock", name=b"b/lock")
+    assert response.key.startswith(b"b/lock/")
+    error = await alice.error("Lock.Lock", name=b"s/lock")
+    assert error == RpcError(Code.UNKNOWN, DENIED.message)

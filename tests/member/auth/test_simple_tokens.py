@@ -13,7 +13,7 @@ from dualmode.member.state.auth.caller import Caller
 TTL_SECONDS = 300
 
 
-class Clock:
+class FakeClock:
     seconds = 0.0
 
     def __call__(self) -> float:
@@ -21,48 +21,48 @@ class Clock:
 
 
 @pytest.fixture
-def clock() -> Clock:
-    return Clock()
+def clock() -> FakeClock:
+    return FakeClock()
 
 
 @pytest.fixture
-def tokens(clock: Clock) -> SimpleTokens:
+def tokens(clock: FakeClock) -> SimpleTokens:
     return SimpleTokens(TTL_SECONDS, clock)
 
 
 def test_a_token_identifies_its_user_at_the_current_auth_revision(tokens: SimpleTokens) -> None:
-    text = tokens.assign("alice", 4, "WdvSZveONXJmxpnI", 30)
-    assert text == "WdvSZveONXJmxpnI.29"
-    assert tokens.caller_of(text, 4) == Caller("alice", 4)
-    assert tokens.caller_of(text, 9) == Caller("alice", 9)
+    token = tokens.assign("alice", 4, "WdvSZveONXJmxpnI", 30)
+    assert token == "WdvSZveONXJmxpnI.29"
+    assert tokens.caller_of(token, 4) == Caller("alice", 4)
+    assert tokens.caller_of(token, 9) == Caller("alice", 9)
 
 
 def test_a_token_uses_the_cluster_format_and_is_accepted_in_both_formats() -> None:
-    tokens = SimpleTokens(TTL_SECONDS, Clock(), has_early_members=lambda: True)
+    tokens = SimpleTokens(TTL_SECONDS, FakeClock(), has_early_members=lambda: True)
     assert tokens.assign("alice", 4, "WdvSZveONXJmxpnI", 30) == "WdvSZveONXJmxpnI.30"
     for index in (29, 30):
         assert tokens.caller_of(f"WdvSZveONXJmxpnI.{index}", 4) == Caller("alice", 4)
 
 
 @pytest.mark.parametrize(
-    "text", ["", ".", "WdvSZveONXJmxpnI", "WdvSZveONXJmxpnI.31", "WdvSZveONXJmxpnI.30 ", "\udcff.1"]
+    "token", ["", ".", "WdvSZveONXJmxpnI", "WdvSZveONXJmxpnI.31", "WdvSZveONXJmxpnI.30 ", "\udcff.1"]
 )
-def test_unknown_tokens_are_rejected(tokens: SimpleTokens, text: str) -> None:
+def test_unknown_tokens_are_rejected(tokens: SimpleTokens, token: str) -> None:
     tokens.assign("alice", 4, "WdvSZveONXJmxpnI", 30)
-    assert tokens.caller_of(text, 4) is None
+    assert tokens.caller_of(token, 4) is None
 
 
-def test_using_a_token_extends_its_ttl(tokens: SimpleTokens, clock: Clock) -> None:
-    text = tokens.assign("alice", 4, "a", 1)
+def test_using_a_token_extends_its_ttl(tokens: SimpleTokens, clock: FakeClock) -> None:
+    token = tokens.assign("alice", 4, "a", 1)
     for _ in range(3):
         clock.seconds += TTL_SECONDS - 1
-        assert tokens.caller_of(text, 4) is not None
+        assert tokens.caller_of(token, 4) is not None
     clock.seconds += TTL_SECONDS
-    assert tokens.caller_of(text, 4) is None
+    assert tokens.caller_of(token, 4) is None
     assert len(tokens) == 0
 
 
-def test_expired_tokens_are_evicted(tokens: SimpleTokens, clock: Clock) -> None:
+def test_expired_tokens_are_evicted(tokens: SimpleTokens, clock: FakeClock) -> None:
     first = tokens.assign("alice", 4, "a", 1)
     tokens.assign("alice", 4, "b", 2)
     clock.seconds += TTL_SECONDS - 1
@@ -88,20 +88,20 @@ def test_tokens_are_invalidated_for_one_user_or_for_all(tokens: SimpleTokens) ->
 
 
 def test_the_least_recently_used_token_is_evicted_at_the_limit() -> None:
-    tokens = SimpleTokens(TTL_SECONDS, Clock(), most=2)
-    texts = [tokens.assign("alice", 4, f"a{index}", index) for index in range(2)]
-    tokens.caller_of(texts[0], 4)
+    tokens = SimpleTokens(TTL_SECONDS, FakeClock(), most=2)
+    issued = [tokens.assign("alice", 4, f"a{index}", index) for index in range(2)]
+    tokens.caller_of(issued[0], 4)
     tokens.assign("alice", 4, "b", 2)
-    assert tokens.caller_of(texts[1], 4) is None
-    assert tokens.caller_of(texts[0], 4) is not None
+    assert tokens.caller_of(issued[1], 4) is None
+    assert tokens.caller_of(issued[0], 4) is not None
 
 
-class TokensBesideAModel(RuleBasedStateMachine):
+class SimpleTokensMachine(RuleBasedStateMachine):
     """A comparison with a model that never evicts tokens and only checks their expiry time."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.clock = Clock()
+        self.clock = FakeClock()
         self.tokens = SimpleTokens(TTL_SECONDS, self.clock)
         self.deadlines: dict[str, tuple[str, float]] = {}
         self.index = 0
@@ -109,8 +109,8 @@ class TokensBesideAModel(RuleBasedStateMachine):
     @rule(user=st.sampled_from("ab"))
     def assign(self, user: str) -> None:
         self.index += 1
-        text = self.tokens.assign(user, 1, f"p{self.index}", self.index)
-        self.deadlines[text] = (user, self.clock.seconds + TTL_SECONDS)
+        token = self.tokens.assign(user, 1, f"p{self.index}", self.index)
+        self.deadlines[token] = (user, self.clock.seconds + TTL_SECONDS)
 
     @rule(seconds=st.sampled_from([0, 1, TTL_SECONDS - 1, TTL_SECONDS, TTL_SECONDS + 1]))
     def wait(self, seconds: int) -> None:
@@ -118,25 +118,25 @@ class TokensBesideAModel(RuleBasedStateMachine):
 
     @rule(index=st.integers(0, 20))
     def use(self, index: int) -> None:
-        text = f"p{index}.{index - 1}"
-        user, deadline = self.deadlines.get(text, ("", 0.0))
-        caller = self.tokens.caller_of(text, 1)
+        token = f"p{index}.{index - 1}"
+        user, deadline = self.deadlines.get(token, ("", 0.0))
+        caller = self.tokens.caller_of(token, 1)
         if user and deadline > self.clock.seconds:
             assert caller == Caller(user, 1)
-            self.deadlines[text] = (user, self.clock.seconds + TTL_SECONDS)
+            self.deadlines[token] = (user, self.clock.seconds + TTL_SECONDS)
         else:
             assert caller is None
 
     @rule(user=st.sampled_from("ab"))
     def forget(self, user: str) -> None:
         self.tokens.forget_user(user)
-        self.deadlines = {text: one for text, one in self.deadlines.items() if one[0] != user}
+        self.deadlines = {token: entry for token, entry in self.deadlines.items() if entry[0] != user}
 
     @invariant()
-    def none_is_lost(self) -> None:
-        alive = [text for text, (_, deadline) in self.deadlines.items() if deadline > self.clock.seconds]
+    def no_valid_token_is_evicted(self) -> None:
+        alive = [token for token, (_, deadline) in self.deadlines.items() if deadline > self.clock.seconds]
         assert len(self.tokens) >= len(alive)
 
 
-TestTokensBesideAModel = TokensBesideAModel.TestCase
-TestTokensBesideAModel.settings = settings(max_examples=30, stateful_step_count=30)
+TestSimpleTokens = SimpleTokensMachine.TestCase
+TestSimpleTokens.settings = settings(max_examples=30, stateful_step_count=30)

@@ -30,7 +30,7 @@ async def until(condition: Callable[[], object], seconds: float = 20.0) -> None:
             await trio.sleep(0.005)
 
 
-class Port(NoPeers):
+class InMemoryPeers(NoPeers):
     """One member's connection to the in-memory network."""
 
     def __init__(self, group: Group, own_id: int) -> None:
@@ -64,17 +64,17 @@ class Group:
 
     async def start(self, name: str) -> MemberServer:
         """Start a member on its existing data directory, or on a new one."""
-        member: MemberServer = await self._nursery.start(self._live, name)
+        member: MemberServer = await self._nursery.start(self._run_member, name)
         return member
 
-    async def _live(self, name: str, *, task_status: trio.TaskStatus[MemberServer]) -> None:
+    async def _run_member(self, name: str, *, task_status: trio.TaskStatus[MemberServer]) -> None:
         directory = self._directory / name
         (directory / "member").mkdir(parents=True, exist_ok=True)
         bootstrap = Bootstrap(name, URLS, "in-process")
         opened = open_member(directory / "member", directory / "member" / "wal", bootstrap)
         self._stopped[name] = trio.Event()
         try:
-            port = Port(self, opened.member_id)
+            port = InMemoryPeers(self, opened.member_id)
             member = MemberServer(CoreSettings(directory, **self._options), opened, Flusher(), peers=port)
             async with trio.open_nursery() as nursery:
                 self._scopes[name] = nursery.cancel_scope
@@ -92,17 +92,17 @@ class Group:
         await self._stopped[name].wait()
 
     def by_id(self, member_id: int) -> MemberServer | None:
-        return next((one for one in self.members.values() if one.replica.node.id == member_id), None)
+        return next((member for member in self.members.values() if member.replica.node.id == member_id), None)
 
     def name_of(self, member: MemberServer) -> str:
-        return next(name for name, one in self.members.items() if one is member)
+        return next(name for name, other in self.members.items() if other is member)
 
     async def leader(self, excluding: MemberServer | None = None) -> MemberServer:
         """Wait until all reachable members agree on a leader other than `excluding`, and return it."""
 
         def agreed() -> MemberServer | None:
-            reachable = [one for one in self.members.values() if one.replica.node.id not in self.isolated]
-            leaders = {one.replica.node.leader for one in reachable}
+            reachable = [member for member in self.members.values() if member.replica.node.id not in self.isolated]
+            leaders = {member.replica.node.leader for member in reachable}
             found = self.by_id(leaders.pop()) if len(leaders) == 1 else None
             return found if found is not excluding else None
 
@@ -112,15 +112,18 @@ class Group:
         return found
 
     async def follower(self) -> MemberServer:
+        """Wait for a leader, and return another member."""
         leader = await self.leader()
-        return next(one for one in self.members.values() if one is not leader)
+        return next(member for member in self.members.values() if member is not leader)
 
     # --- The network -------------------------------------------------------------------------------------------
 
     def isolate(self, member: MemberServer) -> None:
+        """Partition `member` from all others."""
         self.isolated.add(member.replica.node.id)
 
     def heal(self) -> None:
+        """Remove all partitions."""
         self.isolated.clear()
 
     def deliver(self, sender: int, message: Message) -> None:
@@ -135,9 +138,9 @@ class Group:
             target.replica.peer_messages.receive(message)
 
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:
-        self._nursery.start_soon(self._carry, message, source)
+        self._nursery.start_soon(self._transfer_snapshot, message, source)
 
-    async def _carry(self, message: Message, source: SnapshotSource) -> None:
+    async def _transfer_snapshot(self, message: Message, source: SnapshotSource) -> None:
         target, origin, ok = self.by_id(message.to), self.by_id(message.sender), False
         path = self._directory / f"{message.to:x}-{id(source):x}.db"
         try:
@@ -159,10 +162,10 @@ class Group:
 
     async def assert_converged(self) -> None:
         """Wait until all members have the same applied index, then assert that their data is equal."""
-        await until(lambda: len({one.store.applied_index for one in self.members.values()}) == 1)
-        stores = [one.store for one in self.members.values()]
+        await until(lambda: len({member.store.applied_index for member in self.members.values()}) == 1)
+        stores = [member.store for member in self.members.values()]
         assert len({store.hash_by_revision(0) for store in stores}) == 1
-        assert len({tuple(one.replica.applier.membership.members()) for one in self.members.values()}) == 1
+        assert len({tuple(member.replica.applier.membership.members()) for member in self.members.values()}) == 1
 
 
 async def outcome(reply: AwaitableReply) -> bytes | RpcError:

@@ -10,41 +10,45 @@ import pytest
 from dualmode.member.cluster.admission import Admissions, Applicant, former_identity, refusal_of
 from tests.member.unattended.reports import members
 
-THREE = members(3)
-WITH_LEARNER = (*THREE, replace(members(4)[3], is_learner=True))
+THREE_VOTERS = members(3)
+WITH_LEARNER = (*THREE_VOTERS, replace(members(4)[3], is_learner=True))
 
 
-def applicant(name: str, host: str, size: int = 3) -> Applicant:
+def make_applicant(name: str, host: str, size: int = 3) -> Applicant:
     return Applicant(name, (f"http://{host}:2380",), 9, size)
 
 
 @pytest.mark.parametrize(
-    ("asking", "listed", "connected", "former_id"),
+    ("applicant", "listed", "connected", "former_id"),
     [
-        (applicant("m2", "m2"), THREE, {1, 2}, 3),
-        (applicant("m2", "moved"), THREE, {1, 2}, 3),
-        (applicant("renamed", "m2", size=0), THREE, {1, 2}, 3),
-        (applicant("m6", "m6", size=7), THREE, {1, 2}, None),
-        (applicant("m3", "m3", size=5), WITH_LEARNER, {1, 2}, 4),
+        (make_applicant("m2", "m2"), THREE_VOTERS, {1, 2}, 3),
+        (make_applicant("m2", "moved"), THREE_VOTERS, {1, 2}, 3),
+        (make_applicant("renamed", "m2", size=0), THREE_VOTERS, {1, 2}, 3),
+        (make_applicant("m6", "m6", size=7), THREE_VOTERS, {1, 2}, None),
+        (make_applicant("m3", "m3", size=5), WITH_LEARNER, {1, 2}, 4),
     ],
 )
-def test_admitted(asking: Applicant, listed: Any, connected: set[int], former_id: int | None) -> None:
-    former = former_identity(asking, listed)
-    assert (refusal_of(asking, listed, connected), former and former.id) == ("", former_id)
+def test_an_applicant_is_admitted_and_matched_to_its_former_identity(
+    applicant: Applicant, listed: Any, connected: set[int], former_id: int | None
+) -> None:
+    former = former_identity(applicant, listed)
+    assert (refusal_of(applicant, listed, connected), former and former.id) == ("", former_id)
 
 
 @pytest.mark.parametrize(
-    ("asking", "listed", "connected", "reason"),
+    ("applicant", "listed", "connected", "reason"),
     [
-        (applicant("m2", "twin"), THREE, {1, 2, 3}, "still connected"),
-        (applicant("m2", "m2"), THREE, {1}, "only 1 of 3 voters"),
-        (applicant("m10", "m10"), THREE, {1, 2, 3}, "surplus"),
-        (applicant("m2", "m1"), THREE, {1, 2}, "m1 has this member's peer URL"),
-        (applicant("m2", "m2", size=5), WITH_LEARNER, {1, 2, 4}, "one at a time"),
+        (make_applicant("m2", "twin"), THREE_VOTERS, {1, 2, 3}, "still connected"),
+        (make_applicant("m2", "m2"), THREE_VOTERS, {1}, "only 1 of 3 voters"),
+        (make_applicant("m10", "m10"), THREE_VOTERS, {1, 2, 3}, "surplus"),
+        (make_applicant("m2", "m1"), THREE_VOTERS, {1, 2}, "m1 has this member's peer URL"),
+        (make_applicant("m2", "m2", size=5), WITH_LEARNER, {1, 2, 4}, "one at a time"),
     ],
 )
-def test_refused(asking: Applicant, listed: Any, connected: set[int], reason: str) -> None:
-    assert reason in refusal_of(asking, listed, connected)
+def test_an_unsafe_admission_is_refused_with_its_reason(
+    applicant: Applicant, listed: Any, connected: set[int], reason: str
+) -> None:
+    assert reason in refusal_of(applicant, listed, connected)
 
 
 @pytest.mark.parametrize(

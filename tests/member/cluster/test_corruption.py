@@ -34,7 +34,7 @@ from tests.member.harness import submit
 PUT = pb.PutRequest(key=b"a", value=b"v")
 
 
-class Peers:
+class FakePeerClient:
     """A PeerClient that calls the members of a group directly, and can alter their responses."""
 
     def __init__(self, group: Group) -> None:
@@ -42,7 +42,7 @@ class Peers:
         self.tampered: dict[MemberServer, Callable[[KvHash], KvHash]] = {}
         self.unreachable: set[MemberServer] = set()
         #: These report their auth revision only as a metric, as etcd does.
-        self.like_etcd: set[MemberServer] = set()
+        self.etcd_members: set[MemberServer] = set()
         #: The member that responds at every client URL, if any.
         self.load_balanced_to: MemberServer | None = None
 
@@ -62,7 +62,9 @@ class Peers:
 
     async def state(self, url: str) -> MemberState | None:
         return (
-            None if self._member(url) in self.like_etcd else MemberState.from_json(self._service(url).state().to_json())
+            None
+            if self._member(url) in self.etcd_members
+            else MemberState.from_json(self._service(url).state().to_json())
         )
 
     async def metrics(self, url: str) -> str:
@@ -79,7 +81,7 @@ class Cluster:
 
     def __init__(self, group: Group, leader: MemberServer, follower: MemberServer) -> None:
         self.group, self.leader, self.follower = group, leader, follower
-        self.peers = Peers(group)
+        self.peers = FakePeerClient(group)
         self.checks = self.checks_of(leader)
 
     def checks_of(self, member: MemberServer, interval_seconds: float = 0) -> CorruptionChecks:
@@ -95,7 +97,7 @@ class Cluster:
 
     @property
     def alarmed(self) -> list[MemberServer | None]:
-        return [self.group.by_id(one.memberID) for one in self.leader.replica.applier.alarms.raised()]
+        return [self.group.by_id(alarm.memberID) for alarm in self.leader.replica.applier.alarms.raised()]
 
 
 @pytest.fixture
@@ -107,7 +109,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
         yield Cluster(group, leader, follower)
 
 
-def other_hash(found: KvHash) -> KvHash:
+def corrupt_hash(found: KvHash) -> KvHash:
     return replace(found, hash=found.hash ^ 1)
 
 
@@ -117,7 +119,7 @@ async def test_consistent_members_pass_the_periodic_and_compaction_checks(cluste
         member.compactor.before_deletion = member.maintenance.hasher.keep_compaction_hash
     await submit(cluster.leader, requests.PUT, PUT)
     await submit(cluster.leader, requests.COMPACTION, pb.CompactionRequest(revision=3))
-    await until(lambda: all(one.store.state.compaction_finished == 3 for one in cluster.group.members.values()))
+    await until(lambda: all(member.store.state.compaction_finished == 3 for member in cluster.group.members.values()))
     assert await cluster.checks.check()
     assert await cluster.checks.check_compaction()
     await cluster.checks.check_at_start()
@@ -125,7 +127,7 @@ async def test_consistent_members_pass_the_periodic_and_compaction_checks(cluste
 
 
 async def test_a_different_hash_raises_the_alarm_and_stops_writes(cluster: Cluster) -> None:
-    cluster.peers.tampered[cluster.follower] = other_hash
+    cluster.peers.tampered[cluster.follower] = corrupt_hash
     await cluster.checks.check()
     assert cluster.alarmed == [cluster.follower]
     await cluster.group.assert_converged()
@@ -137,7 +139,7 @@ async def test_a_different_hash_raises_the_alarm_and_stops_writes(cluster: Clust
 
 async def test_a_compaction_is_compared_after_the_next_write(cluster: Cluster) -> None:
     await submit(cluster.leader, requests.COMPACTION, pb.CompactionRequest(revision=2))
-    cluster.peers.tampered[cluster.follower] = other_hash
+    cluster.peers.tampered[cluster.follower] = corrupt_hash
     await cluster.checks.check_compaction()
     assert cluster.alarmed == []
     await submit(cluster.leader, requests.PUT, PUT)
@@ -148,7 +150,7 @@ async def test_a_compaction_is_compared_after_the_next_write(cluster: Cluster) -
 
 async def test_an_inconsistent_member_does_not_start(cluster: Cluster) -> None:
     others = set(cluster.group.members.values()) - {cluster.follower}
-    cluster.peers.tampered = dict.fromkeys(others, other_hash)
+    cluster.peers.tampered = dict.fromkeys(others, corrupt_hash)
     with pytest.raises(StartError, match="data inconsistency with peers"):
         await cluster.checks_of(cluster.follower).check_at_start()
     cluster.peers.unreachable = others
@@ -161,18 +163,20 @@ async def test_a_starting_member_queries_a_second_peer_only_if_the_first_does_no
 
     responses: dict[str, Callable[[KvHash], KvHash]] = {
         "same": lambda found: found,
-        "other": other_hash,
+        "other": corrupt_hash,
         "incomparable": lambda found: replace(found, compact_revision=1),
         "fails": fail,
     }
-    left: list[str] = []
-    cluster.peers.tampered = dict.fromkeys(cluster.group.members.values(), lambda found: responses[left.pop(0)](found))
+    remaining: list[str] = []
+    cluster.peers.tampered = dict.fromkeys(
+        cluster.group.members.values(), lambda found: responses[remaining.pop(0)](found)
+    )
     for first, second in product(responses, repeat=2):
-        left[:] = first, second
-        is_refused = "other" in left and "same" not in left
+        remaining[:] = first, second
+        is_refused = "other" in remaining and "same" not in remaining
         with pytest.raises(StartError) if is_refused else nullcontext():
             await cluster.checks_of(cluster.follower).check_at_start()
-        assert left == ([second] if first == "same" else [])
+        assert remaining == ([second] if first == "same" else [])
 
 
 async def test_a_follower_without_a_hash_is_reported(cluster: Cluster) -> None:
@@ -182,7 +186,7 @@ async def test_a_follower_without_a_hash_is_reported(cluster: Cluster) -> None:
     cluster.peers.tampered[cluster.follower] = fail
     with capture_logs() as lines:
         assert not await cluster.checks.check()
-    [line] = [one for one in lines if one["log_level"] == "error"]
+    [line] = [line for line in lines if line["log_level"] == "error"]
     assert (line["member_id"], line["error"]) == (
         f"{cluster.follower.replica.node.id:x}",
         "500 block checksum mismatch",
@@ -215,17 +219,17 @@ async def test_an_incomplete_check_is_repeated_early(cluster: Cluster, monkeypat
 async def test_a_different_auth_revision_is_detected(cluster: Cluster, is_etcd: bool) -> None:
     follower, leader = cluster.follower, cluster.leader
     if is_etcd:
-        cluster.peers.like_etcd.add(follower)
+        cluster.peers.etcd_members.add(follower)
         await leader.announcer.announce_version("3.5.0")
         await follower.announcer.publish("etcd", [f"http://{cluster.group.name_of(follower)}:2379"])
     await cluster.group.assert_converged()
     follower.management.accounts.revision -= 1
     with capture_logs() as lines:
         await cluster.checks.check()
-    assert [one["member_id"] for one in lines if "different auth revision" in one["event"]] == [
+    assert [line["member_id"] for line in lines if "different auth revision" in line["event"]] == [
         f"{follower.replica.node.id:x}"
     ]
-    assert cluster.alarmed == [], "nothing is lost while authentication is disabled"
+    assert cluster.alarmed == [], "no alarm is raised while authentication is disabled"
     change = partial(submit, leader)
     await change(requests.AUTH_USER_ADD, pb.AuthUserAddRequest(name="root", options={"no_password": True}))
     await change(requests.AUTH_USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user="root", role="root"))
@@ -236,34 +240,34 @@ async def test_a_different_auth_revision_is_detected(cluster: Cluster, is_etcd: 
 
 
 async def test_metrics_of_another_server_are_not_compared(cluster: Cluster) -> None:
-    cluster.peers.like_etcd.add(cluster.follower)
+    cluster.peers.etcd_members.add(cluster.follower)
     await cluster.leader.announcer.announce_version("3.5.0")
     await cluster.follower.announcer.publish("etcd", ["http://localhost:2379"])
     await cluster.group.assert_converged()
     cluster.peers.load_balanced_to = cluster.leader
     with capture_logs() as lines:
         await cluster.checks.check()
-    assert [one["error"] for one in lines if "error" in one] == [
+    assert [line["error"] for line in lines if "error" in line] == [
         "http://localhost:2379/metrics belongs to another server"
     ]
 
 
-def hashed(value: int, compacted: int = 5) -> KvHash:
+def kv_hash(value: int, compacted: int = 5) -> KvHash:
     return KvHash(10, value, compacted)
 
 
 @pytest.mark.parametrize(
     ("own", "others", "count", "expected"),
     [
-        (hashed(1), {2: hashed(1), 3: hashed(1)}, 3, []),
-        (hashed(1), {2: hashed(1), 3: hashed(9)}, 3, [3]),
-        (hashed(9), {2: hashed(1), 3: hashed(1)}, 3, [1]),
-        (hashed(1), {2: hashed(9)}, 2, [UNKNOWN_MEMBER]),
-        (hashed(1), {2: hashed(9)}, 3, [UNKNOWN_MEMBER]),
-        (hashed(1), {2: hashed(8), 3: hashed(9)}, 3, [UNKNOWN_MEMBER]),
-        (hashed(1), {2: hashed(9, compacted=4), 3: hashed(1)}, 3, []),
-        (hashed(1), {}, 3, []),
-        (hashed(1), {2: hashed(1), 3: hashed(8), 4: hashed(9), 5: hashed(1)}, 5, [3, 4]),
+        (kv_hash(1), {2: kv_hash(1), 3: kv_hash(1)}, 3, []),
+        (kv_hash(1), {2: kv_hash(1), 3: kv_hash(9)}, 3, [3]),
+        (kv_hash(9), {2: kv_hash(1), 3: kv_hash(1)}, 3, [1]),
+        (kv_hash(1), {2: kv_hash(9)}, 2, [UNKNOWN_MEMBER]),
+        (kv_hash(1), {2: kv_hash(9)}, 3, [UNKNOWN_MEMBER]),
+        (kv_hash(1), {2: kv_hash(8), 3: kv_hash(9)}, 3, [UNKNOWN_MEMBER]),
+        (kv_hash(1), {2: kv_hash(9, compacted=4), 3: kv_hash(1)}, 3, []),
+        (kv_hash(1), {}, 3, []),
+        (kv_hash(1), {2: kv_hash(1), 3: kv_hash(8), 4: kv_hash(9), 5: kv_hash(1)}, 5, [3, 4]),
     ],
 )
 def test_members_with_differing_hashes_are_identified(
@@ -274,12 +278,12 @@ def test_members_with_differing_hashes_are_identified(
 
 @given(st.integers(0, 4), st.integers(0, 4))
 def test_the_majority_is_never_reported_as_corrupt(same: int, other: int) -> None:
-    others = {number: hashed(1 if number < 2 + same else 9) for number in range(2, 2 + same + other)}
-    wrong = differing_members(1, hashed(1), others, 1 + same + other)
+    others = {number: kv_hash(1 if number < 2 + same else 9) for number in range(2, 2 + same + other)}
+    differing = differing_members(1, kv_hash(1), others, 1 + same + other)
     if 1 + same > other:
-        assert wrong == [number for number, answer in others.items() if answer.hash == 9]
+        assert differing == [number for number, result in others.items() if result.hash == 9]
     else:
-        assert 1 in wrong or wrong == [UNKNOWN_MEMBER]
+        assert 1 in differing or differing == [UNKNOWN_MEMBER]
 
 
 def test_members_ahead_of_the_leader_are_identified() -> None:

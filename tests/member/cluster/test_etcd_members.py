@@ -27,7 +27,7 @@ BEFORE_3_6 = PERMISSIONS_UNDER_ALARM | RANGES
 
 
 @pytest.mark.parametrize(
-    ("release", "missing", "least"),
+    ("release", "missing", "minimum"),
     [
         (
             "3.4.23",
@@ -49,8 +49,8 @@ BEFORE_3_6 = PERMISSIONS_UNDER_ALARM | RANGES
         ("3.8.0", 0, None),
     ],
 )
-def test_missing_checks_and_minimum_patch_of_each_release(release: str, missing: int, least: str | None) -> None:
-    assert (missing_in(release), minimum_release(release)) == (missing, least)
+def test_missing_checks_and_minimum_patch_of_each_release(release: str, missing: int, minimum: str | None) -> None:
+    assert (missing_in(release), minimum_release(release)) == (missing, minimum)
 
 
 def test_a_check_is_missing_if_any_member_lacks_it() -> None:
@@ -58,7 +58,7 @@ def test_a_check_is_missing_if_any_member_lacks_it() -> None:
     assert missing_in_any(["3.7.1", "3.7.0", "3.6.14"]) == NESTED_SPACE | RANGES
 
 
-class Rows:
+class FakeRows:
     """One bucket, without a store."""
 
     def __init__(self) -> None:
@@ -71,14 +71,14 @@ class Rows:
         self.rows[key] = value
 
 
-class Scene:
-    """Member 1 (dualmode) and its peers, which report `versions` on streams and `pages` at /version."""
+class FakeCluster:
+    """Member 1 (dualmode) and its peers, which report `versions` on streams and `version_responses` at /version."""
 
     def __init__(self) -> None:
         self.versions: dict[int, str] = {}
-        self.pages: dict[int, dict[str, str]] = {}
-        self.said: list[int] = []
-        self.missing_checks = MissingChecks(Rows())  # type: ignore[arg-type]
+        self.version_responses: dict[int, dict[str, str]] = {}
+        self.proposed: list[int] = []
+        self.missing_checks = MissingChecks(FakeRows())  # type: ignore[arg-type]
         self.members = [Member(number, (f"{number}",)) for number in (1, 2, 3)]
         replica: Any = SimpleNamespace(
             node=SimpleNamespace(id=1),
@@ -87,72 +87,72 @@ class Scene:
             ),
             pending=SimpleNamespace(propose_encoded=self.propose),
         )
-        self.looker = EtcdMembers(replica, SimpleNamespace(version=self.version), self.versions.get, lambda: 9)  # type: ignore[arg-type]
+        self.monitor = EtcdMembers(replica, SimpleNamespace(version=self.version), self.versions.get, lambda: 9)  # type: ignore[arg-type]
 
     def propose(self, data: bytes, request_id: int, kind: int, checks: int, reply: Any) -> None:
         assert read(data) == (checks, request_id) == (checks, 9)
-        self.said.append(checks)
+        self.proposed.append(checks)
         self.missing_checks.set(checks)
         reply.reply(b"")
 
     async def version(self, url: str) -> dict[str, str]:
-        if int(url) not in self.pages:
-            raise PeerError("away")
-        return self.pages[int(url)]
+        if int(url) not in self.version_responses:
+            raise PeerError("unreachable")
+        return self.version_responses[int(url)]
 
-    def is_there(self, member: int, release: str, is_ours: bool = False) -> None:
+    def set_release(self, member: int, release: str, is_dualmode: bool = False) -> None:
         self.versions[member] = release
-        self.pages[member] = {"etcdserver": release} | ({"dualmode": "1.0"} if is_ours else {})
+        self.version_responses[member] = {"etcdserver": release} | ({"dualmode": "1.0"} if is_dualmode else {})
 
 
 async def test_dualmode_members_have_no_missing_checks() -> None:
-    scene = Scene()
-    scene.is_there(2, "3.6.0", is_ours=True)
-    scene.is_there(3, "3.6.0", is_ours=True)
-    assert await scene.looker.check()
-    assert scene.said == []
+    cluster = FakeCluster()
+    cluster.set_release(2, "3.6.0", is_dualmode=True)
+    cluster.set_release(3, "3.6.0", is_dualmode=True)
+    assert await cluster.monitor.check()
+    assert cluster.proposed == []
 
 
 async def test_missing_checks_of_an_etcd_member_are_recorded_and_logged_once(
     caplog: pytest.LogCaptureFixture, capsys: Any
 ) -> None:
-    scene = Scene()
-    scene.is_there(2, "3.6.13")
-    assert await scene.looker.check()
-    assert await scene.looker.check()
-    assert scene.said == [NESTED_SPACE | RANGES]
-    told = [line for line in capsys.readouterr().out.splitlines() if "upgrade it" in line]
-    assert len(told) == 1
-    assert "3.6.13" in told[0]
-    assert "3.6.14" in told[0]
+    cluster = FakeCluster()
+    cluster.set_release(2, "3.6.13")
+    assert await cluster.monitor.check()
+    assert await cluster.monitor.check()
+    assert cluster.proposed == [NESTED_SPACE | RANGES]
+    warnings = [line for line in capsys.readouterr().out.splitlines() if "upgrade it" in line]
+    assert len(warnings) == 1
+    assert "3.6.13" in warnings[0]
+    assert "3.6.14" in warnings[0]
 
 
 async def test_checks_are_restored_once_all_members_report_them() -> None:
-    scene = Scene()
-    scene.is_there(2, "3.6.13")
-    scene.is_there(3, "3.6.14")
-    await scene.looker.check()
-    del scene.versions[3]
-    scene.looker._known.clear()
-    scene.is_there(2, "3.6.14")
-    await scene.looker.check()
-    assert scene.said == [NESTED_SPACE | RANGES]  # the new version of member 3 is unknown
-    scene.is_there(3, "3.7.1")
-    assert not await scene.looker.check()  # other members may see the change slightly later
-    assert await scene.looker.check()
-    assert scene.said == [NESTED_SPACE | RANGES, RANGES]
-    scene.members.pop(1)
+    cluster = FakeCluster()
+    cluster.set_release(2, "3.6.13")
+    cluster.set_release(3, "3.6.14")
+    await cluster.monitor.check()
+    del cluster.versions[3]
+    cluster.monitor._known.clear()
+    cluster.set_release(2, "3.6.14")
+    await cluster.monitor.check()
+    assert cluster.proposed == [NESTED_SPACE | RANGES]  # the new version of member 3 is unknown
+    cluster.set_release(3, "3.7.1")
+    assert not await cluster.monitor.check()  # other members may see the change slightly later
+    assert await cluster.monitor.check()
+    assert cluster.proposed == [NESTED_SPACE | RANGES, RANGES]
+    cluster.members.pop(1)
     for _ in range(2):
-        await scene.looker.check()
-    assert scene.said[2:] == [0]
+        await cluster.monitor.check()
+    assert cluster.proposed[2:] == [0]
 
 
 async def test_missing_checks_are_recorded_again_after_a_snapshot_without_them() -> None:
-    scene = Scene()
-    scene.is_there(2, "3.6.14")
-    scene.is_there(3, "3.6.14")
-    await scene.looker.check()
-    scene.missing_checks._rows.rows.clear()  # type: ignore[attr-defined]
-    scene.missing_checks.load()
-    await scene.looker.check()
-    assert scene.said == [RANGES, RANGES]
+    cluster = FakeCluster()
+    cluster.set_release(2, "3.6.14")
+    cluster.set_release(3, "3.6.14")
+    await cluster.monitor.check()
+    cluster.missing_checks._rows.rows.clear()  # type: ignore[attr-defined]
+    cluster.missing_checks.load()
+    await cluster.monitor.check()
+    assert cluster.proposed == [RANGES, RANGES]

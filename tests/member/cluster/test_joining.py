@@ -15,7 +15,7 @@ from dualmode.peer.member import Member
 from tests.peer.fakes import CLUSTER, FakePeerService, PeerNode, running_peer
 
 ONE, TWO = Member(1, ("http://a:1", "http://a:2"), "a"), Member(2, ("http://b:1",))
-NOBODY = "http://127.0.0.1:1"
+UNREACHABLE_URL = "http://127.0.0.1:1"
 
 
 def test_members_are_matched_by_peer_url() -> None:
@@ -24,7 +24,7 @@ def test_members_are_matched_by_peer_url() -> None:
 
 
 @pytest.mark.parametrize(
-    ("initial", "fault"),
+    ("initial", "message"),
     [
         ({"old": ONE.peer_urls}, "couldn't find local name"),
         ({"new": ("http://b:1",)}, "member count is unequal"),
@@ -32,21 +32,21 @@ def test_members_are_matched_by_peer_url() -> None:
         ({"old": ONE.peer_urls, "new": ("http://c:1",)}, "unmatched member"),
     ],
 )
-def test_a_membership_mismatch_is_explained(initial: dict[str, tuple[str, ...]], fault: str) -> None:
-    with pytest.raises(StartError, match=fault):
+def test_a_membership_mismatch_is_explained(initial: dict[str, tuple[str, ...]], message: str) -> None:
+    with pytest.raises(StartError, match=message):
         match_members("new", initial, [ONE, TWO], 9)
 
 
 def test_a_hostname_matches_a_member_listed_by_address() -> None:
-    places = {"http://a:1": frozenset(("10.0.0.1",)), "http://10.0.0.1:1": frozenset(("10.0.0.1",))}
+    addresses = {"http://a:1": frozenset(("10.0.0.1",)), "http://10.0.0.1:1": frozenset(("10.0.0.1",))}
     members = [Member(1, ("http://10.0.0.1:1",)), TWO]
     initial = {"old": ("http://a:1",), "new": ("http://b:1",)}
-    assert match_members("new", initial, members, 9, places).member_id == 2
+    assert match_members("new", initial, members, 9, addresses).member_id == 2
     with pytest.raises(StartError, match="unmatched member"):
         match_members("new", initial, members, 9)
     twice = {"old": ("http://a:1", "http://a:1"), "new": ("http://b:1",)}
     with pytest.raises(StartError, match="unmatched member"):
-        match_members("new", twice, members, 9, places)
+        match_members("new", twice, members, 9, addresses)
 
 
 async def test_advertised_peer_urls_must_match_the_initial_cluster() -> None:
@@ -63,95 +63,96 @@ async def test_advertised_peer_urls_must_match_the_initial_cluster() -> None:
 
 async def test_an_unlisted_name_is_rejected_before_peers_are_contacted() -> None:
     with pytest.raises(StartError, match=r'local name "m" .* it has a, b, and --name has to be one of them'):
-        await check_own_urls("m", {"b": ("http://b:1",), "a": ("http://a:1",)}, ["http://a:1"], resolve_nobody)
+        await check_own_urls("m", {"b": ("http://b:1",), "a": ("http://a:1",)}, ["http://a:1"], resolve_nothing)
 
 
 async def test_a_duplicate_member_name_is_reported() -> None:
     """`member add` prints both under one name, which --initial-cluster reads as one member with two URLs."""
     initial = {"m": ("http://a:1", "http://b:1"), "other": ("http://c:1",)}
     with pytest.raises(StartError, match="another member is named m, give this one a unique --name"):
-        await check_own_urls("m", initial, ["http://b:1"], resolve_nobody)
-    with pytest.raises(StartError) as fault:
-        await check_own_urls("m", initial, ["http://d:1"], resolve_nobody)
-    assert "another member" not in str(fault.value)
+        await check_own_urls("m", initial, ["http://b:1"], resolve_nothing)
+    with pytest.raises(StartError) as caught:
+        await check_own_urls("m", initial, ["http://d:1"], resolve_nothing)
+    assert "another member" not in str(caught.value)
 
 
-async def resolve_nobody(host: str, port: int) -> set[tuple[str, int]]:
+async def resolve_nothing(host: str, port: int) -> set[tuple[str, int]]:
     return set()
 
 
 @pytest.fixture
-async def end(tmp_path: Path) -> AsyncIterator[PeerNode]:
-    async with running_peer(1, tmp_path) as end:
-        yield end
+async def peer(tmp_path: Path) -> AsyncIterator[PeerNode]:
+    async with running_peer(1, tmp_path) as peer:
+        yield peer
 
 
-def answering(end: PeerNode, monkeypatch: pytest.MonkeyPatch, members: list[Member], version: str = "3.6.0") -> None:
+def stub_responses(monkeypatch: pytest.MonkeyPatch, members: list[Member], version: str = "3.6.0") -> None:
+    """Make the peer report these members and this version."""
     monkeypatch.setattr(FakePeerService, "members", lambda self: members)
     monkeypatch.setattr(FakePeerService, "versions", lambda self: {"etcdserver": version, "etcdcluster": version})
 
 
 async def test_joining_tries_the_next_peer_if_one_does_not_respond(
-    end: PeerNode, monkeypatch: pytest.MonkeyPatch
+    peer: PeerNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    old, new = Member(1, (NOBODY, end.url), "old"), Member(2, ("http://new:1",))
-    answering(end, monkeypatch, [old, new])
+    old, new = Member(1, (UNREACHABLE_URL, peer.url), "old"), Member(2, ("http://new:1",))
+    stub_responses(monkeypatch, [old, new])
     joined = await join("new", {"old": old.peer_urls, "new": new.peer_urls}, PeerClient(None))
     assert (joined.member_id, joined.cluster_id) == (2, CLUSTER)
 
 
-async def test_a_busy_peer_is_retried(end: PeerNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    old, new = Member(1, (end.url,), "old"), Member(2, ("http://new:1",))
-    answering(end, monkeypatch, [old, new])
-    client, ask = PeerClient(None), PeerClient.members
-    asked: list[str] = []
+async def test_a_busy_peer_is_retried(peer: PeerNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    old, new = Member(1, (peer.url,), "old"), Member(2, ("http://new:1",))
+    stub_responses(monkeypatch, [old, new])
+    client, real_members = PeerClient(None), PeerClient.members
+    queried: list[str] = []
 
     async def members(self: PeerClient, url: str) -> tuple[int, list[Member]]:
-        asked.append(url)
-        if len(asked) == 1:
+        queried.append(url)
+        if len(queried) == 1:
             raise PeerError(f"{url}: no response within 5 s")
-        return await ask(self, url)
+        return await real_members(self, url)
 
     monkeypatch.setattr(PeerClient, "members", members)
     joined = await join("new", {"old": old.peer_urls, "new": new.peer_urls}, client)
-    assert (joined.member_id, asked) == (2, [end.url, end.url])
+    assert (joined.member_id, queried) == (2, [peer.url, peer.url])
 
 
 async def test_joining_fails_if_no_peer_responds() -> None:
     with pytest.raises(StartError, match="cannot fetch cluster info from peer urls"):
-        await join("new", {"old": (NOBODY,), "new": ("http://new:1",)}, PeerClient(None))
+        await join("new", {"old": (UNREACHABLE_URL,), "new": ("http://new:1",)}, PeerClient(None))
     with pytest.raises(StartError, match="lists no other member"):
         await join("new", {"new": ("http://new:1",)}, PeerClient(None))
 
 
 @pytest.mark.parametrize("version", ["4.0.0", "2.3.0", "not_decided", ""])
 async def test_joining_a_cluster_of_an_incompatible_version_fails(
-    end: PeerNode, monkeypatch: pytest.MonkeyPatch, version: str
+    peer: PeerNode, monkeypatch: pytest.MonkeyPatch, version: str
 ) -> None:
-    old, new = Member(1, (end.url,), "old"), Member(2, ("http://new:1",))
-    answering(end, monkeypatch, [old, new], version)
+    old, new = Member(1, (peer.url,), "old"), Member(2, ("http://new:1",))
+    stub_responses(monkeypatch, [old, new], version)
     with pytest.raises(StartError, match="incompatible with current running cluster"):
         await join("new", {"old": old.peer_urls, "new": new.peer_urls}, PeerClient(None))
 
 
-async def test_joining_resolves_hostnames_to_member_addresses(end: PeerNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_joining_resolves_hostnames_to_member_addresses(peer: PeerNode, monkeypatch: pytest.MonkeyPatch) -> None:
     async def resolve(host: str, port: int) -> set[tuple[str, int]]:
         return {({"old": "127.0.0.1", "new": "10.0.0.2"}.get(host, host), port)}
 
-    port = end.url.rpartition(":")[2]
-    answering(end, monkeypatch, [Member(1, (f"http://old:{port}",), "old"), Member(2, ("http://10.0.0.2:1",))])
-    initial = {"old": (end.url,), "new": ("http://new:1",)}
+    port = peer.url.rpartition(":")[2]
+    stub_responses(monkeypatch, [Member(1, (f"http://old:{port}",), "old"), Member(2, ("http://10.0.0.2:1",))])
+    initial = {"old": (peer.url,), "new": ("http://new:1",)}
     assert (await join("new", initial, PeerClient(None), resolve)).member_id == 2
 
 
 async def test_a_member_can_join_a_cluster_that_is_downgrading_to_its_version(
-    end: PeerNode, monkeypatch: pytest.MonkeyPatch
+    peer: PeerNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    old, new = Member(1, (end.url,), "old"), Member(2, ("http://new:1",))
+    old, new = Member(1, (peer.url,), "old"), Member(2, ("http://new:1",))
     initial = {"old": old.peer_urls, "new": new.peer_urls}
-    ours, above = (False, "3.7.0", True), (False, "3.8.0", False)
-    for enabled, version, joins in (ours, above, (True, "3.8.0", True), (True, "3.9.0", False)):
-        answering(end, monkeypatch, [old, new], version)
+    supported, too_new = (False, "3.7.0", True), (False, "3.8.0", False)
+    for enabled, version, joins in (supported, too_new, (True, "3.8.0", True), (True, "3.9.0", False)):
+        stub_responses(monkeypatch, [old, new], version)
         monkeypatch.setattr(FakePeerService, "is_downgrade_enabled", lambda self, enabled=enabled: enabled)
         if joins:
             assert (await join("new", initial, PeerClient(None))).member_id == 2
@@ -161,26 +162,26 @@ async def test_a_member_can_join_a_cluster_that_is_downgrading_to_its_version(
 
 
 async def test_a_former_member_without_data_gets_instructions_to_rejoin(
-    end: PeerNode, monkeypatch: pytest.MonkeyPatch
+    peer: PeerNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    old, own = Member(1, (end.url,), "old"), Member(0xBEEF, ("http://new:1",), "new", ("http://new:2",))
-    answering(end, monkeypatch, [old, own])
+    old, own = Member(1, (peer.url,), "old"), Member(0xBEEF, ("http://new:1",), "new", ("http://new:2",))
+    stub_responses(monkeypatch, [old, own])
     with pytest.raises(StartError, match=r"member remove beef; .* member add new --peer-urls=http://new:1; "):
         await join("new", {"old": old.peer_urls, "new": own.peer_urls}, PeerClient(None))
 
 
 async def test_a_member_that_lost_its_data_cannot_bootstrap_again(
-    end: PeerNode, monkeypatch: pytest.MonkeyPatch
+    peer: PeerNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     urls = ("http://new:1",)
     own_id = identity.member_id(urls, "token")
-    initial = {"old": (end.url, NOBODY), "new": urls}
-    answering(end, monkeypatch, [Member(own_id, urls)])
+    initial = {"old": (peer.url, UNREACHABLE_URL), "new": urls}
+    stub_responses(monkeypatch, [Member(own_id, urls)])
     await check_is_new("new", initial, "token", PeerClient(None))  # it has never published anything
-    answering(end, monkeypatch, [Member(own_id, urls, "new", ("http://new:2",))])
+    stub_responses(monkeypatch, [Member(own_id, urls, "new", ("http://new:2",))])
     with pytest.raises(StartError, match="has already been bootstrapped"):
         await check_is_new("new", initial, "token", PeerClient(None))
-    await check_is_new("new", {"old": (NOBODY,), "new": urls}, "token", PeerClient(None))
+    await check_is_new("new", {"old": (UNREACHABLE_URL,), "new": urls}, "token", PeerClient(None))
 
 
 def test_joining_matches_all_members_by_url() -> None:
@@ -190,14 +191,14 @@ def test_joining_matches_all_members_by_url() -> None:
 
 
 @pytest.mark.parametrize(
-    ("initial", "told"),
+    ("initial", "message"),
     [
         ({"a": ("http://a:1",)}, 'couldn\'t find local name "b" in the initial cluster configuration'),
         ({"b": ("http://b:1",)}, "member count is unequal"),
         ({"a": ("http://x:1",), "b": ("http://b:1",)}, "unmatched member while checking PeerURLs"),
     ],
 )
-def test_joining_a_mismatched_cluster_fails(initial: dict[str, tuple[str, ...]], told: str) -> None:
+def test_joining_a_mismatched_cluster_fails(initial: dict[str, tuple[str, ...]], message: str) -> None:
     listed = [Member(7, ("http://a:1",)), Member(8, ("http://b:1",))]
-    with pytest.raises(StartError, match=told):
+    with pytest.raises(StartError, match=message):
         match_members("b", initial, listed, 99)

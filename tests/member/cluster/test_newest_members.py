@@ -15,7 +15,7 @@ from dualmode.member.state.downgrade import Downgrade
 from tests.member.cluster.group import running_group
 
 
-class Played:
+class FakePeerClient:
     """A `PeerClient` stub for version requests. `releases` maps peer URLs to releases, or None for no response."""
 
     def __init__(self, releases: dict[str, str | None]) -> None:
@@ -28,11 +28,11 @@ class Played:
         return {"etcdserver": release, "etcdcluster": "3.6.0", "storage": "3.6.0"}
 
 
-async def decided(leader: MemberServer, highest: str, *others: str | None) -> str | None:
+async def cluster_version(leader: MemberServer, highest: str, *others: str | None) -> str | None:
     """Return the cluster version after the leader has checked members of these releases."""
     own_id = leader.replica.node.id
-    urls = [url for one in leader.membership.members() if one.id != own_id for url in one.peer_urls]
-    client: Any = Played(dict(zip(urls, others, strict=True)))
+    urls = [url for member in leader.membership.members() if member.id != own_id for url in member.peer_urls]
+    client: Any = FakePeerClient(dict(zip(urls, others, strict=True)))
     with trio.fail_after(20):
         await VersionMonitor(leader.replica, client, leader.announcer, highest)._check()
     return leader.membership.cluster_version
@@ -42,16 +42,16 @@ async def decided(leader: MemberServer, highest: str, *others: str | None) -> st
 async def test_the_version_rises_with_all_members_and_falls_only_by_downgrade(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         leader = await group.leader()
-        assert await decided(leader, "3.6", "3.7.1", "3.7.1") == "3.6.0", "it counts as 3.6 itself"
-        assert await decided(leader, "3.7", "3.7.1", None) == "3.6.0", "one has not been heard"
-        assert await decided(leader, "3.7", "3.7.1", "3.6.14") == "3.6.0"
-        assert await decided(leader, "3.7", "3.7.1", "3.7.1") == "3.7.0"
-        assert await decided(leader, "3.6", "3.7.1", "3.6.14") == "3.7.0", "nobody has asked for less"
+        assert await cluster_version(leader, "3.6", "3.7.1", "3.7.1") == "3.6.0", "the leader itself reports 3.6"
+        assert await cluster_version(leader, "3.7", "3.7.1", None) == "3.6.0", "one member's version is unknown"
+        assert await cluster_version(leader, "3.7", "3.7.1", "3.6.14") == "3.6.0"
+        assert await cluster_version(leader, "3.7", "3.7.1", "3.7.1") == "3.7.0"
+        assert await cluster_version(leader, "3.6", "3.7.1", "3.6.14") == "3.7.0", "no downgrade was requested"
 
         downgrade: Downgrade = leader.replica.applier.downgrade
         leader.replica.applying.in_batch(lambda store: downgrade.set(True, "3.6.0"))
-        assert await decided(leader, "3.6", "3.7.1", "3.7.1") == "3.6.0"
-        assert await decided(leader, "3.6", "3.7.1", "3.6.14") == "3.6.0"
-        assert downgrade.is_enabled, "one of 3.7 is there"
-        assert await decided(leader, "3.6", "3.6.14", "3.6.14") == "3.6.0"
+        assert await cluster_version(leader, "3.6", "3.7.1", "3.7.1") == "3.6.0"
+        assert await cluster_version(leader, "3.6", "3.7.1", "3.6.14") == "3.6.0"
+        assert downgrade.is_enabled, "a 3.7 member remains"
+        assert await cluster_version(leader, "3.6", "3.6.14", "3.6.14") == "3.6.0"
         assert not downgrade.is_enabled

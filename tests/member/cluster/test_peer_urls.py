@@ -10,7 +10,7 @@ from dualmode.member.cluster.peer_urls import normalize
 
 
 @pytest.mark.parametrize(
-    ("url", "written"),
+    ("url", "normalized"),
     [
         ("http://10.0.0.1:2380", None),
         ("https://m-1.example_zone.:2380", None),
@@ -24,8 +24,8 @@ from dualmode.member.cluster.peer_urls import normalize
         ("unix://run/m1", None),
     ],
 )
-def test_valid_peer_urls_are_normalized(url: str, written: str | None) -> None:
-    assert normalize([url, "http://m2:1"], has_old_members=False) == [written or url, "http://m2:1"]
+def test_valid_peer_urls_are_normalized(url: str, normalized: str | None) -> None:
+    assert normalize([url, "http://m2:1"], has_old_members=False) == [normalized or url, "http://m2:1"]
 
 
 @pytest.mark.parametrize(
@@ -52,9 +52,9 @@ def test_urls_that_crash_etcd_members_are_rejected(url: str) -> None:
         assert caught.value == errors.BAD_MEMBER_URLS
 
 
-@pytest.mark.parametrize(("url", "is_good"), [("unix://m1:2380", True), ("unix://m1", False), ("unix:///m:1", False)])
-def test_socket_urls_are_restricted_with_etcd_3_4_members(url: str, is_good: bool) -> None:
+@pytest.mark.parametrize(("url", "is_valid"), [("unix://m1:2380", True), ("unix://m1", False), ("unix:///m:1", False)])
+def test_socket_urls_are_restricted_with_etcd_3_4_members(url: str, is_valid: bool) -> None:
     try:
-        assert (normalize([url], has_old_members=True) == [url]) == is_good
+        assert (normalize([url], has_old_members=True) == [url]) == is_valid
     except RpcError:
-        assert not is_good
+        assert not is_valid

@@ -17,7 +17,7 @@ from dualmode.member.state.alarms import NOSPACE
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
-from tests.member.auth.harness import CHANGES, hashed
+from tests.member.auth.harness import MESSAGE_NAMES, password_hash
 from tests.member.harness import running_member, submit
 from tests.rpc.calling import call_unary
 
@@ -45,7 +45,7 @@ async def txn(member: MemberServer, request: Any, token: str = "") -> Any:
     return pb.TxnResponse.FromString(await call_unary(member.kv.txn, request.SerializeToString(), metadata))
 
 
-async def refusal(member: MemberServer, request: Any, token: str = "") -> RpcError:
+async def rejection_of(member: MemberServer, request: Any, token: str = "") -> RpcError:
     """Return the error of a transaction, and assert that it did not reach the log."""
     before = member.opened.store.applied_index
     with pytest.raises(RpcError) as caught:
@@ -57,7 +57,7 @@ async def refusal(member: MemberServer, request: Any, token: str = "") -> RpcErr
 async def test_a_nested_put_is_rejected_under_a_nospace_alarm(member: MemberServer) -> None:
     await txn(member, NESTED_PUT)
     await submit(member, requests.ALARM, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
-    assert await refusal(member, NESTED_PUT) == errors.NO_SPACE
+    assert await rejection_of(member, NESTED_PUT) == errors.NO_SPACE
 
 
 @pytest.mark.parametrize("alarm", [9, -1])
@@ -69,20 +69,20 @@ async def test_an_alarm_type_that_crashes_etcd_members_is_rejected(member: Membe
 
 async def log_in(member: MemberServer, name: str) -> str:
     request = pb.AuthenticateRequest(name=name, password="pw")
-    answer = await call_unary(member.auth.authenticate, request.SerializeToString())
-    return str(pb.AuthenticateResponse.FromString(answer).token)
+    response = await call_unary(member.auth.authenticate, request.SerializeToString())
+    return str(pb.AuthenticateResponse.FromString(response).token)
 
 
 async def test_a_nested_put_without_permission_is_rejected(member: MemberServer) -> None:
     for kind, fields in (
-        (requests.AUTH_USER_ADD, {"name": "root", "hashedPassword": hashed("pw")}),
+        (requests.AUTH_USER_ADD, {"name": "root", "hashedPassword": password_hash("pw")}),
         (requests.AUTH_USER_GRANT_ROLE, {"user": "root", "role": "root"}),
-        (requests.AUTH_USER_ADD, {"name": "guest", "hashedPassword": hashed("pw")}),
+        (requests.AUTH_USER_ADD, {"name": "guest", "hashedPassword": password_hash("pw")}),
         (requests.AUTH_ENABLE, {}),
     ):
-        await submit(member, kind, getattr(pb, CHANGES[kind] + "Request")(**fields))
+        await submit(member, kind, getattr(pb, MESSAGE_NAMES[kind] + "Request")(**fields))
     root, guest = [await log_in(member, name) for name in ("root", "guest")]
-    assert await refusal(member, NESTED_PUT, guest) == errors.PERMISSION_DENIED
+    assert await rejection_of(member, NESTED_PUT, guest) == errors.PERMISSION_DENIED
     assert (await txn(member, NESTED_PUT, root)).header.revision == 2
     delete = pb.DeleteRangeRequest(key=b"x").SerializeToString()
     with pytest.raises(RpcError, match="permission denied"):
@@ -100,12 +100,12 @@ async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member:
     member.replica.applier.effects[requests.TXN] = lambda transaction: logged.append(transaction) or apply(transaction)
     assert (await txn(member, with_range(0))).responses[1].response_range.count == 1
     read = await txn(member, with_range(2))
-    assert [it.WhichOneof("response") for it in read.responses] == ["response_put", "response_range"]
+    assert [response.WhichOneof("response") for response in read.responses] == ["response_put", "response_range"]
     assert read.responses[1].response_range.kvs[0].mod_revision == 2
     with pytest.raises(RpcError) as caught:
         await txn(member, with_range(1000))
     assert caught.value == errors.FUTURE_REVISION
-    assert [transaction.success[1].kind for transaction in logged] == [1, 4, 4]  # a range, transactions
+    assert [transaction.success[1].kind for transaction in logged] == [1, 4, 4]  # the kinds RANGE, TXN and TXN
 
 
 @pytest.mark.plain
@@ -115,13 +115,13 @@ async def test_a_lagging_member_rechecks_before_rejecting(member: MemberServer) 
     await submit(member, requests.ALARM, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
     pending.can_read_now = False
     waiting: list[Any] = []
-    pending.when_readable = lambda answer, reply: waiting.append(answer)  # type: ignore[method-assign]
+    pending.when_readable = lambda respond, reply: waiting.append(respond)  # type: ignore[method-assign]
     reply = AwaitableReply()
     arguments = requests.TXN, NESTED_PUT.SerializeToString(), parse_transaction(NESTED_PUT), reply
     member.prechecks.propose(*arguments)
-    [look_again] = waiting
+    [recheck] = waiting
     with pytest.raises(RpcError, match="space"):
-        look_again()
+        recheck()
     alarms._raised.clear()
-    look_again()
+    recheck()
     assert pb.TxnResponse.FromString(await reply.result()).succeeded

@@ -16,14 +16,14 @@ VOTERS = [Member(1, ("http://a:1",), "one"), Member(2, ("http://b:1",), "two"), 
 
 
 @pytest.mark.parametrize(
-    ("missing", "told"),
+    ("missing", "message"),
     [
         (VOTERS[1:], "2 of 3 voters are needed, and these are not connected: two (http://b:1), c (http://c:1). Start"),
         (VOTERS[1:2], "2 of 3 voters are connected, which is a quorum, but they elect no leader"),
     ],
 )
-def test_the_no_leader_message_describes_the_cause(missing: list[Member], told: str) -> None:
-    assert describe_no_leader(VOTERS, missing).startswith(told)
+def test_the_no_leader_message_describes_the_cause(missing: list[Member], message: str) -> None:
+    assert describe_no_leader(VOTERS, missing).startswith(message)
 
 
 async def test_a_lasting_leader_loss_and_its_recovery_are_logged(autojump_clock: Any) -> None:
@@ -38,7 +38,7 @@ async def test_a_lasting_leader_loss_and_its_recovery_are_logged(autojump_clock:
                 replica.has_leader = has_leader
                 await trio.sleep(seconds)
             nursery.cancel_scope.cancel()
-    said = [line["event"] for line in lines]
+    messages = [line["event"] for line in lines]
     lost = "no leader: writes and linearizable reads are blocked"
-    assert said == [lost, lost, "there is a leader again"]
+    assert messages == [lost, lost, "there is a leader again"]
     assert "two (http://b:1), c (http://c:1)" in lines[0]["error"]

@@ -8,11 +8,11 @@ from dualmode.member.cluster.reconfiguration import check_addition, check_promot
 from dualmode.peer.member import Member
 
 
-def members(started: str) -> list[Member]:
+def members(kinds: str) -> list[Member]:
     """Return one member per letter: S is a started voter, n a voter that never started, and l a learner."""
     return [
         Member(number, (f"http://{number}:2380",), "x" if kind in "Sl" else "", is_learner=kind == "l")
-        for number, kind in enumerate(started, 1)
+        for number, kind in enumerate(kinds, 1)
     ]
 
 
@@ -25,7 +25,7 @@ def error_from(check: object, *arguments: object) -> RpcError | None:
 
 
 @pytest.mark.parametrize(
-    ("started", "connected", "expected"),
+    ("kinds", "connected", "expected"),
     [
         ("S", {}, None),
         ("SS", {2: 0.0}, None),
@@ -40,12 +40,14 @@ def error_from(check: object, *arguments: object) -> RpcError | None:
         ("SSSn", {2: 0.0, 3: 0.0, 4: 0.0}, None),
     ],
 )
-def test_adding_a_voter(started: str, connected: dict[int, float], expected: RpcError | None) -> None:
-    assert error_from(check_addition, members(started), 1, connected.get, 10.0) == expected
+def test_adding_a_voter_requires_a_healthy_quorum(
+    kinds: str, connected: dict[int, float], expected: RpcError | None
+) -> None:
+    assert error_from(check_addition, members(kinds), 1, connected.get, 10.0) == expected
 
 
 @pytest.mark.parametrize(
-    ("started", "removed", "connected", "expected"),
+    ("kinds", "removed", "connected", "expected"),
     [
         ("SSS", 3, {2: 0.0, 3: 0.0}, None),
         ("SSS", 1, {2: 0.0, 3: 0.0}, None),
@@ -58,13 +60,17 @@ def test_adding_a_voter(started: str, connected: dict[int, float], expected: Rpc
         ("SSS", 9, {}, None),  # existence is checked when the change is applied
     ],
 )
-def test_removing_a_member(started: str, removed: int, connected: dict[int, float], expected: RpcError | None) -> None:
-    assert error_from(check_removal, members(started), removed, 1, connected.get, 10.0) == expected
+def test_removing_a_member_must_leave_a_healthy_quorum(
+    kinds: str, removed: int, connected: dict[int, float], expected: RpcError | None
+) -> None:
+    assert error_from(check_removal, members(kinds), removed, 1, connected.get, 10.0) == expected
 
 
 @pytest.mark.parametrize(
-    ("started", "promoted", "expected"),
+    ("kinds", "promoted", "expected"),
     [("SSl", 3, None), ("Sl", 2, None), ("Snl", 3, None), ("Snnl", 4, errors.NOT_ENOUGH_STARTED)],
 )
-def test_promoting_a_learner(started: str, promoted: int, expected: RpcError | None) -> None:
-    assert error_from(check_promotion, members(started), promoted) == expected
+def test_promoting_a_learner_requires_enough_started_voters(
+    kinds: str, promoted: int, expected: RpcError | None
+) -> None:
+    assert error_from(check_promotion, members(kinds), promoted) == expected

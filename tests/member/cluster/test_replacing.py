@@ -15,12 +15,15 @@ LOST = Member(1, ("http://one:1",), "one", ("http://one:2",))
 
 
 def members(voters: int, learners: int = 0) -> list[Member]:
-    others = [Member(one, (f"http://{one}:1",), is_learner=one > voters) for one in range(2, voters + learners + 1)]
+    others = [
+        Member(number, (f"http://{number}:1",), is_learner=number > voters)
+        for number in range(2, voters + learners + 1)
+    ]
     return [LOST, *others]
 
 
 @pytest.mark.parametrize(
-    ("voters", "learners", "answering", "fault"),
+    ("voters", "learners", "responding", "message"),
     [
         (3, 0, {2, 3}, None),
         (3, 0, {2}, "only 1 of 3 voters respond, and 2 are needed"),
@@ -33,13 +36,13 @@ def members(voters: int, learners: int = 0) -> list[Member]:
     ],
 )
 def test_replacement_requires_a_quorum_without_the_lost_member(
-    voters: int, learners: int, answering: set[int], fault: str | None
+    voters: int, learners: int, responding: set[int], message: str | None
 ) -> None:
-    if fault is None:
-        check_is_safe(LOST, members(voters, learners), answering)
+    if message is None:
+        check_is_safe(LOST, members(voters, learners), responding)
     else:
-        with pytest.raises(StartError, match=fault):
-            check_is_safe(LOST, members(voters, learners), answering)
+        with pytest.raises(StartError, match=message):
+            check_is_safe(LOST, members(voters, learners), responding)
 
 
 def test_a_learner_must_be_replaced_manually() -> None:
@@ -50,24 +53,24 @@ def test_a_learner_must_be_replaced_manually() -> None:
 
 
 @pytest.mark.parametrize(
-    ("refusal", "seconds", "is_done"),
+    ("error", "failing_seconds", "succeeds"),
     [(errors.UNHEALTHY, 6, True), (errors.UNHEALTHY, 60, False), (errors.MEMBER_NOT_FOUND, 1, False)],
 )
 async def test_a_change_is_retried_while_the_cluster_is_unhealthy(
-    autojump_clock: Any, refusal: RpcError, seconds: float, is_done: bool
+    autojump_clock: Any, error: RpcError, failing_seconds: float, succeeds: bool
 ) -> None:
-    began, tries = trio.current_time(), list[float]()
+    started_at, attempt_times = trio.current_time(), list[float]()
 
     async def change() -> str:
-        tries.append(trio.current_time() - began)
-        if tries[-1] < seconds:
-            raise CallError(refusal.code, refusal.message)
+        attempt_times.append(trio.current_time() - started_at)
+        if attempt_times[-1] < failing_seconds:
+            raise CallError(error.code, error.message)
         return "done"
 
-    if is_done:
+    if succeeds:
         assert await when_healthy(change) == "done"
         return
-    with pytest.raises(CallError, match=refusal.message):
+    with pytest.raises(CallError, match=error.message):
         await when_healthy(change)
-    assert (len(tries) > 1) is (refusal is errors.UNHEALTHY)
-    assert tries[-1] < 20
+    assert (len(attempt_times) > 1) is (error is errors.UNHEALTHY)
+    assert attempt_times[-1] < 20

@@ -16,8 +16,8 @@ from tests.member.harness import running_member
 from tests.rpc.calling import call_unary
 
 
-async def refused(member: MemberServer, name: str, **fields: Any) -> RpcError:
-    method: Any = next(one for one in member.methods() if one.name == name)
+async def expect_error(member: MemberServer, name: str, **fields: Any) -> RpcError:
+    method: Any = next(method for method in member.methods() if method.name == name)
     with pytest.raises(RpcError) as caught:
         await call_unary(method.handler, method.request(**fields).SerializeToString())
     return caught.value
@@ -26,16 +26,16 @@ async def refused(member: MemberServer, name: str, **fields: Any) -> RpcError:
 async def test_member_not_found_takes_precedence_over_invalid_urls(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         own_id = member.headers.member_id
-        assert await refused(member, "MemberUpdate", ID=1, peerURLs=["nonsense"]) == errors.MEMBER_NOT_FOUND
-        assert await refused(member, "MemberUpdate", ID=own_id, peerURLs=["nonsense"]) == errors.BAD_MEMBER_URLS
-        assert await refused(member, "MemberAdd", peerURLs=["nonsense"]) == errors.BAD_MEMBER_URLS
+        assert await expect_error(member, "MemberUpdate", ID=1, peerURLs=["nonsense"]) == errors.MEMBER_NOT_FOUND
+        assert await expect_error(member, "MemberUpdate", ID=own_id, peerURLs=["nonsense"]) == errors.BAD_MEMBER_URLS
+        assert await expect_error(member, "MemberAdd", peerURLs=["nonsense"]) == errors.BAD_MEMBER_URLS
 
 
 async def test_rejected_promotions_are_counted_by_reason(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         own_id = member.headers.member_id
         for member_id in (own_id, own_id, 1):
-            await refused(member, "MemberPromote", ID=member_id)
+            await expect_error(member, "MemberPromote", ID=member_id)
         assert member.cluster.promotions == 0
         assert member.cluster.promotions_refused == {
             (errors.MEMBER_NOT_LEARNER.message,): 2,
@@ -52,5 +52,5 @@ async def test_disconnected_members_that_block_a_change_are_logged(
         voters = [Member(own_id, ("http://127.0.0.1:1",), "m1"), Member(7, ("http://127.0.0.1:2",), "m2")]
         monkeypatch.setattr(member.replica.applier.membership, "members", lambda: voters)
         with capture_logs() as lines:
-            assert await refused(member, "MemberRemove", ID=own_id) == errors.UNHEALTHY
+            assert await expect_error(member, "MemberRemove", ID=own_id) == errors.UNHEALTHY
     assert lines[0]["not_connected"] == ["m2 (http://127.0.0.1:2)"]

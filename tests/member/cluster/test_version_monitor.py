@@ -67,7 +67,7 @@ def test_a_downgrade_completes_when_all_members_run_the_target_version() -> None
         ("3.5.0", None, "3.5.0", None),
     ],
 )
-def test_the_next_cluster_version(
+def test_the_cluster_version_falls_only_during_a_downgrade(
     current: str | None, decided: str | None, downgrade: str, expected: str | None
 ) -> None:
     assert next_version(current, decided, downgrade) == expected

@@ -14,7 +14,7 @@ from dualmode.rpc.tasks import run_call
 
 
 class UnaryCall(LocalCall):
-    """A unary call whose client can disconnect with `disconnect`."""
+    """A unary call whose client can disconnect."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         super().__init__()
@@ -59,6 +59,7 @@ class MemberClient:
         self._methods = {method.name: method for method in member.methods()}
 
     def start_call(self, name: str, /, **fields: Any) -> UnaryCall:
+        """Start a call without waiting for its response."""
         call = UnaryCall(self.nursery)
         method = self._methods[name]
         handler: Any = method.handler
@@ -69,13 +70,16 @@ class MemberClient:
         return call
 
     async def call(self, name: str, /, **fields: Any) -> Any:
+        """Call a method and return its decoded response, or raise its RpcError."""
         return await self.response(name, self.start_call(name, **fields))
 
     async def response(self, name: str, call: UnaryCall) -> Any:
+        """Wait for a started call and return its decoded response."""
         with trio.fail_after(20):
             return self._methods[name].response.FromString(await call.result())
 
     async def expect_error(self, name: str, /, **fields: Any) -> RpcError:
+        """Call a method that must fail, and return its error."""
         with pytest.raises(RpcError) as caught:
             await self.call(name, **fields)
         return caught.value

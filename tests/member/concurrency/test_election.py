@@ -21,16 +21,16 @@ async def campaign(client: MemberClient, lease: int, value: bytes, name: bytes =
     return (await client.call("Campaign", name=name, lease=await grant(client, lease), value=value)).leader
 
 
-async def test_campaign(client: MemberClient) -> None:
+async def test_a_campaign_creates_the_leader_key(client: MemberClient) -> None:
     lease = await grant(client, 0xAB)
-    answer = await client.call("Campaign", name=b"e", lease=lease, value=b"v")
-    assert answer.leader == pb.LeaderKey(name=b"e", key=b"e/ab", rev=2, lease=0xAB)
-    assert answer.header.revision == 2
+    response = await client.call("Campaign", name=b"e", lease=lease, value=b"v")
+    assert response.leader == pb.LeaderKey(name=b"e", key=b"e/ab", rev=2, lease=0xAB)
+    assert response.header.revision == 2
     kv = (await client.call("Leader", name=b"e")).kv
     assert (kv.key, kv.value, kv.lease) == (b"e/ab", b"v", 0xAB)
 
 
-async def test_campaign_without_a_lease(client: MemberClient) -> None:
+async def test_a_campaign_without_a_lease_gets_a_new_one(client: MemberClient) -> None:
     leader = (await client.call("Campaign", name=b"e", value=b"v")).leader
     assert (await client.call("LeaseTimeToLive", ID=leader.lease)).grantedTTL == 60
 
@@ -61,10 +61,10 @@ async def test_a_canceled_campaign_withdraws_the_candidate(client: MemberClient)
     assert await client.wait_for_keys(1) == [b"e/1"]
 
 
-async def test_proclaim(client: MemberClient) -> None:
+async def test_only_the_leader_can_proclaim_a_value(client: MemberClient) -> None:
     leader = await campaign(client, 1, b"a")
-    answer = await client.call("Proclaim", leader=leader, value=b"b")
-    assert answer.header.revision == 3
+    response = await client.call("Proclaim", leader=leader, value=b"b")
+    assert response.header.revision == 3
     assert (await client.call("Leader", name=b"e")).kv.value == b"b"
     leader.rev += 1
     assert await client.expect_error("Proclaim", leader=leader, value=b"c") == NOT_LEADER
@@ -97,13 +97,13 @@ async def test_elections_with_different_names_are_independent(client: MemberClie
 async def test_observers_receive_each_leader_update(client: MemberClient) -> None:
     stream: Any = FakeStream(pb.LeaderRequest(name=b"e").SerializeToString())
 
-    async def heard(count: int) -> list[tuple[bytes, bytes, int]]:
+    async def received(count: int) -> list[tuple[bytes, bytes, int]]:
         with trio.fail_after(5):
             while len(stream.sent) < count:
                 await trio.testing.wait_all_tasks_blocked()
         await trio.testing.wait_all_tasks_blocked()
-        answers = [pb.LeaderResponse.FromString(one) for one in stream.sent]
-        return [(one.kv.key, one.kv.value, one.header.revision) for one in answers]
+        responses = [pb.LeaderResponse.FromString(message) for message in stream.sent]
+        return [(response.kv.key, response.kv.value, response.header.revision) for response in responses]
 
     observe: Any = client.method("Observe").handler
     client.nursery.start_soon(observe, stream)
@@ -111,17 +111,17 @@ async def test_observers_receive_each_leader_update(client: MemberClient) -> Non
     await client.call("Put", key=b"ea")
     first = await campaign(client, 1, b"a")
     expected = [(b"e/1", b"a", 3)]
-    assert await heard(1) == expected
+    assert await received(1) == expected
     waiting = client.start_call("Campaign", name=b"e", lease=await grant(client, 2), value=b"b")
     await client.wait_for_keys(3)
     await client.call("Proclaim", leader=first, value=b"c")
     expected.append((b"e/1", b"c", 5))
-    assert await heard(2) == expected
+    assert await received(2) == expected
     await client.call("Resign", leader=first)
     second = (await client.response("Campaign", waiting)).leader
     expected.append((b"e/2", b"b", 6))
-    assert await heard(3) == expected
+    assert await received(3) == expected
     await client.call("Resign", leader=second)
     await campaign(client, 3, b"d")
     expected.append((b"e/3", b"d", 8))
-    assert await heard(4) == expected
+    assert await received(4) == expected

@@ -23,35 +23,35 @@ from tests.member.harness import running_member
 CALLER = LocalCall(CallMetadata(()), PeerIdentity("10.0.0.1:5", is_tls=True))
 
 
-def client(handler: Any) -> LocalClient:
+def local_client(handler: Any) -> LocalClient:
     return LocalClient(Services(handler, handler, handler, handler, cast(WatchHub, None)), CALLER)
 
 
 async def test_calls_carry_the_identity_of_the_caller() -> None:
-    heard: list[UnaryCall] = []
+    received: list[UnaryCall] = []
 
     def handler(call: UnaryCall, message: bytes) -> None:
-        heard.append(call)
+        received.append(call)
         call.reply(b"")
 
-    await client(handler).range(pb.RangeRequest(key=b"a"))
-    await client(handler).delete(b"a")
-    client(handler).start_txn(pb.TxnRequest())
-    assert [(call.metadata, call.peer) for call in heard] == [(CALLER.metadata, CALLER.peer)] * 3
+    await local_client(handler).range(pb.RangeRequest(key=b"a"))
+    await local_client(handler).delete(b"a")
+    local_client(handler).start_txn(pb.TxnRequest())
+    assert [(call.metadata, call.peer) for call in received] == [(CALLER.metadata, CALLER.peer)] * 3
 
 
-@pytest.mark.parametrize("is_later", [False, True])
-async def test_errors_keep_their_message_and_get_code_unknown(is_later: bool) -> None:
+@pytest.mark.parametrize("fails_asynchronously", [False, True])
+async def test_errors_keep_their_message_and_get_code_unknown(fails_asynchronously: bool) -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
-        if is_later:
+        if fails_asynchronously:
             call.fail(errors.PERMISSION_DENIED)
         else:
             raise errors.PERMISSION_DENIED
 
     with pytest.raises(RpcError) as caught:
-        await client(handler).txn(pb.TxnRequest())
+        await local_client(handler).txn(pb.TxnRequest())
     assert caught.value == RpcError(Code.UNKNOWN, "etcdserver: permission denied")
-    client(handler).start_txn(pb.TxnRequest())  # the result is discarded
+    local_client(handler).start_txn(pb.TxnRequest())  # the result is discarded
 
 
 async def test_a_session_uses_the_given_lease_or_grants_one() -> None:
@@ -59,8 +59,8 @@ async def test_a_session_uses_the_given_lease_or_grants_one() -> None:
         assert pb.LeaseGrantRequest.FromString(message) == pb.LeaseGrantRequest(TTL=60)
         call.reply(pb.LeaseGrantResponse(ID=9, TTL=60).SerializeToString())
 
-    assert await client(handler).session(0) == 9
-    assert await client(handler).session(-5) == -5
+    assert await local_client(handler).session(0) == 9
+    assert await local_client(handler).session(-5) == -5
 
 
 async def test_a_watch_delivers_events_from_its_start_revision(client: MemberClient) -> None:

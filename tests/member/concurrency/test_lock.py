@@ -9,20 +9,20 @@ from tests.member.concurrency.client import MemberClient
 
 async def test_a_free_lock_is_acquired_immediately(client: MemberClient) -> None:
     await client.call("LeaseGrant", ID=0xAB, TTL=60)
-    answer = await client.call("Lock", name=b"m", lease=0xAB)
-    assert answer.key == b"m/ab"
-    assert answer.header.revision == 2
-    assert answer.header.member_id == client.member.opened.member_id
+    response = await client.call("Lock", name=b"m", lease=0xAB)
+    assert response.key == b"m/ab"
+    assert response.header.revision == 2
+    assert response.header.member_id == client.member.opened.member_id
     kv = (await client.call("Range", key=b"m/ab")).kvs[0]
     assert (kv.lease, kv.value) == (0xAB, b"")
 
 
 async def test_a_lease_is_granted_if_the_request_has_none(client: MemberClient) -> None:
-    answer = await client.call("Lock", name=b"m")
+    response = await client.call("Lock", name=b"m")
     (lease,) = (await client.call("LeaseLeases")).leases
-    assert answer.key == b"m/%x" % lease.ID
-    life = await client.call("LeaseTimeToLive", ID=lease.ID, keys=True)
-    assert (life.grantedTTL, list(life.keys)) == (60, [answer.key])
+    assert response.key == b"m/%x" % lease.ID
+    time_to_live = await client.call("LeaseTimeToLive", ID=lease.ID, keys=True)
+    assert (time_to_live.grantedTTL, list(time_to_live.keys)) == (60, [response.key])
 
 
 async def test_the_holder_may_lock_again(client: MemberClient) -> None:
@@ -43,9 +43,9 @@ async def test_waiters_acquire_the_lock_in_arrival_order(client: MemberClient) -
     assert (await client.response("Lock", second)).key == b"m/2"
     assert not third.is_over
     await client.call("LeaseRevoke", ID=2)
-    answer = await client.response("Lock", third)
-    assert answer.key == b"m/1"
-    assert answer.header.revision == client.member.opened.store.revision
+    response = await client.response("Lock", third)
+    assert response.key == b"m/1"
+    assert response.header.revision == client.member.opened.store.revision
 
 
 async def test_a_canceled_waiter_does_not_unblock_later_waiters(client: MemberClient) -> None:
@@ -55,14 +55,16 @@ async def test_a_canceled_waiter_does_not_unblock_later_waiters(client: MemberCl
     third = client.start_call("Lock", name=b"m")
     keys = await client.wait_for_keys(3)
     second.disconnect()
-    left = await client.wait_for_keys(2)
+    remaining = await client.wait_for_keys(2)
     assert not third.is_over
-    await client.call("Unlock", key=left[0])
+    await client.call("Unlock", key=remaining[0])
     assert (await client.response("Lock", third)).key == keys[2]
 
 
-@pytest.mark.parametrize(("method", "leave"), [("Lock", "Unlock"), ("Campaign", "DeleteRange")])
-async def test_the_lock_is_not_granted_to_a_departed_caller(client: MemberClient, method: str, leave: str) -> None:
+@pytest.mark.parametrize(("method", "release_method"), [("Lock", "Unlock"), ("Campaign", "DeleteRange")])
+async def test_the_lock_is_not_granted_to_a_departed_caller(
+    client: MemberClient, method: str, release_method: str
+) -> None:
     """An HTTP/1.1 connection may still be half open after the client has left, so the call keeps running."""
     await client.call(method, name=b"m")
     (first,) = await client.keys()
@@ -71,7 +73,7 @@ async def test_the_lock_is_not_granted_to_a_departed_caller(client: MemberClient
     third = client.start_call(method, name=b"m")
     *_, last = await client.wait_for_keys(3)
     second.is_awaited = False
-    await client.call(leave, key=first)
+    await client.call(release_method, key=first)
     await client.response(method, third)
     assert await client.keys() == [last]
     with pytest.raises(RpcError) as caught:

@@ -68,22 +68,24 @@ class FakeStream:
     def __init__(self, *lease_ids: int) -> None:
         self.metadata: Any = SimpleNamespace(has_leader=False)
         self.peer: Any = None
-        self.requests = deque(etcdserverpb.LeaseKeepAliveRequest(ID=one).SerializeToString() for one in lease_ids)
-        self.answers: list[Any] = []
+        self.requests = deque(
+            etcdserverpb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString() for lease_id in lease_ids
+        )
+        self.responses: list[Any] = []
         self.unsent_bytes = 0
         self.is_open = True
-        self.ended_with: RpcError | None = None
-        self._at_once: Callable[[list[bytes]], int] = lambda messages: 0
+        self.error: RpcError | None = None
+        self._immediate_handler: Callable[[list[bytes]], int] = lambda messages: 0
 
     async def receive(self) -> bytes | None:
         await trio.lowlevel.checkpoint()
         if self.offers and self.requests:
-            for _ in range(self._at_once(list(self.requests))):
+            for _ in range(self._immediate_handler(list(self.requests))):
                 self.requests.popleft()
         return self.requests.popleft() if self.requests else None
 
-    def respond_immediately(self, answer: Callable[[list[bytes]], int]) -> None:
-        self._at_once = answer
+    def respond_immediately(self, handler: Callable[[list[bytes]], int]) -> None:
+        self._immediate_handler = handler
 
     def send_frames(self, data: bytes, count: int) -> None:
         messages = list(unframed(data))
@@ -92,7 +94,7 @@ class FakeStream:
             self.send_now(message)
 
     def send_now(self, message: bytes) -> None:
-        self.answers.append(etcdserverpb.LeaseKeepAliveResponse.FromString(message))
+        self.responses.append(etcdserverpb.LeaseKeepAliveResponse.FromString(message))
 
     async def send(self, message: bytes) -> None:
         self.send_now(message)
@@ -106,7 +108,7 @@ class FakeStream:
     def on_disconnect(self, callback: Any) -> None: ...
 
     def end(self, error: RpcError | None = None) -> None:
-        self.ended_with = error
+        self.error = error
         self.is_open = False
 
 
@@ -134,25 +136,25 @@ class FakeRows:
         return []
 
 
-class OtherLeader:
+class FakeLeader:
     """A leader with preset results, which stands for either a remote leader or this member's quorum."""
 
     def __init__(self) -> None:
         self.is_confirmed = True
         self.is_caught_up = True
         self.may_follow_etcd = False
-        self.confirmation: RpcError | None = None
+        self.confirm_error: RpcError | None = None
         self.confirmations = 0
-        self.keep_alive_answer: int | RpcError = errors.NO_LEADER
+        self.keep_alive_result: int | RpcError = errors.NO_LEADER
         self.batches: list[list[int]] = []
         self.delay_seconds = 0.0
-        self.time_to_live_answer: Any = errors.NO_LEADER
+        self.time_to_live_result: Any = errors.NO_LEADER
 
     async def confirm(self) -> None:
         await trio.lowlevel.checkpoint()
         self.confirmations += 1
-        if self.confirmation is not None:
-            raise self.confirmation
+        if self.confirm_error is not None:
+            raise self.confirm_error
 
     async def confirm_term(self) -> None:
         await self.confirm()
@@ -160,30 +162,30 @@ class OtherLeader:
     async def keep_alive(self, lease_ids: list[int]) -> list[int]:
         self.batches.append(lease_ids)
         await trio.sleep(self.delay_seconds)
-        if isinstance(self.keep_alive_answer, RpcError):
-            raise self.keep_alive_answer
-        return [self.keep_alive_answer] * len(lease_ids)
+        if isinstance(self.keep_alive_result, RpcError):
+            raise self.keep_alive_result
+        return [self.keep_alive_result] * len(lease_ids)
 
     async def time_to_live(self, lease_id: int, with_keys: bool) -> Any:
         await trio.lowlevel.checkpoint()
-        if isinstance(self.time_to_live_answer, RpcError):
-            raise self.time_to_live_answer
-        return self.time_to_live_answer
+        if isinstance(self.time_to_live_result, RpcError):
+            raise self.time_to_live_result
+        return self.time_to_live_result
 
 
-class Scene:
-    """A lease service with fake dependencies. Unless `applies_at_once` is set, proposals wait for `apply`."""
+class LeaseHarness:
+    """A lease service with fake dependencies. Unless `applies_immediately` is set, proposals wait for `apply`."""
 
-    def __init__(self, *, is_primary: bool = True, applies_at_once: bool = True, **options: Any) -> None:
+    def __init__(self, *, is_primary: bool = True, applies_immediately: bool = True, **options: Any) -> None:
         self.lessor = Lessor(2)
         if is_primary:
             self.lessor.promote(trio.current_time(), 0.0)
         self.rows = FakeRows()
-        self.leader = OtherLeader()
+        self.leader = FakeLeader()
         self.leader_streams = LeaderStreams()
         self.proposed: deque[tuple[int, Any, Reply]] = deque()
-        self.refusal: RpcError | None = None
-        self.applies_at_once = applies_at_once
+        self.propose_error: RpcError | None = None
+        self.applies_immediately = applies_immediately
         self.next_ids = [0, 77, 78, 79]
         self.revision = 5
         self.service = LeaseService(
@@ -199,7 +201,7 @@ class Scene:
         )
 
     async def serve(self, *streams: FakeStream) -> None:
-        """Run the service until these keep-alive streams have ended. Each records its error in `ended_with`."""
+        """Run the service until these keep-alive streams have ended. Each records its error in `error`."""
 
         async def serve_one(stream: Any) -> None:
             try:
@@ -218,25 +220,25 @@ class Scene:
         return HEADERS.field(self.revision)
 
     def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = ANONYMOUS) -> None:
-        if self.refusal is not None:
-            raise self.refusal
+        if self.propose_error is not None:
+            raise self.propose_error
         assert type(request).FromString(message) == request
         self.proposed.append((kind, request, reply))
-        if self.applies_at_once:
+        if self.applies_immediately:
             self.apply()
 
     def apply(self) -> None:
         """Apply all pending proposals."""
-        leases = AppliedLeases(self.lessor, trio.current_time)
+        applied = AppliedLeases(self.lessor, trio.current_time)
         while self.proposed:
             kind, request, reply = self.proposed.popleft()
             try:
                 if kind == requests.LEASE_GRANT:
-                    reply.reply(apply_grant(leases, self.rows, request, self.header_field))
+                    reply.reply(apply_grant(applied, self.rows, request, self.header_field))
                 elif kind == requests.LEASE_REVOKE:
-                    reply.reply(apply_revoke(self.rows, leases, self.rows, request, self.header_field))
+                    reply.reply(apply_revoke(self.rows, applied, self.rows, request, self.header_field))
                 else:
-                    reply.reply(apply_checkpoint(leases, self.rows, request, self.header_field))
+                    reply.reply(apply_checkpoint(applied, self.rows, request, self.header_field))
             except RpcError as error:
                 reply.fail(error)
 
@@ -250,6 +252,7 @@ class Scene:
         return self.outcome(call, request)
 
     def outcome(self, call: FakeCall, request: Any) -> Any:
+        """Return the call's decoded response or its error."""
         if call.message is None:
             return call.error
         response = getattr(etcdserverpb, type(request).__name__.replace("Request", "Response"))

@@ -13,7 +13,7 @@ from tests.member.harness import running_member, submit
 LEASE = 7
 
 
-async def granted(member: MemberServer) -> None:
+async def grant_lease(member: MemberServer) -> None:
     member.replica.applier.membership.cluster_version = "3.5.0"  # from 3.6 on checkpoints are kept in any case
     await submit(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=LEASE, TTL=500))
 
@@ -24,24 +24,24 @@ def remaining_seconds(member: MemberServer) -> int:
     return lease.remaining_seconds
 
 
-HASTY = {"lease_checkpoint_interval_seconds": 1.1, "lease_expiry_interval_seconds": 0.05}
+SHORT_INTERVALS = {"lease_checkpoint_interval_seconds": 1.1, "lease_expiry_interval_seconds": 0.05}
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_kept", [False, True])
-async def test_a_checkpoint_preserves_the_remaining_ttl(tmp_path: Path, is_kept: bool) -> None:
-    options = {**HASTY, "lease_checkpoint": True, "lease_checkpoint_persist": is_kept}
+@pytest.mark.parametrize("is_persisted", [False, True])
+async def test_a_checkpoint_preserves_the_remaining_ttl(tmp_path: Path, is_persisted: bool) -> None:
+    options = {**SHORT_INTERVALS, "lease_checkpoint": True, "lease_checkpoint_persist": is_persisted}
     async with running_member(tmp_path, **options) as member:
-        await granted(member)
+        await grant_lease(member)
         with trio.fail_after(10):
             while not remaining_seconds(member):
                 await trio.testing.wait_all_tasks_blocked(0.02)
         assert 490 < remaining_seconds(member) < 500
     async with running_member(tmp_path, **options) as member:
-        assert (remaining_seconds(member) > 0) is is_kept
+        assert (remaining_seconds(member) > 0) is is_persisted
 
 
 async def test_checkpoints_are_disabled_by_default(tmp_path: Path) -> None:
-    async with running_member(tmp_path, **HASTY) as member:
-        await granted(member)
+    async with running_member(tmp_path, **SHORT_INTERVALS) as member:
+        await grant_lease(member)
         assert member.lessor.due_checkpoints(trio.current_time() + 400, 10) == []

@@ -19,7 +19,7 @@ from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
-from tests.member.cluster.group import Port, running_group, until
+from tests.member.cluster.group import InMemoryPeers, running_group, until
 from tests.member.harness import running_member, submit
 from tests.member.lease.fakes import FakeStream
 
@@ -50,7 +50,7 @@ async def test_a_call_to_a_frozen_leader_is_abandoned_when_another_is_elected(
 async def test_a_confirmation_is_reused_only_without_etcd_members(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_etcd_peers: bool
 ) -> None:
-    monkeypatch.setattr(Port, "runs_dualmode", lambda port, member_id: not has_etcd_peers)
+    monkeypatch.setattr(InMemoryPeers, "runs_dualmode", lambda port, member_id: not has_etcd_peers)
     async with running_group(tmp_path) as group:
         member = await group.leader()
         leader = ClusterLeader(member.replica, member.peer_client, 1000.0)
@@ -75,20 +75,21 @@ async def test_a_lease_that_a_new_leader_applies_late_is_extended_too(tmp_path: 
         assert leader.lessor.expiry(late) == leader.lessor._promoted_until + 60
 
 
-async def as_root(member: MemberServer, kind: int, request: Any) -> None:
+async def submit_as_root(member: MemberServer, kind: int, request: Any) -> None:
     reply = AwaitableReply()
     member.replica.pending.propose(kind, request.SerializeToString(), request, reply, member.access.root())
     await reply.result()
 
 
 async def renew_as(member: MemberServer, user: str) -> int | RpcError:
+    """Renew lease 7 as `user`, and return its TTL or the error."""
     stream: Any = FakeStream(7)
     stream.metadata, stream.peer = CallMetadata(()), SimpleNamespace(common_name=user)
     try:
         await member.lease.keep_alive(stream)
     except RpcError as error:
         return error
-    return int(stream.answers[0].TTL)
+    return int(stream.responses[0].TTL)
 
 
 async def test_keep_alives_read_the_keys_only_when_keys_or_permissions_have_changed(
@@ -97,15 +98,17 @@ async def test_keep_alives_read_the_keys_only_when_keys_or_permissions_have_chan
     async with running_member(tmp_path, auth=AuthSettings(trusts_certificates=True)) as member:
         no_password = authpb.UserAddOptions(no_password=True)
         for name in ("root", "alice", "bob"):
-            await as_root(member, requests.AUTH_USER_ADD, pb.AuthUserAddRequest(name=name, options=no_password))
-            await as_root(member, requests.AUTH_ROLE_ADD, pb.AuthRoleAddRequest(name=name))
-            await as_root(member, requests.AUTH_USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=name, role=name))
+            await submit_as_root(member, requests.AUTH_USER_ADD, pb.AuthUserAddRequest(name=name, options=no_password))
+            await submit_as_root(member, requests.AUTH_ROLE_ADD, pb.AuthRoleAddRequest(name=name))
+            await submit_as_root(
+                member, requests.AUTH_USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=name, role=name)
+            )
         permission = authpb.Permission(permType=authpb.Permission.WRITE, key=b"a")
         grant = pb.AuthRoleGrantPermissionRequest(name="alice", perm=permission)
-        await as_root(member, requests.AUTH_ROLE_GRANT_PERMISSION, grant)
-        await as_root(member, requests.AUTH_ENABLE, pb.AuthEnableRequest())
-        await as_root(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=600))
-        await as_root(member, requests.PUT, pb.PutRequest(key=b"a", lease=7))
+        await submit_as_root(member, requests.AUTH_ROLE_GRANT_PERMISSION, grant)
+        await submit_as_root(member, requests.AUTH_ENABLE, pb.AuthEnableRequest())
+        await submit_as_root(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=600))
+        await submit_as_root(member, requests.PUT, pb.PutRequest(key=b"a", lease=7))
 
         reads, keys_of = list[int](), member.store.leases.keys_of
 
@@ -117,10 +120,10 @@ async def test_keep_alives_read_the_keys_only_when_keys_or_permissions_have_chan
         assert [await renew_as(member, "alice") for _ in range(3)] == [600] * 3
         assert reads == [7]
         assert await renew_as(member, "bob") == errors.PERMISSION_DENIED
-        await as_root(member, requests.PUT, pb.PutRequest(key=b"b", lease=7))
+        await submit_as_root(member, requests.PUT, pb.PutRequest(key=b"b", lease=7))
         assert await renew_as(member, "alice") == errors.PERMISSION_DENIED
-        await as_root(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"b"))
+        await submit_as_root(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"b"))
         assert await renew_as(member, "alice") == 600
         revoke = pb.AuthRoleRevokePermissionRequest(role="alice", key=b"a")
-        await as_root(member, requests.AUTH_ROLE_REVOKE_PERMISSION, revoke)
+        await submit_as_root(member, requests.AUTH_ROLE_REVOKE_PERMISSION, revoke)
         assert await renew_as(member, "alice") == errors.PERMISSION_DENIED

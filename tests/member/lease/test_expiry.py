@@ -14,12 +14,12 @@ from dualmode import errors, limits
 from dualmode.member.lease.expiry import LEASE_REVOKES_IN_FLIGHT, LeaseExpiry
 from dualmode.member.lease.lessor import LEASE_REVOKE_RETRY_SECONDS
 from dualmode.member.state import requests
-from tests.member.lease.fakes import Scene
+from tests.member.lease.fakes import LeaseHarness
 
 
 @asynccontextmanager
-async def running(scene: Scene, **bounds: int) -> AsyncIterator[LeaseExpiry]:
-    expiry = LeaseExpiry(scene.lessor, scene.leader, scene.propose, extend_seconds=1.0, **bounds)
+async def running_expiry(leases: LeaseHarness, **bounds: int) -> AsyncIterator[LeaseExpiry]:
+    expiry = LeaseExpiry(leases.lessor, leases.leader, leases.propose, extend_seconds=1.0, **bounds)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(expiry.run)
         yield expiry
@@ -27,116 +27,118 @@ async def running(scene: Scene, **bounds: int) -> AsyncIterator[LeaseExpiry]:
 
 
 async def test_an_expired_lease_is_revoked_within_a_round(autojump_clock: Any) -> None:
-    scene = Scene(is_primary=False)
-    async with running(scene) as expiry:
+    leases = LeaseHarness(is_primary=False)
+    async with running_expiry(leases) as expiry:
         expiry.on_term_begun()
-        scene.lessor.grant(1, 5, trio.current_time())
-        scene.rows.save(1, 5)
+        leases.lessor.grant(1, 5, trio.current_time())
+        leases.rows.save(1, 5)
         await trio.sleep(4.9)
-        assert scene.lessor.has(1)
+        assert leases.lessor.has(1)
         await trio.sleep(0.7)
-        assert not scene.lessor.has(1)
-        assert scene.rows.saved == {}
+        assert not leases.lessor.has(1)
+        assert leases.rows.saved == {}
 
 
 async def test_a_follower_revokes_nothing(autojump_clock: Any) -> None:
-    scene = Scene(is_primary=False)
-    scene.lessor.grant(1, 5, trio.current_time())
-    scene.rows.save(1, 5)
-    async with running(scene) as expiry:
+    leases = LeaseHarness(is_primary=False)
+    leases.lessor.grant(1, 5, trio.current_time())
+    leases.rows.save(1, 5)
+    async with running_expiry(leases) as expiry:
         await trio.sleep(60)
-        assert scene.lessor.has(1)
+        assert leases.lessor.has(1)
         expiry.on_term_begun()
         await trio.sleep(5.9)
-        assert scene.lessor.has(1), "a new leader gives the full time and an election timeout"
+        assert leases.lessor.has(1), "a new leader grants the full TTL plus an election timeout"
         expiry.on_leadership(False)
         await trio.sleep(60)
-        assert scene.lessor.has(1)
+        assert leases.lessor.has(1)
         expiry.on_term_begun()
         await trio.sleep(6.6)
-        assert not scene.lessor.has(1)
+        assert not leases.lessor.has(1)
 
 
 async def test_concurrent_revocations_are_bounded(autojump_clock: Any) -> None:
-    scene = Scene(applies_at_once=False)
+    leases = LeaseHarness(applies_immediately=False)
     count = 4 * LEASE_REVOKES_IN_FLIGHT
     for number in range(1, count + 1):
-        scene.lessor.grant(number, 5, trio.current_time())
-        scene.rows.save(number, 5)
-    async with running(scene):
+        leases.lessor.grant(number, 5, trio.current_time())
+        leases.rows.save(number, 5)
+    async with running_expiry(leases):
         await trio.sleep(5.6)
-        greatest = 0
+        peak_in_flight = 0
         started = trio.current_time()
-        while len(scene.lessor):
-            greatest = max(greatest, len(scene.proposed))
-            scene.apply()
+        while len(leases.lessor):
+            peak_in_flight = max(peak_in_flight, len(leases.proposed))
+            leases.apply()
             await trio.testing.wait_all_tasks_blocked()
-        assert greatest == LEASE_REVOKES_IN_FLIGHT
-        assert trio.current_time() - started < limits.LEASE_EXPIRY_INTERVAL_SECONDS, "the next round waits for no clock"
+        assert peak_in_flight == LEASE_REVOKES_IN_FLIGHT
+        assert trio.current_time() - started < limits.LEASE_EXPIRY_INTERVAL_SECONDS, (
+            "the next batch does not wait for the timer"
+        )
 
 
 async def test_a_lost_proposal_is_retried(autojump_clock: Any) -> None:
-    scene = Scene(applies_at_once=False)
-    scene.lessor.grant(1, 5, trio.current_time())
-    scene.rows.save(1, 5)
-    async with running(scene):
+    leases = LeaseHarness(applies_immediately=False)
+    leases.lessor.grant(1, 5, trio.current_time())
+    leases.rows.save(1, 5)
+    async with running_expiry(leases):
         await trio.sleep(5.6)
-        scene.proposed.popleft()[2].fail(errors.TIMEOUT)
+        leases.proposed.popleft()[2].fail(errors.TIMEOUT)
         await trio.sleep(LEASE_REVOKE_RETRY_SECONDS + limits.LEASE_EXPIRY_INTERVAL_SECONDS)
-        ((kind, request, _),) = scene.proposed
+        ((kind, request, _),) = leases.proposed
         assert (kind, request.ID) == (requests.LEASE_REVOKE, 1)
 
 
 async def test_a_rejected_proposal_is_retried(autojump_clock: Any) -> None:
-    scene = Scene()
-    scene.lessor.grant(1, 5, trio.current_time())
-    scene.rows.save(1, 5)
-    scene.refusal = errors.TOO_MANY_REQUESTS
-    async with running(scene):
+    leases = LeaseHarness()
+    leases.lessor.grant(1, 5, trio.current_time())
+    leases.rows.save(1, 5)
+    leases.propose_error = errors.TOO_MANY_REQUESTS
+    async with running_expiry(leases):
         await trio.sleep(6)
-        assert scene.lessor.has(1)
-        scene.refusal = None
+        assert leases.lessor.has(1)
+        leases.propose_error = None
         await trio.sleep(4)
-        assert not scene.lessor.has(1)
+        assert not leases.lessor.has(1)
 
 
-@pytest.mark.parametrize("leads", [True, False])
-async def test_an_unconfirmed_leader_confirms_leadership_before_revoking(autojump_clock: Any, leads: bool) -> None:
+@pytest.mark.parametrize("is_leader", [True, False])
+async def test_an_unconfirmed_leader_confirms_leadership_before_revoking(autojump_clock: Any, is_leader: bool) -> None:
     """etcd#15247: a leader stuck in a slow sync revoked all leases although others had kept them alive."""
-    scene = Scene()
-    scene.lessor.grant(1, 5, trio.current_time())
-    scene.rows.save(1, 5)
-    scene.leader.is_confirmed = False
-    scene.leader.confirmation = None if leads else errors.LEADER_CHANGED
-    async with running(scene):
+    leases = LeaseHarness()
+    leases.lessor.grant(1, 5, trio.current_time())
+    leases.rows.save(1, 5)
+    leases.leader.is_confirmed = False
+    leases.leader.confirm_error = None if is_leader else errors.LEADER_CHANGED
+    async with running_expiry(leases):
         await trio.sleep(4)
-        assert scene.leader.confirmations == 0, "nobody is asked for nothing"
+        assert leases.leader.confirmations == 0, "leadership is confirmed only when a lease has expired"
         await trio.sleep(2)
-        assert scene.leader.confirmations > 0
-        assert scene.lessor.has(1) is not leads
+        assert leases.leader.confirmations > 0
+        assert leases.lessor.has(1) is not is_leader
 
 
 async def test_checkpoints_are_proposed(autojump_clock: Any) -> None:
-    scene = Scene()
-    scene.lessor._checkpoint_interval_seconds = 300.0
-    scene.lessor.grant(1, 1000, trio.current_time())
-    async with running(scene):
+    leases = LeaseHarness()
+    leases.lessor._checkpoint_interval_seconds = 300.0
+    leases.lessor.grant(1, 1000, trio.current_time())
+    async with running_expiry(leases):
         await trio.sleep(301)
-        lease = scene.lessor.get(1)
+        lease = leases.lessor.get(1)
         assert lease is not None
         assert lease.remaining_seconds == 700
-        assert scene.rows.saved == {1: (1000, 700)}
+        assert leases.rows.saved == {1: (1000, 700)}
 
 
 async def test_many_leases_all_expire_after_an_election(autojump_clock: Any) -> None:
-    scene = Scene(is_primary=False)
+    leases = LeaseHarness(is_primary=False)
     for number in range(1, 36):
-        scene.lessor.grant(number, 5, 0.0)
-        scene.rows.save(number, 5)
-    async with running(scene, enqueue_step=10) as expiry:
+        leases.lessor.grant(number, 5, 0.0)
+        leases.rows.save(number, 5)
+    async with running_expiry(leases, enqueue_step=10) as expiry:
         expiry.on_term_begun()
         await trio.sleep(6.6)
-        assert len(scene.lessor) == 0
+        assert len(leases.lessor) == 0
 
 
 @pytest.mark.parametrize(("may_follow_etcd", "expiry_seconds"), [(False, 6.0), (True, 7.0)])
@@ -144,12 +146,12 @@ async def test_a_new_leader_allows_for_its_predecessors_renewals(
     autojump_clock: Any, may_follow_etcd: bool, expiry_seconds: float
 ) -> None:
     """A renewal here does not shorten the extension, and a TTL query promises only what the next leader will keep."""
-    scene = Scene(is_primary=False)
-    scene.leader.may_follow_etcd = may_follow_etcd
-    lease = scene.lessor.grant(1, 5, 0.0)
-    async with running(scene) as expiry:
+    leases = LeaseHarness(is_primary=False)
+    leases.leader.may_follow_etcd = may_follow_etcd
+    lease = leases.lessor.grant(1, 5, 0.0)
+    async with running_expiry(leases) as expiry:
         expiry.on_term_begun()
-    assert (scene.lessor.expiry(lease), scene.lessor.remaining_seconds(lease, 0.0)) == (expiry_seconds, 6)
-    assert scene.lessor.renew(1, 0.25) == 5
-    assert (scene.lessor.expiry(lease), scene.lessor.remaining_seconds(lease, 0.25)) == (expiry_seconds, 5)
-    assert scene.lessor.remaining_seconds(lease, expiry_seconds - 0.1) == 0
+    assert (leases.lessor.expiry(lease), leases.lessor.remaining_seconds(lease, 0.0)) == (expiry_seconds, 6)
+    assert leases.lessor.renew(1, 0.25) == 5
+    assert (leases.lessor.expiry(lease), leases.lessor.remaining_seconds(lease, 0.25)) == (expiry_seconds, 5)
+    assert leases.lessor.remaining_seconds(lease, expiry_seconds - 0.1) == 0

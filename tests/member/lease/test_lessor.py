@@ -23,13 +23,13 @@ class Row:
     remaining_seconds: int = 0
 
 
-def primary(checkpoint_interval_seconds: float | None = None) -> Lessor:
+def primary_lessor(checkpoint_interval_seconds: float | None = None) -> Lessor:
     lessor = Lessor(2, checkpoint_interval_seconds)
     lessor.promote(0.0, 0.0)
     return lessor
 
 
-def refusal(action: object, *arguments: object) -> RpcError:
+def raised_error(action: object, *arguments: object) -> RpcError:
     with pytest.raises(RpcError) as caught:
         action(*arguments)  # type: ignore[operator]
     return caught.value
@@ -41,21 +41,21 @@ def test_the_minimum_ttl_outlasts_an_election(election_seconds: float, minimum: 
 
 
 @pytest.mark.parametrize(
-    ("asked", "granted"), [(-5, 2), (0, 2), (1, 2), (2, 2), (3, 3), (9_000_000_000, 9_000_000_000)]
+    ("requested", "granted"), [(-5, 2), (0, 2), (1, 2), (2, 2), (3, 3), (9_000_000_000, 9_000_000_000)]
 )
-def test_a_ttl_below_the_minimum_is_raised(asked: int, granted: int) -> None:
-    lease = primary().grant(1, asked, 0.0)
+def test_a_ttl_below_the_minimum_is_raised(requested: int, granted: int) -> None:
+    lease = primary_lessor().grant(1, requested, 0.0)
     assert lease.ttl_seconds == granted
 
 
 def test_a_negative_lease_id_is_valid() -> None:
-    lessor = primary()
+    lessor = primary_lessor()
     lessor.grant(-1, 10, 0.0)
     assert lessor.has(-1)
 
 
 def test_an_expired_lease_is_reported_periodically_until_revoked() -> None:
-    lessor = primary()
+    lessor = primary_lessor()
     lessor.grant(7, 10, 5.0)
     assert lessor.expired(14.9, 10) == []
     assert not lessor.has_expired(14.9)
@@ -65,11 +65,11 @@ def test_an_expired_lease_is_reported_periodically_until_revoked() -> None:
     assert lessor.expired(15.0 + LEASE_REVOKE_RETRY_SECONDS, 10) == [7]
     lessor.revoke(7)
     assert lessor.expired(99.0, 10) == []
-    assert refusal(lessor.revoke, 7) == errors.LEASE_NOT_FOUND
+    assert raised_error(lessor.revoke, 7) == errors.LEASE_NOT_FOUND
 
 
 def test_a_renewal_extends_the_expiry() -> None:
-    lessor = primary()
+    lessor = primary_lessor()
     lease = lessor.grant(7, 10, 0.0)
     assert lessor.renew(7, 9.0) == 10
     assert lessor.remaining_seconds(lease, 9.5) == 9
@@ -78,10 +78,10 @@ def test_a_renewal_extends_the_expiry() -> None:
 
 
 def test_unknown_expired_and_non_primary_renewals_fail() -> None:
-    lessor = primary()
+    lessor = primary_lessor()
     lessor.grant(7, 10, 0.0)
     assert lessor.renew(8, 0.0) == 0
-    assert lessor.renew(7, 10.0) == 0, "it has expired, even if nobody has looked yet"
+    assert lessor.renew(7, 10.0) == 0, "an expired lease is not renewed, even before its expiry is reported"
     assert lessor.expired(10.0, 10) == [7]
     assert lessor.renew(7, 11.0) == 0
     lessor.demote()
@@ -101,7 +101,7 @@ def test_leases_expire_only_on_the_primary() -> None:
 
 
 def test_an_election_restarts_every_ttl() -> None:
-    lessor = primary()
+    lessor = primary_lessor()
     lessor.grant(1, 10, 0.0)
     lessor.grant(2, 20, 0.0)
     lessor.renew(1, 5.0)
@@ -115,7 +115,7 @@ def test_an_election_restarts_every_ttl() -> None:
 
 
 def test_a_lease_that_expired_in_an_earlier_term_is_renewable() -> None:
-    lessor = primary()
+    lessor = primary_lessor()
     lessor.grant(1, 10, 0.0)
     assert lessor.expired(10.0, 10) == [1]
     lessor.promote(11.0, 1.0)
@@ -134,7 +134,7 @@ def test_an_election_with_many_leases_fills_the_heap_incrementally() -> None:
 
 
 def test_expirations_per_round_are_bounded() -> None:
-    lessor = primary()
+    lessor = primary_lessor()
     for number in range(1, 1001):
         lessor.grant(number, 10, 0.0)
     rounds = []
@@ -154,7 +154,7 @@ def test_leases_are_restored_after_a_restart() -> None:
 
 
 def test_repeated_grants_and_revocations_do_not_grow_the_heap() -> None:
-    lessor = primary()
+    lessor = primary_lessor()
     lessor.grant(1, 10, 0.0)
     for number in range(2, 10 * LEASE_DEAD_ENTRIES):
         lessor.grant(number, 9_000_000_000, 0.0)
@@ -164,12 +164,12 @@ def test_repeated_grants_and_revocations_do_not_grow_the_heap() -> None:
 
 
 def test_a_reused_lease_id_gets_its_own_expiry() -> None:
-    lessor = primary()
+    lessor = primary_lessor()
     lessor.grant(1, 10, 0.0)
     lessor.revoke(1)
     lessor.grant(1, 20, 1.0)
     assert lessor.expired(10.0, 10) == []
-    assert lessor._dead_expiries == 0, "the old entry has been met"
+    assert lessor._dead_expiries == 0, "the stale heap entry was removed"
     assert lessor.expired(21.0, 10) == [1]
 
 
@@ -183,15 +183,15 @@ def test_a_lease_granted_again_right_after_an_election_is_queued_once() -> None:
     assert len(lessor._expiries) == 1
 
 
-def test_checkpoints() -> None:
-    lessor = primary(300.0)
+def test_a_checkpoint_records_the_remaining_ttl_for_the_next_leader() -> None:
+    lessor = primary_lessor(300.0)
     short, long = lessor.grant(1, 300, 0.0), lessor.grant(2, 1000, 0.0)
     lessor.grant(3, 1000, 0.0)
     assert lessor.due_checkpoints(299.0, 10) == []
     lessor.renew(3, 300.0)
-    assert lessor.due_checkpoints(300.0, 10) == [(2, 700)], "not the short one, nor the one just kept alive"
+    assert lessor.due_checkpoints(300.0, 10) == [(2, 700)], "short and recently renewed leases are skipped"
     assert lessor.checkpoint(2, 700, 300.5) is long
-    assert lessor.expiry(long) == 1000.0, "a checkpoint changes nothing for the present leader"
+    assert lessor.expiry(long) == 1000.0, "a checkpoint does not change the expiry on the current leader"
     assert lessor.due_checkpoints(600.5, 10) == [(3, 700), (2, 400)]
     lessor.promote(700.0, 1.0)
     assert lessor.expiry(long) == 1401.0
@@ -204,7 +204,7 @@ def test_checkpoints() -> None:
 
 
 def test_renew_declines_while_a_checkpoint_is_in_flight() -> None:
-    lessor = primary(300.0)
+    lessor = primary_lessor(300.0)
     lessor.grant(1, 1000, 0.0)
     assert lessor.renew(1, 1.0) == 1000
     assert lessor.due_checkpoints(301.0, 10) == [(1, 700)]
@@ -214,7 +214,7 @@ def test_renew_declines_while_a_checkpoint_is_in_flight() -> None:
 
 
 def test_checkpoints_are_returned_in_bounded_batches() -> None:
-    lessor = primary(300.0)
+    lessor = primary_lessor(300.0)
     for number in range(1, 6):
         lessor.grant(number, 1000, 0.0)
     lessor.revoke(2)

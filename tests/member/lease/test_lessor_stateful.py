@@ -37,7 +37,7 @@ class LessorMachine(RuleBasedStateMachine):
         self.model: dict[int, list[float]] = {}
 
     @rule(seconds=st.sampled_from([0.0, 0.5, 1.0, 3.0, 10.0]))
-    def time_passes(self, seconds: float) -> None:
+    def advance_time(self, seconds: float) -> None:
         self.now += seconds
 
     @rule(lease_id=IDS, ttl=st.integers(0, 12))
@@ -87,7 +87,7 @@ class LessorMachine(RuleBasedStateMachine):
             lease[2] = lease[3] = NEVER
 
     @rule(step=st.integers(1, 3))
-    def look(self, step: int) -> None:
+    def collect_expired(self, step: int) -> None:
         while not self.lessor.enqueue(step, self.now):
             pass
         found: list[int] = []

@@ -16,7 +16,7 @@ from dualmode.rpc.calls import Reply
 HOUR = 3600.0
 
 
-def follow(plan: Plan, hours: float) -> list[tuple[float, int]]:
+def run_plan(plan: Plan, hours: float) -> list[tuple[float, int]]:
     """Run a plan from time 0 and return its compactions as (hour, revision).
 
     The store starts at revision 1 and gains one revision per minute.
@@ -36,27 +36,27 @@ def follow(plan: Plan, hours: float) -> list[tuple[float, int]]:
 @pytest.mark.parametrize(
     ("hours", "interval_seconds"), [(1, 360), (5, 360), (72, 360), (0.5, 180), (5 / 60, 30), (1 / 60, 6)]
 )
-def test_the_revision_is_sampled_ten_times_an_hour_or_a_shorter_retention(
+def test_the_revision_is_sampled_ten_times_per_hour_or_per_shorter_retention(
     hours: float, interval_seconds: float
 ) -> None:
     assert PeriodicPlan(hours * HOUR, 0.0).interval_seconds == pytest.approx(interval_seconds)
 
 
-def test_a_retention_of_an_hour() -> None:
-    assert follow(PeriodicPlan(HOUR, 0.0), 4.5) == [(1, 1), (2, 55), (3, 115), (4, 175)]
+def test_a_retention_of_an_hour_compacts_hourly() -> None:
+    assert run_plan(PeriodicPlan(HOUR, 0.0), 4.5) == [(1, 1), (2, 55), (3, 115), (4, 175)]
 
 
 def test_a_long_retention_waits_one_full_period_then_compacts_hourly() -> None:
-    assert follow(PeriodicPlan(5 * HOUR, 0.0), 8.5) == [(5, 1), (6, 55), (7, 115), (8, 175)]
+    assert run_plan(PeriodicPlan(5 * HOUR, 0.0), 8.5) == [(5, 1), (6, 55), (7, 115), (8, 175)]
 
 
 def test_a_short_retention_compacts_once_per_period() -> None:
-    assert follow(PeriodicPlan(HOUR / 2, 0.0), 2) == [(0.5, 1), (1, 28), (1.5, 58), (2, 88)]
+    assert run_plan(PeriodicPlan(HOUR / 2, 0.0), 2) == [(0.5, 1), (1, 28), (1.5, 58), (2, 88)]
 
 
 def test_a_retention_is_rounded_to_whole_intervals() -> None:
     # 100 minutes contain 16 whole 6-minute intervals, so 17 samples are kept and the oldest is 102 minutes old.
-    assert follow(PeriodicPlan(100 * 60, 0.0), 3) == [(1.7, 1), (2.7, 61)]
+    assert run_plan(PeriodicPlan(100 * 60, 0.0), 3) == [(1.7, 1), (2.7, 61)]
 
 
 def test_an_idle_store_is_compacted_once() -> None:
@@ -100,7 +100,7 @@ def test_options_select_the_plan() -> None:
     assert by_count.log_fields() == {"revision-compaction-retention": 10}
 
 
-class Store:
+class FakeStore:
     """A fake store that records compactions and responds with `error`."""
 
     def __init__(self) -> None:
@@ -119,7 +119,7 @@ class Store:
 
 
 async def run_compactor(
-    plan: Plan, store: Store, seconds: float, halfway: Callable[[], None] = lambda: None
+    plan: Plan, store: FakeStore, seconds: float, halfway: Callable[[], None] = lambda: None
 ) -> list[int]:
     """Run the compactor for the given time, and return the revisions that it proposes."""
     compactor = AutoCompactor(plan, store.propose, revision=lambda: store.revision, is_leader=lambda: store.is_leader)
@@ -133,24 +133,24 @@ async def run_compactor(
 
 
 async def test_a_due_compaction_is_proposed_once(autojump_clock: MockClock) -> None:
-    assert await run_compactor(RevisionPlan(1000), Store(), 1000) == [500]
+    assert await run_compactor(RevisionPlan(1000), FakeStore(), 1000) == [500]
 
 
 async def test_a_follower_proposes_nothing_until_it_leads(autojump_clock: MockClock) -> None:
-    store = Store()
+    store = FakeStore()
     store.is_leader = False
 
-    def elected() -> None:
+    def become_leader() -> None:
         assert store.compacted == []
         store.is_leader = True
 
-    assert await run_compactor(RevisionPlan(1000), store, 1400, elected) == [500]
+    assert await run_compactor(RevisionPlan(1000), store, 1400, become_leader) == [500]
 
 
 @pytest.mark.parametrize(
     ("error", "proposed"), [(errors.TIMEOUT, [500, 500, 500]), (errors.COMPACTED, [500]), (errors.NO_LEADER, [500] * 3)]
 )
 async def test_a_failed_compaction_is_retried(autojump_clock: MockClock, error: RpcError, proposed: list[int]) -> None:
-    store = Store()
+    store = FakeStore()
     store.error = error
     assert await run_compactor(RevisionPlan(1000), store, 1000) == proposed

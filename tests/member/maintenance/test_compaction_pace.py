@@ -11,16 +11,16 @@ from dualmode.member.maintenance.compaction import (
     CompactionPace,
 )
 
-AIM = COMPACTION_STEP_SECONDS
+TARGET_SECONDS = COMPACTION_STEP_SECONDS
 
 
 def test_fast_steps_grow_to_the_maximum() -> None:
     pace = CompactionPace(1000, 0.002)
     assert pace.rows == 100
-    assert pace.pause_seconds(AIM / 2) == AIM / 2 * COMPACTION_PAUSE_FACTOR
+    assert pace.pause_seconds(TARGET_SECONDS / 2) == TARGET_SECONDS / 2 * COMPACTION_PAUSE_FACTOR
     assert pace.rows == 112
     for _ in range(100):
-        pace.pause_seconds(AIM / 2)
+        pace.pause_seconds(TARGET_SECONDS / 2)
     assert pace.rows == 1000
 
 
@@ -35,7 +35,7 @@ def test_slow_steps_shrink_to_a_minimum() -> None:
 
 def test_a_step_near_the_target_duration_keeps_its_size() -> None:
     pace = CompactionPace(1000, 0.0)
-    pace.pause_seconds(1.5 * AIM)
+    pace.pause_seconds(1.5 * TARGET_SECONDS)
     assert pace.rows == 100
 
 
@@ -48,13 +48,15 @@ def test_a_configured_batch_size_and_pause_are_respected() -> None:
 
 
 @pytest.mark.parametrize(("backlog", "pause"), [(0, 3), (1, 3), (2, 1.5), (6, 0.5), (1000, 0.25)])
-def test_a_backlog_shortens_pauses_to_the_configured_one_and_leaves_steps_alone(backlog: float, pause: float) -> None:
-    pace = CompactionPace(1000, AIM / 4)
-    assert pace.pause_seconds(AIM, backlog * COMPACTION_BACKLOG_SECONDS) == pytest.approx(pause * AIM)
+def test_a_backlog_shortens_pauses_but_does_not_change_the_step_size(backlog: float, pause: float) -> None:
+    pace = CompactionPace(1000, TARGET_SECONDS / 4)
+    assert pace.pause_seconds(TARGET_SECONDS, backlog * COMPACTION_BACKLOG_SECONDS) == pytest.approx(
+        pause * TARGET_SECONDS
+    )
     assert pace.rows == 100
 
 
-def test_the_backlog_of_one_large_revision_grows_with_the_work_that_it_has_taken() -> None:
+def test_the_backlog_estimate_within_one_large_revision_equals_the_time_spent() -> None:
     backlog = Backlog()
     for _ in range(1000):
         backlog.note(0.002, 0)

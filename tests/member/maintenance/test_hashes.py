@@ -34,7 +34,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
     backend.close()
 
 
-def everything(store: Store, budget_rows: int) -> int:
+def full_hash(store: Store, budget_rows: int) -> int:
     run = BucketsRun(store.backend.view())
     while not run.step(budget_rows):
         pass
@@ -44,18 +44,18 @@ def everything(store: Store, budget_rows: int) -> int:
 def test_the_hash_of_an_empty_store_covers_only_bucket_names(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "empty")
     names = b"alarmauthauthRolesauthUsersclusterkeyleasemembersmembers_removedmeta"
-    assert everything(Store(backend), 10) == crc_of(names)
+    assert full_hash(Store(backend), 10) == crc_of(names)
     backend.close()
 
 
 @pytest.mark.parametrize("budget_rows", [1, 2, 3, 20, 21, 1000])
 def test_the_hash_is_independent_of_the_step_size(store: Store, budget_rows: int) -> None:
-    assert everything(store, budget_rows) == everything(store, 7)
+    assert full_hash(store, budget_rows) == full_hash(store, 7)
 
 
 async def test_a_hash_reports_the_revision_that_it_covers(store: Store) -> None:
     """Writes between the steps must not affect the result."""
-    hashes = {store.revision: everything(store, 1000)}
+    hashes = {store.revision: full_hash(store, 1000)}
     found: list[tuple[int, int]] = []
 
     async def hash_all() -> None:
@@ -68,23 +68,23 @@ async def test_a_hash_reports_the_revision_that_it_covers(store: Store) -> None:
             store.begin_batch()
             store.put(b"later", b"v")
             store.end_batch(store.applied_index + 1, 1)
-            hashes[store.revision] = everything(store, 1000)
+            hashes[store.revision] = full_hash(store, 1000)
     [(checksum, revision)] = found
     assert revision < store.revision
     assert hashes[revision] == checksum
 
 
 @pytest.mark.parametrize(
-    ("bucket", "key", "counts"), [(b"auth", b"x", True), (b"meta", b"x", True), (b"meta", b"term", False)]
+    ("bucket", "key", "is_hashed"), [(b"auth", b"x", True), (b"meta", b"x", True), (b"meta", b"term", False)]
 )
 def test_the_hash_covers_auth_and_meta_rows_but_not_the_term(
-    store: Store, bucket: bytes, key: bytes, counts: bool
+    store: Store, bucket: bytes, key: bytes, is_hashed: bool
 ) -> None:
-    before = everything(store, 10)
+    before = full_hash(store, 10)
     store.begin_batch()
     store.bucket_put(bucket, key, b"1")
     store.end_batch(2, 1)
-    assert (everything(store, 10) != before) is counts
+    assert (full_hash(store, 10) != before) is is_hashed
 
 
 def test_the_step_size_adapts_to_the_step_duration() -> None:
@@ -100,41 +100,41 @@ def test_the_step_size_adapts_to_the_step_duration() -> None:
 
 
 async def test_hashing_yields_to_the_event_loop_between_steps(store: Store) -> None:
-    turns = 0
+    iterations = 0
 
-    async def count_turns() -> None:
-        nonlocal turns
+    async def count_iterations() -> None:
+        nonlocal iterations
         while True:
             await trio.lowlevel.checkpoint()
-            turns += 1
+            iterations += 1
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(count_turns)
+        nursery.start_soon(count_iterations)
         await trio.lowlevel.checkpoint()
         found = await Hasher(store, max_rows=1).by_revision(0)
         nursery.cancel_scope.cancel()
-    assert turns >= 18
+    assert iterations >= 18
     assert found == store.hash_by_revision(0)
 
 
 async def test_concurrent_hashes_are_limited(store: Store) -> None:
-    present = most = 0
+    active = peak = 0
 
     def counted(revision: int) -> object:
-        nonlocal present, most
-        present += 1
-        most = max(most, present)
+        nonlocal active, peak
+        active += 1
+        peak = max(peak, active)
         return store.start_hash(revision)
 
     hasher = Hasher(SimpleNamespace(start_hash=counted), max_rows=1)  # type: ignore[arg-type]
 
     async def compute() -> None:
-        nonlocal present
+        nonlocal active
         await hasher.by_revision(0)
-        present -= 1
+        active -= 1
 
     async with trio.open_nursery() as nursery:
         for _ in range(6):
             nursery.start_soon(compute)
     # A finished hash may still be counted briefly after it has released its slot.
-    assert MAX_CONCURRENT_HASHES <= most <= 2 * MAX_CONCURRENT_HASHES
+    assert MAX_CONCURRENT_HASHES <= peak <= 2 * MAX_CONCURRENT_HASHES

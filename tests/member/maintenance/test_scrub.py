@@ -17,10 +17,10 @@ from dualmode.storage.mvcc.store import Store
 
 def write_store(directory: Path, prefix: bytes, value_bytes: int, suffix: str, is_damaged: bool) -> None:
     """Write 1 MB of rows, and flip a bit in the largest file with `suffix` if it `is_damaged`."""
-    dice, backend = random.Random(0), Backend.open(directory)
+    rng, backend = random.Random(0), Backend.open(directory)
     batch = backend.new_batch()
     for number in range(1_000_000 // value_bytes):
-        batch.put(prefix + b"%017d" % number, dice.randbytes(value_bytes))
+        batch.put(prefix + b"%017d" % number, rng.randbytes(value_bytes))
     batch.put(rows.STATE, rows.State().encode())
     backend.write(batch)
     backend.flush()
@@ -35,7 +35,7 @@ def write_store(directory: Path, prefix: bytes, value_bytes: int, suffix: str, i
     ("prefix", "value_bytes", "suffix"), [(b"H", 500, "sst"), (b"R", 500, "sst"), (b"R", 20_000, "blob")]
 )
 @pytest.mark.parametrize("is_damaged", [False, True])
-async def test_a_pass_reads_every_file(
+async def test_a_scrub_detects_damage_in_every_kind_of_file(
     tmp_path: Path, autojump_clock: object, prefix: bytes, value_bytes: int, suffix: str, is_damaged: bool
 ) -> None:
     write_store(tmp_path, prefix, value_bytes, suffix, is_damaged)

@@ -30,19 +30,19 @@ async def member(tmp_path: Path) -> AsyncIterator[MemberServer]:
 
 async def call(member: MemberServer, name: str, **fields: Any) -> Any:
     """Call a method of the service by name, as a client would."""
-    method = next(one for one in member.methods() if one.name == name)
+    method = next(method for method in member.methods() if method.name == name)
     with trio.fail_after(20):
-        answer = await call_unary(method.handler, method.request(**fields).SerializeToString())  # type: ignore[arg-type]
-    return method.response.FromString(answer)
+        response = await call_unary(method.handler, method.request(**fields).SerializeToString())  # type: ignore[arg-type]
+    return method.response.FromString(response)
 
 
-async def refused(member: MemberServer, name: str, **fields: Any) -> RpcError:
+async def expect_error(member: MemberServer, name: str, **fields: Any) -> RpcError:
     with pytest.raises(RpcError) as caught:
         await call(member, name, **fields)
     return caught.value
 
 
-async def test_status(member: MemberServer) -> None:
+async def test_status_reports_the_revision_leader_and_sizes(member: MemberServer) -> None:
     await call(member, "Put", key=b"a", value=b"1")
     status = await call(member, "Status")
     assert status.header.revision == 2
@@ -77,14 +77,14 @@ async def test_exceeding_the_quota_raises_an_alarm_and_disarming_restores_writes
                 error = raised
         assert error == errors.NO_SPACE
         alarms = (await call(member, "Alarm", action=GET)).alarms
-        assert [one.alarm for one in alarms] == [NOSPACE]
+        assert [alarm.alarm for alarm in alarms] == [NOSPACE]
         # The alarm now rejects even writes that would fit, but space can still be freed.
-        assert await refused(member, "Put", key=b"a") == errors.NO_SPACE
-        assert await refused(member, "LeaseGrant", TTL=5) == errors.NO_SPACE
+        assert await expect_error(member, "Put", key=b"a") == errors.NO_SPACE
+        assert await expect_error(member, "LeaseGrant", TTL=5) == errors.NO_SPACE
         await call(member, "DeleteRange", key=b"a")
         await call(member, "Compact", revision=member.opened.store.revision, physical=True)
     async with running_member(tmp_path, quota_bytes=4000) as member:
-        assert await refused(member, "Put", key=b"a") == errors.NO_SPACE
+        assert await expect_error(member, "Put", key=b"a") == errors.NO_SPACE
         await call(member, "Alarm", action=DEACTIVATE, memberID=alarms[0].memberID, alarm=NOSPACE)
         await call(member, "Put", key=b"a", value=value)
 
@@ -120,13 +120,13 @@ async def test_incremental_hash_kv_equals_the_direct_hash(member: MemberServer) 
         await call(member, "Put", key=b"%d" % (number % 7), value=b"v" * number)
     await call(member, "Compact", revision=100, physical=True)
     for revision in (0, 100, 200):
-        answer = await call(member, "HashKV", revision=revision)
+        response = await call(member, "HashKV", revision=revision)
         expected = member.opened.store.hash_by_revision(revision)
-        assert (answer.hash, answer.compact_revision) == (expected.hash, 100)
-        assert answer.hash_revision == (revision or 301)
-        assert answer.header.revision == 301
-    assert await refused(member, "HashKV", revision=99) == errors.COMPACTED
-    assert await refused(member, "HashKV", revision=999) == errors.FUTURE_REVISION
+        assert (response.hash, response.compact_revision) == (expected.hash, 100)
+        assert response.hash_revision == (revision or 301)
+        assert response.header.revision == 301
+    assert await expect_error(member, "HashKV", revision=99) == errors.COMPACTED
+    assert await expect_error(member, "HashKV", revision=999) == errors.FUTURE_REVISION
 
 
 async def test_hash_covers_both_keys_and_leases(member: MemberServer) -> None:
@@ -148,37 +148,39 @@ async def test_hash_and_its_header_share_one_revision(member: MemberServer) -> N
             return 5, revision
 
     member.maintenance.hasher = SlowHasher()  # type: ignore[assignment]
-    answer = await call(member, "Hash")
-    assert (answer.hash, answer.header.revision) == (5, 1)
+    response = await call(member, "Hash")
+    assert (response.hash, response.header.revision) == (5, 1)
 
 
 async def test_defragmentation_is_announced_and_preserves_data(member: MemberServer) -> None:
-    heard: list[bool] = []
-    member.maintenance.on_defragmentation = heard.append
+    notifications: list[bool] = []
+    member.maintenance.on_defragmentation = notifications.append
     await call(member, "Put", key=b"a", value=b"1")
-    answer = await call(member, "Defragment")
-    assert not answer.HasField("header")
-    assert heard == [True, False]
+    response = await call(member, "Defragment")
+    assert not response.HasField("header")
+    assert notifications == [True, False]
     assert (await call(member, "Range", key=b"a")).kvs[0].value == b"1"
 
 
 async def test_move_leader_in_a_single_member_cluster(member: MemberServer) -> None:
     own_id = member.opened.member_id
-    assert await refused(member, "MoveLeader", targetID=own_id + 1) == errors.BAD_LEADER_TRANSFEREE
-    assert await refused(member, "MoveLeader") == errors.BAD_LEADER_TRANSFEREE
+    assert await expect_error(member, "MoveLeader", targetID=own_id + 1) == errors.BAD_LEADER_TRANSFEREE
+    assert await expect_error(member, "MoveLeader") == errors.BAD_LEADER_TRANSFEREE
     assert not (await call(member, "MoveLeader", targetID=own_id)).HasField("header")
 
 
-async def test_downgrade(member: MemberServer) -> None:
+async def test_a_downgrade_is_validated_enabled_and_canceled(member: MemberServer) -> None:
     member.replica.applying.in_batch(lambda store: member.replica.applier.membership.set_cluster_version("3.6.0"))
-    assert await refused(member, "Downgrade", action=VALIDATE, version="x") == errors.WRONG_DOWNGRADE_VERSION_FORMAT
-    assert await refused(member, "Downgrade", action=VALIDATE, version="3.4") == errors.INVALID_DOWNGRADE_TARGET
+    assert (
+        await expect_error(member, "Downgrade", action=VALIDATE, version="x") == errors.WRONG_DOWNGRADE_VERSION_FORMAT
+    )
+    assert await expect_error(member, "Downgrade", action=VALIDATE, version="3.4") == errors.INVALID_DOWNGRADE_TARGET
     assert (await call(member, "Downgrade", action=VALIDATE, version="3.5.0")).version == "3.6"
     assert (await call(member, "Downgrade", action=ENABLE, version="3.5")).version == "3.6"
     info = (await call(member, "Status")).downgradeInfo
     assert (info.enabled, info.targetVersion) == (True, "3.5.0")
-    assert await refused(member, "Downgrade", action=ENABLE, version="3.5.0") == errors.DOWNGRADE_IN_PROCESS
+    assert await expect_error(member, "Downgrade", action=ENABLE, version="3.5.0") == errors.DOWNGRADE_IN_PROCESS
     for _ in range(2):  # canceling also succeeds if no downgrade is in progress
         assert (await call(member, "Downgrade", action=CANCEL)).version == "3.6"
         assert not (await call(member, "Status")).downgradeInfo.enabled
-    assert "unknown method" in (await refused(member, "Downgrade", action=9)).message
+    assert "unknown method" in (await expect_error(member, "Downgrade", action=9)).message

@@ -1,7 +1,5 @@
 """The quota guard proposes one alarm at a time and retries after a failure."""
 
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,24 +12,23 @@ from dualmode.member.state import requests
 from dualmode.member.state.alarms import NOSPACE, Alarms
 from dualmode.member.state.quota import Quota
 from dualmode.rpc.calls import Reply
-from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 
 MEMBER = 5
 PUT = pb.PutRequest(key=b"k", value=b"v" * 1000)
 
 
-class Log:
+class FakeLog:
     """A fake log that records proposed alarms and leaves their proposers waiting."""
 
     def __init__(self) -> None:
         self.alarms: list[Any] = []
         self.replies: list[Reply] = []
-        self.refusal: RpcError | None = None
+        self.propose_error: RpcError | None = None
 
     def propose(self, kind: int, message: bytes, request: Any, reply: Reply) -> None:
-        if self.refusal is not None:
-            raise self.refusal
+        if self.propose_error is not None:
+            raise self.propose_error
         assert kind == requests.ALARM
         assert pb.AlarmRequest.FromString(message) == request
         self.alarms.append(request)
@@ -39,68 +36,61 @@ class Log:
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Iterator[Store]:
-    backend = Backend.open(tmp_path / "store")
-    yield Store(backend)
-    backend.close()
+def log() -> FakeLog:
+    return FakeLog()
 
 
 @pytest.fixture
-def log() -> Log:
-    return Log()
-
-
-@pytest.fixture
-def guard(store: Store, log: Log) -> SpaceGuard:
+def guard(store: Store, log: FakeLog) -> SpaceGuard:
     return SpaceGuard(Quota(1000), store, Alarms(store), MEMBER, log.propose)
 
 
-def refuse(guard: SpaceGuard) -> None:
+def assert_put_is_rejected(guard: SpaceGuard) -> None:
     with pytest.raises(RpcError) as caught:
         guard.admit(requests.PUT, PUT, guard)
     assert caught.value == errors.NO_SPACE
 
 
-def test_a_request_within_the_quota_is_admitted(guard: SpaceGuard, log: Log) -> None:
+def test_a_request_within_the_quota_is_admitted(guard: SpaceGuard, log: FakeLog) -> None:
     guard.admit(requests.PUT, pb.PutRequest(key=b"k"), guard)
     guard.admit(requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k"), guard)
     assert log.alarms == []
 
 
-def test_only_one_alarm_proposal_is_in_flight(guard: SpaceGuard, log: Log) -> None:
-    refuse(guard)
-    refuse(guard)
+def test_only_one_alarm_proposal_is_in_flight(guard: SpaceGuard, log: FakeLog) -> None:
+    assert_put_is_rejected(guard)
+    assert_put_is_rejected(guard)
     (alarm,) = log.alarms
     assert (alarm.action, alarm.memberID, alarm.alarm) == (pb.AlarmRequest.ACTIVATE, MEMBER, NOSPACE)
 
 
-def test_a_failed_alarm_proposal_is_retried(guard: SpaceGuard, log: Log) -> None:
-    refuse(guard)
+def test_a_failed_alarm_proposal_is_retried(guard: SpaceGuard, log: FakeLog) -> None:
+    assert_put_is_rejected(guard)
     log.replies[0].fail(errors.TIMEOUT)
-    log.refusal = errors.NO_LEADER
-    refuse(guard)
-    log.refusal = None
-    refuse(guard)
+    log.propose_error = errors.NO_LEADER
+    assert_put_is_rejected(guard)
+    log.propose_error = None
+    assert_put_is_rejected(guard)
     assert len(log.alarms) == 2
 
 
-def test_an_active_alarm_is_not_raised_again_until_disarmed(store: Store, log: Log) -> None:
+def test_an_active_alarm_is_not_raised_again_until_disarmed(store: Store, log: FakeLog) -> None:
     alarms = Alarms(store)
     guard = SpaceGuard(Quota(1000), store, alarms, MEMBER, log.propose)
-    refuse(guard)
+    assert_put_is_rejected(guard)
     store.begin_batch()
     alarms.apply(log.alarms[0])
     log.replies[0].reply(b"")
-    refuse(guard)
+    assert_put_is_rejected(guard)
     assert len(log.alarms) == 1
     alarms.apply(pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=MEMBER, alarm=NOSPACE))
-    refuse(guard)
+    assert_put_is_rejected(guard)
     assert len(log.alarms) == 2
 
 
-def test_the_alarm_of_another_member_does_not_suppress_the_local_alarm(store: Store, log: Log) -> None:
+def test_the_alarm_of_another_member_does_not_suppress_the_local_alarm(store: Store, log: FakeLog) -> None:
     alarms = Alarms(store)
     store.begin_batch()
     alarms.apply(pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=MEMBER + 1, alarm=NOSPACE))
-    refuse(SpaceGuard(Quota(1000), store, alarms, MEMBER, log.propose))
+    assert_put_is_rejected(SpaceGuard(Quota(1000), store, alarms, MEMBER, log.propose))
     assert len(log.alarms) == 1

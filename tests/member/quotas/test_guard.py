@@ -25,7 +25,7 @@ LIMITS = (PrefixLimit(A, max_keys=6), PrefixLimit(B, max_bytes=60), PrefixLimit(
 Model = dict[bytes, bytes]
 
 
-def sums(model: Model) -> list[tuple[int, int]]:
+def expected_usage(model: Model) -> list[tuple[int, int]]:
     """Return the model's key count and size for each prefix."""
     found = []
     for limit in LIMITS:
@@ -34,18 +34,18 @@ def sums(model: Model) -> list[tuple[int, int]]:
     return found
 
 
-def known(member: MemberServer) -> list[tuple[int, int]]:
+def reported_usage(member: MemberServer) -> list[tuple[int, int]]:
     """Return the member's key count and size for each prefix."""
     assert member.prefix_quotas is not None
     usages = member.prefix_quotas.usages
-    assert all(one.reserved_keys == one.reserved_bytes == 0 for one in usages), "nothing is under way"
-    return [(one.keys, one.size_bytes) for one in usages]
+    assert all(usage.reserved_keys == usage.reserved_bytes == 0 for usage in usages), "no write is in flight"
+    return [(usage.keys, usage.size_bytes) for usage in usages]
 
 
-async def until_counted(member: MemberServer) -> None:
+async def wait_for_usage_count(member: MemberServer) -> None:
     assert member.prefix_quotas is not None
     with trio.fail_after(20):
-        while any(one.counted_to is not None for one in member.prefix_quotas.usages):
+        while any(usage.counted_to is not None for usage in member.prefix_quotas.usages):
             await trio.testing.wait_all_tasks_blocked(0.001)
 
 
@@ -54,13 +54,13 @@ def put(key: bytes, value: bytes = b"", **fields: Any) -> Any:
 
 
 def txn(*operations: Any, failure: Any = ()) -> Any:
-    def wrapped(one: Any) -> Any:
+    def wrapped(request: Any) -> Any:
         names = {
             pb.PutRequest: "request_put",
             pb.DeleteRangeRequest: "request_delete_range",
             pb.TxnRequest: "request_txn",
         }
-        return pb.RequestOp(**{names[type(one)]: one})
+        return pb.RequestOp(**{names[type(request)]: request})
 
     return pb.TxnRequest(success=map(wrapped, operations), failure=map(wrapped, failure))
 
@@ -75,7 +75,8 @@ async def call(member: MemberServer, request: Any) -> bytes:
         return await call_unary(handlers[type(request)], request.SerializeToString())
 
 
-async def is_taken(member: MemberServer, request: Any) -> bool:
+async def is_accepted(member: MemberServer, request: Any) -> bool:
+    """Send a request and return whether the quota admits it."""
     try:
         await call(member, request)
     except LimitReached:
@@ -85,58 +86,58 @@ async def is_taken(member: MemberServer, request: Any) -> bool:
 
 async def test_a_full_prefix_rejects_writes_until_keys_are_deleted(tmp_path: Path) -> None:
     async with running_member(tmp_path, prefix_limits=LIMITS) as member:
-        await until_counted(member)
-        assert [await is_taken(member, put(b"a/%d" % number)) for number in range(8)] == [True] * 6 + [False] * 2
+        await wait_for_usage_count(member)
+        assert [await is_accepted(member, put(b"a/%d" % number)) for number in range(8)] == [True] * 6 + [False] * 2
         with pytest.raises(LimitReached) as caught:
             await call(member, put(b"a/9"))
         assert caught.value.message == (
             "etcdserver: limit reached: the quota is 6 keys under a/; delete some keys first (--max-prefix-keys)"
         )
-        assert await is_taken(member, put(b"a/1", b"x" * 100)), "it is there already"
-        assert await is_taken(member, put(b"c/1"))
-        assert await is_taken(member, txn(pb.DeleteRangeRequest(key=b"a/1"), put(b"a/new")))
-        assert not await is_taken(member, txn(put(b"a/9"), put(b"c/2")))
-        assert not await is_taken(member, txn(failure=[put(b"a/9")])), "nobody knows yet which branch it will be"
-        assert await is_taken(member, pb.DeleteRangeRequest(key=b"a/", range_end=b"a0"))
-        assert await is_taken(member, put(b"a/9"))
-        assert await is_taken(member, put(b"b/1", b"x" * 57))
-        assert not await is_taken(member, put(b"b/1", b"x" * 58))
-        assert await is_taken(member, put(b"b/1", b"x"))
+        assert await is_accepted(member, put(b"a/1", b"x" * 100)), "overwriting a key does not add one"
+        assert await is_accepted(member, put(b"c/1"))
+        assert await is_accepted(member, txn(pb.DeleteRangeRequest(key=b"a/1"), put(b"a/new")))
+        assert not await is_accepted(member, txn(put(b"a/9"), put(b"c/2")))
+        assert not await is_accepted(member, txn(failure=[put(b"a/9")])), "either branch may run"
+        assert await is_accepted(member, pb.DeleteRangeRequest(key=b"a/", range_end=b"a0"))
+        assert await is_accepted(member, put(b"a/9"))
+        assert await is_accepted(member, put(b"b/1", b"x" * 57))
+        assert not await is_accepted(member, put(b"b/1", b"x" * 58))
+        assert await is_accepted(member, put(b"b/1", b"x"))
         assert member.prefix_quotas is not None
         assert member.prefix_quotas.refusals == {"max-prefix-keys": 5, "max-prefix-bytes": 1}
 
 
 async def test_only_keys_that_are_actually_deleted_free_quota(tmp_path: Path) -> None:
     async with running_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
-        await until_counted(member)
+        await wait_for_usage_count(member)
         await call(member, put(b"a/0"))
         delete = pb.DeleteRangeRequest(key=b"a/0")
         skipped = txn(delete)
         skipped.compare.add(key=b"a/0", target="VERSION", version=99)
         either = txn(delete, failure=[delete])
-        assert not await is_taken(member, txn(delete, put(b"a/1"), delete, put(b"a/2")))
-        assert not await is_taken(member, txn(skipped, put(b"a/1")))
-        assert not await is_taken(member, txn(either, delete, put(b"a/1"), put(b"a/2")))
+        assert not await is_accepted(member, txn(delete, put(b"a/1"), delete, put(b"a/2")))
+        assert not await is_accepted(member, txn(skipped, put(b"a/1")))
+        assert not await is_accepted(member, txn(either, delete, put(b"a/1"), put(b"a/2")))
         first = LocalCall()
         member.kv.txn(first, txn(either, put(b"a/1")).SerializeToString())
-        assert not await is_taken(member, txn(delete, put(b"a/2"))), "the first write has claimed the room"
+        assert not await is_accepted(member, txn(delete, put(b"a/2"))), "the first write has reserved the freed quota"
         await first.result()
-        assert await is_taken(member, txn(pb.DeleteRangeRequest(key=b"a/1"), put(b"a/0")))
-        assert await is_taken(member, txn(delete, put(b"a/2")))
-        assert known(member) == [(1, 3)]
+        assert await is_accepted(member, txn(pb.DeleteRangeRequest(key=b"a/1"), put(b"a/0")))
+        assert await is_accepted(member, txn(delete, put(b"a/2")))
+        assert reported_usage(member) == [(1, 3)]
 
 
 async def test_a_key_that_equals_a_prefix_counts_once(tmp_path: Path) -> None:
     limits = PrefixLimit(A, max_keys=1), PrefixLimit(b"longer/", max_keys=1)
     async with running_member(tmp_path, prefix_limits=limits) as member:
-        await until_counted(member)
-        assert await is_taken(member, put(A))
-        assert known(member) == [(1, 2), (0, 0)]
+        await wait_for_usage_count(member)
+        assert await is_accepted(member, put(A))
+        assert reported_usage(member) == [(1, 2), (0, 0)]
 
 
 async def test_a_lock_over_the_quota_is_resource_exhausted(tmp_path: Path) -> None:
     async with running_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
-        await until_counted(member)
+        await wait_for_usage_count(member)
         await call(member, put(b"a/0"))
         with pytest.raises(LimitReached):
             await call_unary(member.lock.lock, v3lockpb.LockRequest(name=b"a/lock").SerializeToString())
@@ -146,51 +147,51 @@ async def test_a_lock_over_the_quota_is_resource_exhausted(tmp_path: Path) -> No
 
 async def test_the_log_names_a_full_prefix(tmp_path: Path) -> None:
     async with running_member(tmp_path, prefix_limits=LIMITS) as member:
-        await until_counted(member)
+        await wait_for_usage_count(member)
         with capture_logs() as lines:
-            assert not await is_taken(member, put(b"b/1", b"x" * 58))
+            assert not await is_accepted(member, put(b"b/1", b"x" * 58))
     (line,) = [line for line in lines if line["event"] == "refused a write that exceeds a prefix quota"]
     assert (line["prefix"], line["limit"], line["untold"]) == ("b/", "--max-prefix-bytes", 0)
 
 
 async def test_in_flight_writes_count_toward_the_quota(tmp_path: Path) -> None:
     async with running_member(tmp_path, prefix_limits=LIMITS) as member:
-        await until_counted(member)
+        await wait_for_usage_count(member)
         calls = [LocalCall() for _ in range(10)]
         refused = 0
-        for number, one in enumerate(calls):
+        for number, pending in enumerate(calls):
             try:
-                member.kv.put(one, put(b"a/%d" % number).SerializeToString())
+                member.kv.put(pending, put(b"a/%d" % number).SerializeToString())
             except LimitReached:
                 refused += 1
         assert refused == 4
-        for one in calls[:6]:
-            await one.result()
-        assert known(member)[0] == (6, 18)
+        for pending in calls[:6]:
+            await pending.result()
+        assert reported_usage(member)[0] == (6, 18)
 
 
 async def test_a_failed_write_releases_its_reservation(tmp_path: Path) -> None:
     async with running_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
-        await until_counted(member)
+        await wait_for_usage_count(member)
         with pytest.raises(RpcError, match="lease not found"):
             await call(member, put(b"a/0", lease=99))
-        assert await is_taken(member, put(b"a/1"))
-        assert known(member) == [(1, 3)]
+        assert await is_accepted(member, put(b"a/1"))
+        assert reported_usage(member) == [(1, 3)]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_usage_stays_exact_under_random_operations(tmp_path: Path, seed: int) -> None:
     """The operations are puts, deletions, transactions, leases, compactions and restarts."""
-    dice, model = random.Random(seed), Model()
+    rng, model = random.Random(seed), Model()
     leases: dict[int, set[bytes]] = {}
 
-    def drawn_put() -> Any:
-        key = dice.choice((A, A, B, b"c/")) + b"%d" % dice.randrange(12)
-        lease = dice.choice((0, *leases)) if dice.random() < 0.3 else 0
-        return put(key, b"x" * dice.randrange(40), lease=lease)
+    def random_put() -> Any:
+        key = rng.choice((A, A, B, b"c/")) + b"%d" % rng.randrange(12)
+        lease = rng.choice((0, *leases)) if rng.random() < 0.3 else 0
+        return put(key, b"x" * rng.randrange(40), lease=lease)
 
-    def done(request: Any) -> None:
+    def apply_to_model(request: Any) -> None:
         """Apply a request to the model."""
         if isinstance(request, pb.PutRequest):
             model[request.key] = request.value
@@ -204,54 +205,54 @@ async def test_usage_stays_exact_under_random_operations(tmp_path: Path, seed: i
                 keys.discard(key)
 
     def fits(puts: list[Any]) -> bool:
-        after = sums(model | {one.key: one.value for one in puts})
-        before = sums(model)
+        after = expected_usage(model | {write.key: write.value for write in puts})
+        before = expected_usage(model)
         return all(
-            (now[0] <= was[0] or now[0] <= (limit.max_keys or now[0]))
-            and (now[1] <= was[1] or now[1] <= (limit.max_bytes or now[1]))
-            for limit, was, now in zip(LIMITS, before, after, strict=True)
+            (new[0] <= old[0] or new[0] <= (limit.max_keys or new[0]))
+            and (new[1] <= old[1] or new[1] <= (limit.max_bytes or new[1]))
+            for limit, old, new in zip(LIMITS, before, after, strict=True)
         )
 
     for _ in range(4):
         async with running_member(tmp_path, prefix_limits=LIMITS) as member:
-            await until_counted(member)
-            assert known(member) == sums(model)
+            await wait_for_usage_count(member)
+            assert reported_usage(member) == expected_usage(model)
             for _ in range(80):
-                action = dice.randrange(10)
+                action = rng.randrange(10)
                 if action < 5:
-                    puts = [drawn_put() for _ in range(dice.choice((1, 1, 1, 3)))]
-                    puts = list({one.key: one for one in puts}.values())
-                    is_fit = fits(puts)
-                    assert await is_taken(member, txn(*puts) if len(puts) > 1 else puts[0]) is is_fit
-                    for one in puts if is_fit else ():
-                        done(one)
+                    puts = [random_put() for _ in range(rng.choice((1, 1, 1, 3)))]
+                    puts = list({write.key: write for write in puts}.values())
+                    should_fit = fits(puts)
+                    assert await is_accepted(member, txn(*puts) if len(puts) > 1 else puts[0]) is should_fit
+                    for write in puts if should_fit else ():
+                        apply_to_model(write)
                 elif action < 8:
-                    low = dice.choice((A, B)) + b"%d" % dice.randrange(12)
-                    deletion = pb.DeleteRangeRequest(key=low, range_end=dice.choice((b"", low + b"\xff", b"c")))
+                    low = rng.choice((A, B)) + b"%d" % rng.randrange(12)
+                    deletion = pb.DeleteRangeRequest(key=low, range_end=rng.choice((b"", low + b"\xff", b"c")))
                     await call(member, deletion)
-                    done(deletion)
+                    apply_to_model(deletion)
                 elif action == 8:
                     grant = pb.LeaseGrantRequest(TTL=1000).SerializeToString()
                     leases[pb.LeaseGrantResponse.FromString(await call_unary(member.lease.grant, grant)).ID] = set()
                 elif leases:
-                    lease = dice.choice(list(leases))
+                    lease = rng.choice(list(leases))
                     await call_unary(member.lease.revoke, pb.LeaseRevokeRequest(ID=lease).SerializeToString())
                     for key in leases.pop(lease):
                         del model[key]
-                assert known(member) == sums(model)
+                assert reported_usage(member) == expected_usage(model)
             # ensure that there is something to compact
             await call(member, put(b"c/last", b"%d" % member.store.revision))
             model[b"c/last"] = b"%d" % (member.store.revision - 1)
             compaction = pb.CompactionRequest(revision=member.store.revision, physical=True)
             await call_unary(member.kv.compact, compaction.SerializeToString())
-            assert known(member) == sums(model)
+            assert reported_usage(member) == expected_usage(model)
 
 
 async def test_usage_is_recounted_after_a_large_deletion(tmp_path: Path) -> None:
     """A large deletion does not report the individual keys."""
-    many = (PrefixLimit(A, max_keys=3000), PrefixLimit(B, max_keys=3000))
-    async with running_member(tmp_path, prefix_limits=many) as member:
-        await until_counted(member)
+    limits = (PrefixLimit(A, max_keys=3000), PrefixLimit(B, max_keys=3000))
+    async with running_member(tmp_path, prefix_limits=limits) as member:
+        await wait_for_usage_count(member)
         for start in range(0, 2500, 100):
             await call(member, txn(*(put(b"a/%05d" % number, b"value") for number in range(start, start + 100))))
         await call(member, put(b"b/1"))
@@ -262,5 +263,5 @@ async def test_usage_is_recounted_after_a_large_deletion(tmp_path: Path) -> None
         assert other.counted_to is None
         await call(member, put(b"a/00000", b"longer value"))
         await call(member, put(b"a/99999"))
-        await until_counted(member)
+        await wait_for_usage_count(member)
         assert (usage.keys, usage.size_bytes) == (201, 200 * 12 + 7 + 7)

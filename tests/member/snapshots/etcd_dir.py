@@ -41,6 +41,7 @@ class EtcdDir:
         self.snap_dir = path / "member" / "snap"
 
     def write(self, applied: int, logged: int, committed: int, snapshot: int = 0) -> None:
+        """Write a directory whose database, log end, commit index and log snapshot are at these entries."""
         self.snap_dir.mkdir(parents=True)
         self.write_log(logged, committed, snapshot)
         self.write_database(applied)
@@ -65,13 +66,13 @@ class EtcdDir:
         log.sync()
         log.close()
 
-    def write_database(self, applied: int, version: bytes = b"3.5.0", **more_of_member: Any) -> None:
+    def write_database(self, applied: int, version: bytes = b"3.5.0", **member_fields: Any) -> None:
         backend = Backend.open(self.path / "scratch")
         store = Store(backend)
         store.begin_batch()
         for index in range(4, applied + 1):
             store.put(b"k%d" % index, b"v")
-        row = {"id": MEMBER.id, "peerURLs": ["http://localhost:2380"], "name": "old"} | more_of_member
+        row = {"id": MEMBER.id, "peerURLs": ["http://localhost:2380"], "name": "old"} | member_fields
         store.bucket_put(b"members", b"beef", json.dumps(row).encode())
         store.bucket_put(b"cluster", b"clusterVersion", version)
         store.end_batch(applied, 2)

@@ -24,12 +24,12 @@ def names_in(directory: Path) -> list[str]:
     return sorted(path.name for path in directory.iterdir())
 
 
-async def made(member: MemberServer, **options: Any) -> bytes:
+async def make_snapshot(member: MemberServer, **options: Any) -> bytes:
     files = SnapshotFiles(member.store, member.settings.data_dir, run_in_thread, **options)
-    return await made_by(files, member)
+    return await read_new_snapshot(files, member)
 
 
-async def made_by(files: SnapshotFiles, member: MemberServer) -> bytes:
+async def read_new_snapshot(files: SnapshotFiles, member: MemberServer) -> bytes:
     with ExitStack() as stack:
         file, size = await files.make(stack, lambda: member.replica.conf_state, None)
         data = file.read()
@@ -40,18 +40,18 @@ async def made_by(files: SnapshotFiles, member: MemberServer) -> bytes:
 async def test_the_snapshot_file_is_complete_and_unlinked(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         names = names_in(tmp_path)
-        check(BboltFile(await made(member)))
+        check(BboltFile(await make_snapshot(member)))
         assert names_in(tmp_path) == names
 
 
 async def test_cancellation_stops_snapshot_creation(tmp_path: Path) -> None:
-    makes = threading.Event()
-    rounds = 0
+    has_started = threading.Event()
+    pauses = 0
 
     def pause_forever() -> None:
-        nonlocal rounds
-        rounds += 1
-        makes.set()
+        nonlocal pauses
+        pauses += 1
+        has_started.set()
         for _ in range(10_000):
             trio.from_thread.check_cancelled()
             threading.Event().wait(0.001)
@@ -59,10 +59,10 @@ async def test_cancellation_stops_snapshot_creation(tmp_path: Path) -> None:
 
     with trio.fail_after(5):
         async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
-            nursery.start_soon(partial(made, member, pause=pause_forever))
-            assert await trio.to_thread.run_sync(makes.wait, 5)
+            nursery.start_soon(partial(make_snapshot, member, pause=pause_forever))
+            assert await trio.to_thread.run_sync(has_started.wait, 5)
             nursery.cancel_scope.cancel()
-    assert rounds == 1
+    assert pauses == 1
 
 
 async def test_a_missing_directory_fails_snapshot_creation(tmp_path: Path) -> None:
@@ -78,22 +78,22 @@ async def test_a_missing_directory_fails_snapshot_creation(tmp_path: Path) -> No
 async def test_a_snapshot_file_respects_the_disk_space_reserve(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         with pytest.raises(NoSpaceError, match="no space left on device"):
-            await made(member, reserve_bytes=1 << 60)
+            await make_snapshot(member, reserve_bytes=1 << 60)
 
 
 async def test_one_snapshot_file_is_created_at_a_time(tmp_path: Path) -> None:
-    at_work: list[int] = []
-    most = 0
+    active: list[int] = []
+    peak = 0
 
     def pause() -> None:
-        nonlocal most
-        at_work.append(1)
-        most = max(most, len(at_work))
+        nonlocal peak
+        active.append(1)
+        peak = max(peak, len(active))
         threading.Event().wait(0.002)
-        at_work.pop()
+        active.pop()
 
     async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
         files = SnapshotFiles(member.store, tmp_path, run_in_thread, pause=pause)
         for _ in range(4):
-            nursery.start_soon(made_by, files, member)
-    assert most == 1
+            nursery.start_soon(read_new_snapshot, files, member)
+    assert peak == 1

@@ -28,7 +28,7 @@ def etcd(tmp_path: Path) -> EtcdDir:
 
 @pytest.fixture
 def target(tmp_path: Path) -> Iterator[Path]:
-    return tmp_path / "ours"
+    return tmp_path / "imported"
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ async def test_an_imported_member_starts_with_its_identity_and_data(
         )
         assert store.revision == 9
         members = member.replica.applier.membership.members()
-        assert [(one.id, one.name) for one in members] == [(MEMBER.id, "old")]
+        assert [(member.id, member.name) for member in members] == [(MEMBER.id, "old")]
         assert members[0].client_urls == (("http://c:1",) if applied < 3 else ())
         assert member.replica.applier.membership.cluster_version == "3.5.0"
 
@@ -75,7 +75,7 @@ async def test_a_promoted_member_stored_as_a_learner_is_imported_as_a_voter(etcd
     etcd.write_database(10, isLearner=True)
     import_data_dir(etcd.path, target)
     async with running_member(target) as member:
-        assert [one.is_learner for one in member.replica.applier.membership.members()] == [False]
+        assert [other.is_learner for other in member.replica.applier.membership.members()] == [False]
 
 
 def test_custom_wal_directories_are_supported(etcd: EtcdDir, target: Path, tmp_path: Path) -> None:
@@ -125,7 +125,7 @@ def test_a_compacted_log_requires_its_snapshot_file(etcd: EtcdDir, target: Path)
 
 
 @pytest.mark.parametrize(
-    ("content", "complaint"),
+    ("content", "message"),
     [
         (b"\xff\xff", "not an etcd snapshot file"),
         (snappb.snapshot(crc=1, data=b"x").SerializeToString(), "checksum mismatch"),
@@ -135,10 +135,10 @@ def test_a_compacted_log_requires_its_snapshot_file(etcd: EtcdDir, target: Path)
         ),
     ],
 )
-def test_a_damaged_snapshot_file_is_reported(etcd: EtcdDir, target: Path, content: bytes, complaint: str) -> None:
+def test_a_damaged_snapshot_file_is_reported(etcd: EtcdDir, target: Path, content: bytes, message: str) -> None:
     etcd.write(10, 10, 10, 8)
     etcd.write_snap(8).write_bytes(content)
-    with pytest.raises(StorageError, match=rf"\.snap: {complaint}"):
+    with pytest.raises(StorageError, match=rf"\.snap: {message}"):
         import_data_dir(etcd.path, target)
     assert not target.exists()
 

@@ -29,13 +29,13 @@ from tests.member.harness import running_member, submit
 PEER = 0xF00
 
 
-async def made(member: MemberServer, file: Path) -> Message:
+async def make_snapshot(member: MemberServer, file: Path) -> Message:
     """Create a snapshot of the member's current state, as for a peer."""
     sent: list[tuple[Message, SnapshotSource]] = []
     wanted, wake = WantedSnapshots(trio.current_time), WakeUp()
     run_blocking = member.environment.run_blocking
     sender = SnapshotSender(
-        member.replica, wanted, wake, member.snapshot_files, run_blocking, lambda *one: sent.append(one)
+        member.replica, wanted, wake, member.snapshot_files, run_blocking, lambda *arguments: sent.append(arguments)
     )
     index = member.store.applied_index
     async with trio.open_nursery() as nursery:
@@ -48,23 +48,24 @@ async def made(member: MemberServer, file: Path) -> Message:
         assert wanted.needed_index(lambda member_id: 0) == index
         wanted.end(PEER, True)
         still_needed = wanted.needed_index(lambda member_id: 0)
-        assert still_needed == index, "until the peer says that it goes on behind it"
+        assert still_needed == index, "the entries are kept until the peer acknowledges the snapshot"
         nursery.cancel_scope.cancel()
     [(message, source)] = sent
     # blocking is harmless in a test
-    file.write_bytes(b"".join([piece async for piece in source.chunks()]))  # noqa: ASYNC240
+    file.write_bytes(b"".join([chunk async for chunk in source.chunks()]))  # noqa: ASYNC240
     source.close()
     return message
 
 
-def ahead(message: Message, index: int) -> Message:
+def with_index(message: Message, index: int) -> Message:
     """Return the same snapshot with a later index."""
     assert message.snapshot is not None
     metadata = SnapshotMetadata(message.snapshot.metadata.conf_state, index, message.snapshot.metadata.term)
     return Message(MessageType.SNAPSHOT, to=1, sender=PEER, term=2, snapshot=Snapshot(message.snapshot.data, metadata))
 
 
-def left(member_dir: Path) -> set[str]:
+def extra_files(member_dir: Path) -> set[str]:
+    """Return the names in a member directory other than its log and its store."""
     return {path.name for path in member_dir.iterdir()} - {"wal", "store"}
 
 
@@ -74,60 +75,60 @@ async def test_a_truncated_database_is_rejected(tmp_path: Path, size: int) -> No
         for number in range(50):
             await submit(member, requests.PUT, pb.PutRequest(key=b"k%d" % number, value=bytes(500)))
         file = tmp_path / "db"
-        message = await made(member, file)
+        message = await make_snapshot(member, file)
         file.write_bytes(file.read_bytes()[:size])
         with pytest.raises(StorageError):
-            await member.snapshot_receiver.receive(ahead(message, 1000), file)
+            await member.snapshot_receiver.receive(with_index(message, 1000), file)
         assert not file.exists()
-        assert left(tmp_path / "member") == set()
+        assert extra_files(tmp_path / "member") == set()
 
 
 @pytest.mark.parametrize("data", [b"{}", b"rubbish", b'{"Root":3}'])
 async def test_a_snapshot_with_invalid_membership_is_rejected(tmp_path: Path, data: bytes) -> None:
     async with running_member(tmp_path) as member:
         file = tmp_path / "db"
-        message = ahead(await made(member, file), 1000)
+        message = with_index(await make_snapshot(member, file), 1000)
         assert message.snapshot is not None
         message.snapshot = Snapshot(data, message.snapshot.metadata)
         with pytest.raises(StorageError, match="v2 store"):
             await member.snapshot_receiver.receive(message, file)
         assert not file.exists()
-        assert left(tmp_path / "member") == set()
+        assert extra_files(tmp_path / "member") == set()
 
 
 async def test_an_outdated_snapshot_is_skipped(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         file = tmp_path / "db"
-        message = await made(member, file)
+        message = await make_snapshot(member, file)
         await member.snapshot_receiver.receive(message, file)
         assert not file.exists()
-        assert left(tmp_path / "member") == set()
+        assert extra_files(tmp_path / "member") == set()
 
 
 @pytest.mark.plain
 async def test_concurrent_snapshots_are_loaded_sequentially(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    filling: list[int] = [0]
+    concurrent_loads: list[int] = [0]
 
     async def counted(function: Any, *arguments: Any) -> Any:
-        filling.append(filling[-1] + (function is make_incoming))
+        concurrent_loads.append(concurrent_loads[-1] + (function is make_incoming))
         try:
             return await run_in_thread(function, *arguments)
         finally:
-            filling.append(filling[-1] - (function is make_incoming))
+            concurrent_loads.append(concurrent_loads[-1] - (function is make_incoming))
 
     async with running_member(tmp_path, environment=Environment(run_blocking=counted)) as member:
         for number in range(200):
             await submit(member, requests.PUT, pb.PutRequest(key=b"k%d" % number, value=bytes(500)))
         files = [tmp_path / "first", tmp_path / "second"]
-        messages = [ahead(await made(member, file), 1000 + number) for number, file in enumerate(files)]
+        messages = [with_index(await make_snapshot(member, file), 1000 + number) for number, file in enumerate(files)]
         arrived: list[Message] = []
         monkeypatch.setattr(member.replica.peer_messages, "receive", arrived.append)
         async with trio.open_nursery() as nursery:
             for message, file in zip(messages, files, strict=True):
                 nursery.start_soon(member.snapshot_receiver.receive, message, file)
         assert len(arrived) == 2
-        assert max(filling) == 1, "both are filled in the same folder"
-        assert left(tmp_path / "member") == {
+        assert max(concurrent_loads) == 1, "both snapshots are loaded in the same directory"
+        assert extra_files(tmp_path / "member") == {
             store_directories.incoming(tmp_path, 1000 + number).name for number in range(2)
         }
 
@@ -144,7 +145,7 @@ async def test_a_snapshot_that_is_sent_again_after_a_failed_sync_is_synced(
             raise OSError("no space")
 
     async with running_member(tmp_path) as member:
-        snapshot = ahead(await made(member, tmp_path / "db"), 1000).snapshot
+        snapshot = with_index(await make_snapshot(member, tmp_path / "db"), 1000).snapshot
     assert snapshot is not None
     monkeypatch.setattr(receiver, "sync_directory", fail_once)
     with pytest.raises(StorageError, match="no space"):
@@ -157,15 +158,15 @@ async def test_a_snapshot_that_is_sent_again_after_a_failed_sync_is_synced(
 async def test_uninstalled_stores_do_not_accumulate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running_member(tmp_path) as member:
         monkeypatch.setattr(member.replica.peer_messages, "receive", lambda message: None)  # keep it from Raft
-        message = await made(member, tmp_path / "db")
+        message = await make_snapshot(member, tmp_path / "db")
         index = member.store.applied_index + 1
-        await member.snapshot_receiver.receive(ahead(message, index), tmp_path / "db")
-        assert left(tmp_path / "member") == {store_directories.incoming(tmp_path, index).name}
+        await member.snapshot_receiver.receive(with_index(message, index), tmp_path / "db")
+        assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, index).name}
         for number in range(3):
             await submit(member, requests.PUT, pb.PutRequest(key=b"k%d" % number))
-        message = await made(member, tmp_path / "db")
-        await member.snapshot_receiver.receive(ahead(message, 1000), tmp_path / "db")
-        assert left(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
+        message = await make_snapshot(member, tmp_path / "db")
+        await member.snapshot_receiver.receive(with_index(message, 1000), tmp_path / "db")
+        assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
 
 
 async def test_a_snapshot_without_its_database_is_never_installed(tmp_path: Path) -> None:
@@ -181,14 +182,14 @@ async def test_a_snapshot_is_installed_during_defragmentation(tmp_path: Path) ->
     async with running_member(tmp_path) as member:
         await submit(member, requests.PUT, pb.PutRequest(key=b"a", value=b"a"))
         file, former = tmp_path / "db", member.store.backend
-        message = ahead(await made(member, file), 1000)
+        message = with_index(await make_snapshot(member, file), 1000)
         assert message.snapshot is not None
         await member.environment.run_blocking(make_incoming, tmp_path / "member", message.snapshot, file)
         async with member.store_guard:
             with trio.fail_after(20):
                 await member.snapshot_receiver.install(Ready(), message.snapshot)
             assert member.store.applied_index == 1000
-            assert former.get(b"none") is None, "whoever works on the former store still can"
+            assert former.get(b"none") is None, "a running defragmentation can still read the former store"
         with trio.fail_after(20):
             while former.directory.exists():  # noqa: ASYNC110  # there is no event to wait for
                 await trio.sleep(0.005)
@@ -200,7 +201,7 @@ async def test_a_learner_that_etcd_stored_as_a_voter_remains_a_learner(tmp_path:
     """Raft's configuration is authoritative, but a restart reads the members from the store."""
     async with running_member(tmp_path) as member:
         file, own_id = tmp_path / "db", member.headers.member_id
-        message = await made(member, file)
+        message = await make_snapshot(member, file)
         assert message.snapshot is not None
         data = b"" if is_from_3_6 else message.snapshot.data
         snapshot = Snapshot(data, SnapshotMetadata(ConfState(voters=(7,), learners=(own_id,)), 1000, 2))

@@ -49,15 +49,15 @@ def snapshot(tmp_path: Path) -> Path:
     return path
 
 
-def plan(tmp_path: Path, **changes: object) -> RestorePlan:
+def make_plan(tmp_path: Path, **changes: object) -> RestorePlan:
     return replace(PLAN, data_dir=tmp_path / "new", **changes)
 
 
 async def test_a_member_starts_from_a_restored_snapshot(snapshot: Path, tmp_path: Path) -> None:
-    told: list[tuple[str, int | None]] = []
-    loaded = restore_snapshot(snapshot, plan(tmp_path), lambda doing, count: told.append((doing, count)))
+    progress: list[tuple[str, int | None]] = []
+    loaded = restore_snapshot(snapshot, make_plan(tmp_path), lambda stage, count: progress.append((stage, count)))
     assert (loaded.records, loaded.state.revision) == (2, 3)
-    assert [doing for doing, _ in told] == ["verifying the hash", "checking the file", "restoring records"]
+    assert [stage for stage, _ in progress] == ["verifying the hash", "checking the file", "restoring records"]
     assert datadir.identify(datadir.read_listing(tmp_path / "new")) is Mode.MEMBER
     async with running_member(tmp_path / "new") as member:
         store = member.opened.store
@@ -65,7 +65,7 @@ async def test_a_member_starts_from_a_restored_snapshot(snapshot: Path, tmp_path
         assert [kv[-3:] for kv in store.select(b"k", revision=2)] == [b"v0\x07"]
         assert store.leases.keys_of(7) == [b"k"]
         assert member.lessor.has(7)
-        assert [one.name for one in member.replica.applier.membership.members()] == ["default"]
+        assert [other.name for other in member.replica.applier.membership.members()] == ["default"]
         assert store.bucket_rows(b"members_removed") == []
         assert store.bucket_get(b"cluster", b"clusterVersion") == b"3.5.0"
         await submit(member, requests.PUT, pb.PutRequest(key=b"k", value=b"x"))
@@ -76,17 +76,17 @@ def test_each_member_of_the_new_cluster_is_restored_separately(snapshot: Path, t
     cluster = {"a": ["http://10.0.0.1:2380"], "b": ["http://10.0.0.2:2380", "http://10.0.0.3:2380"]}
     seen = []
     for name in cluster:
-        wanted = replace(
-            plan(tmp_path, name=name, initial_cluster=cluster, advertise_peer_urls=cluster[name][::-1]),
+        plan = replace(
+            make_plan(tmp_path, name=name, initial_cluster=cluster, advertise_peer_urls=cluster[name][::-1]),
             data_dir=tmp_path / name,
             wal_dir=tmp_path / f"{name}-wal",
         )
-        restore_snapshot(snapshot, wanted)
+        restore_snapshot(snapshot, plan)
         assert list((tmp_path / f"{name}-wal").glob("*.wal"))
         opened = open_member(tmp_path / name / "member", tmp_path / f"{name}-wal", Bootstrap("", {}, ""))
         members = Membership(opened.store).members()
         seen.append((opened.cluster_id, members, opened.store.hash_by_revision()))
-        assert next(one.name for one in members if one.id == opened.member_id) == name
+        assert next(member.name for member in members if member.id == opened.member_id) == name
         assert opened.store.applied_index == 2
         # The restored data is in no log entry, so a member that joins later must be sent a snapshot.
         assert opened.raft_storage.first_index() == 3
@@ -95,15 +95,15 @@ def test_each_member_of_the_new_cluster_is_restored_separately(snapshot: Path, t
 
 
 def test_invalid_restore_plans_are_rejected(snapshot: Path, tmp_path: Path) -> None:
-    one = {"default": ["http://a:1", "http://b:1"]}
-    for changes, complaint in (
+    two_urls = {"default": ["http://a:1", "http://b:1"]}
+    for changes, message in (
         ({"name": "x"}, 'couldn\'t find local name "x"'),
         (
-            {"initial_cluster": one, "advertise_peer_urls": ["http://a:1"]},
+            {"initial_cluster": two_urls, "advertise_peer_urls": ["http://a:1"]},
             "has default=http://b:1 but missing from --ini",
         ),
         (
-            {"initial_cluster": one, "advertise_peer_urls": ["http://a:1", "http://b:1", "http://c:1"]},
+            {"initial_cluster": two_urls, "advertise_peer_urls": ["http://a:1", "http://b:1", "http://c:1"]},
             "c:1 but missing",
         ),
         (
@@ -115,8 +115,8 @@ def test_invalid_restore_plans_are_rejected(snapshot: Path, tmp_path: Path) -> N
         ({"wal_dir": snapshot.parent}, "wal-dir .* exists"),
         ({"data_dir": tmp_path / "snapshot.db" / "below"}, "not empty or could not be read"),
     ):
-        with pytest.raises(StartError, match=complaint):
-            restore_snapshot(snapshot, replace(plan(tmp_path), **changes))
+        with pytest.raises(StartError, match=message):
+            restore_snapshot(snapshot, replace(make_plan(tmp_path), **changes))
     assert not (tmp_path / "new").exists()
 
 
@@ -127,22 +127,22 @@ def test_a_damaged_snapshot_leaves_no_files(snapshot: Path, tmp_path: Path, had_
     data = bytearray(snapshot.read_bytes())
     snapshot.write_bytes(data[:-32])
     with pytest.raises(StorageError, match="snapshot missing hash but --skip-hash-check=false"):
-        restore_snapshot(snapshot, plan(tmp_path))
+        restore_snapshot(snapshot, make_plan(tmp_path))
     data[-40] ^= 1
     snapshot.write_bytes(data)
     with pytest.raises(StorageError, match=r"expected sha256 \[.*\], got \["):
-        restore_snapshot(snapshot, plan(tmp_path))
+        restore_snapshot(snapshot, make_plan(tmp_path))
     data[2 * 4096 + 10] ^= 1
     snapshot.write_bytes(data)
     with pytest.raises(StorageError, match=r"snapshot file integrity check failed: .*snapshot\.db: page 2: "):
-        restore_snapshot(snapshot, plan(tmp_path, skip_hash_check=True))
+        restore_snapshot(snapshot, make_plan(tmp_path, skip_hash_check=True))
     # This damage shows only when records are read: a record whose content names a different revision.
     data[2 * 4096 + 10] ^= 1
-    place = data.index(b"\x0a\x01k\x10\x02\x18\x02")
-    data[place + 6] = 9
+    offset = data.index(b"\x0a\x01k\x10\x02\x18\x02")
+    data[offset + 6] = 9
     snapshot.write_bytes(data)
     with pytest.raises(StorageError, match="at revision 2 has mod_revision 9"):
-        restore_snapshot(snapshot, plan(tmp_path, skip_hash_check=True))
+        restore_snapshot(snapshot, make_plan(tmp_path, skip_hash_check=True))
     assert (tmp_path / "new").exists() is had_data_dir
     assert not had_data_dir or list((tmp_path / "new").iterdir()) == []
 
@@ -150,12 +150,12 @@ def test_a_damaged_snapshot_leaves_no_files(snapshot: Path, tmp_path: Path, had_
 @pytest.mark.slow
 def test_every_flipped_byte_of_a_saved_file_is_detected(snapshot: Path, tmp_path: Path) -> None:
     data = snapshot.read_bytes()
-    for place in range(0, len(data), 11):
+    for offset in range(0, len(data), 11):
         damaged = bytearray(data)
-        damaged[place] ^= 0x10
+        damaged[offset] ^= 0x10
         snapshot.write_bytes(damaged)
         with pytest.raises(StorageError):
-            restore_snapshot(snapshot, plan(tmp_path))
+            restore_snapshot(snapshot, make_plan(tmp_path))
     assert not (tmp_path / "new").exists()
 
 
@@ -170,6 +170,6 @@ def test_a_failed_restore_removes_a_separate_wal_directory(snapshot: Path, tmp_p
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(datadir, "claim", fail_to_claim)
         with pytest.raises(StartError, match="no space left"):
-            restore_snapshot(snapshot, plan(tmp_path, wal_dir=wal_dir))
+            restore_snapshot(snapshot, make_plan(tmp_path, wal_dir=wal_dir))
     assert not wal_dir.exists()
-    assert restore_snapshot(snapshot, plan(tmp_path, wal_dir=wal_dir)).records == 2
+    assert restore_snapshot(snapshot, make_plan(tmp_path, wal_dir=wal_dir)).records == 2

@@ -26,12 +26,12 @@ from dualmode.storage.view import View
 from tests.member.harness import running_member, submit
 
 
-class Stream:
-    """A client that accepts every message. `before_room` runs whenever the service waits for it."""
+class FakeSnapshotStream:
+    """A client that accepts every message. `before_send` runs whenever the service waits for it."""
 
-    def __init__(self, before_room: Callable[[], Awaitable[Any]] = trio.lowlevel.checkpoint) -> None:
-        self.answers: list[Any] = []
-        self._before_room = before_room
+    def __init__(self, before_send: Callable[[], Awaitable[Any]] = trio.lowlevel.checkpoint) -> None:
+        self.responses: list[Any] = []
+        self._before_send = before_send
 
     async def receive(self) -> bytes:
         return b""
@@ -39,18 +39,18 @@ class Stream:
     def send_frames(self, data: bytes, count: int) -> None:
         messages = [pb.SnapshotResponse.FromString(message) for message in unframed(data)]
         assert len(messages) == count
-        self.answers += messages
+        self.responses += messages
 
     async def wait_for_capacity(self) -> None:
-        await self._before_room()
+        await self._before_send()
 
     async def send(self, message: bytes) -> None:
-        self.answers.append(pb.SnapshotResponse.FromString(message))
+        self.responses.append(pb.SnapshotResponse.FromString(message))
 
     def file(self) -> BboltFile:
         """Verify the received data and return it as a file."""
-        *blobs, last = self.answers
-        data = b"".join(one.blob for one in blobs)
+        *blobs, last = self.responses
+        data = b"".join(response.blob for response in blobs)
         assert last.blob == hashlib.sha256(data).digest()
         file = BboltFile(data)
         check(file)
@@ -63,21 +63,21 @@ async def put(member: MemberServer, key: bytes, value: bytes) -> None:
 
 @pytest.mark.parametrize("size", [0, 100_000, 1_400_000])
 async def test_blobs_count_down_and_the_hash_comes_last(tmp_path: Path, size: int) -> None:
-    stream = Stream()
+    stream = FakeSnapshotStream()
     async with running_member(tmp_path) as member:
         await put(member, b"k", b"v" * size)
         member.replica.applier.membership.cluster_version = "3.7.0"
         await member.snapshot.snapshot(stream)  # type: ignore[arg-type]
     file = stream.file()
-    *blobs, last = stream.answers
+    *blobs, last = stream.responses
     assert last.remaining_bytes == 0
-    left = file.size
-    for one in blobs:
-        assert 0 < len(one.blob) <= SNAPSHOT_BLOB_BYTES
-        left -= len(one.blob)
-        assert one.remaining_bytes == left
-    assert left == 0
-    assert {one.version for one in stream.answers} == {"3.7.0"}
+    remaining = file.size
+    for response in blobs:
+        assert 0 < len(response.blob) <= SNAPSHOT_BLOB_BYTES
+        remaining -= len(response.blob)
+        assert response.remaining_bytes == remaining
+    assert remaining == 0
+    assert {response.version for response in stream.responses} == {"3.7.0"}
     [record] = dict(file.items(b"key")).values()
     assert record.endswith(b"v" * size)
     meta = dict(file.items(b"meta"))
@@ -97,7 +97,7 @@ async def test_concurrent_writes_are_not_in_the_snapshot(tmp_path: Path) -> None
             written += 1
             await put(member, b"meanwhile%d" % written, b"")
 
-        stream = Stream(before_room=write)
+        stream = FakeSnapshotStream(before_send=write)
         await member.snapshot.snapshot(stream)  # type: ignore[arg-type]
     assert written > 3
     assert len(list(stream.file().items(b"key"))) == 3
@@ -116,42 +116,42 @@ async def test_a_client_disconnect_releases_all_resources(tmp_path: Path) -> Non
         await put(member, b"k", bytes(100_000))
         views: list[View] = []
 
-        def view(walked: tuple[bytes, bytes]) -> View:
-            views.append(member.store.backend.view(walked))
+        def view(key_range: tuple[bytes, bytes]) -> View:
+            views.append(member.store.backend.view(key_range))
             return views[-1]
 
         service = SnapshotService(with_views(member, view), run_in_thread)
         with trio.move_on_after(0.05) as scope:
-            await service.snapshot(Stream(before_room=trio.sleep_forever))  # type: ignore[arg-type]
+            await service.snapshot(FakeSnapshotStream(before_send=trio.sleep_forever))  # type: ignore[arg-type]
         assert scope.cancelled_caught
-        [left] = views
+        [opened_view] = views
         with pytest.raises(AssertionError, match="closed"):
-            left.get(b"")
+            opened_view.get(b"")
 
 
 async def test_one_chunk_is_produced_at_a_time(tmp_path: Path) -> None:
-    at_work = most = calls = 0
+    active = peak = calls = 0
 
     async def run(function: Callable[..., Any], *arguments: Any) -> Any:
-        nonlocal at_work, most, calls
+        nonlocal active, peak, calls
         calls += 1
-        at_work += 1
-        most = max(most, at_work)
+        active += 1
+        peak = max(peak, active)
         try:
             return await run_in_thread(function, *arguments)
         finally:
-            at_work -= 1
+            active -= 1
 
     async with running_member(tmp_path) as member:
         await put(member, b"k", bytes(1_000_000))
         service = SnapshotService(member.replica, run)
-        streams = [Stream() for _ in range(4)]
+        streams = [FakeSnapshotStream() for _ in range(4)]
         async with trio.open_nursery() as nursery:
             for stream in streams:
                 nursery.start_soon(service.snapshot, stream)
     assert calls > 12
-    assert most == 1
-    assert len({stream.answers[-1].blob for stream in streams}) == 1
+    assert peak == 1
+    assert len({stream.responses[-1].blob for stream in streams}) == 1
 
 
 async def test_an_underestimated_store_size_fails_only_the_first_snapshot(tmp_path: Path) -> None:
@@ -159,9 +159,9 @@ async def test_an_underestimated_store_size_fails_only_the_first_snapshot(tmp_pa
         await put(member, b"k", bytes(1_000_000))
         service = SnapshotService(member.replica, run_in_thread, uncounted_pages=-100)
         with pytest.raises(RpcError, match="more than the store's size predicted") as caught:
-            await service.snapshot(Stream())  # type: ignore[arg-type]
+            await service.snapshot(FakeSnapshotStream())  # type: ignore[arg-type]
         assert caught.value.code == Code.UNKNOWN
-        stream = Stream()
+        stream = FakeSnapshotStream()
         await service.snapshot(stream)  # type: ignore[arg-type]
     assert len(list(stream.file().items(b"key"))) == 1
 
@@ -172,13 +172,13 @@ async def test_a_store_read_error_fails_the_snapshot(tmp_path: Path) -> None:
 
     async with running_member(tmp_path) as member:
         damaged = SimpleNamespace(get=member.store.backend.get, rows=fail, close=lambda: None)
-        service = SnapshotService(with_views(member, lambda walked: damaged), run_in_thread)
+        service = SnapshotService(with_views(member, lambda key_range: damaged), run_in_thread)
         with pytest.raises(RpcError, match="snapshot: a block is damaged"):
-            await service.snapshot(Stream())  # type: ignore[arg-type]
+            await service.snapshot(FakeSnapshotStream())  # type: ignore[arg-type]
 
 
 async def test_a_client_gets_no_hash_when_records_are_missing(tmp_path: Path) -> None:
-    stream = Stream()
+    stream = FakeSnapshotStream()
     async with running_member(tmp_path / "member") as member:
         await put(member, b"k", b"v")
         damaged = Backend.open(tmp_path / "damaged")
@@ -189,4 +189,4 @@ async def test_a_client_gets_no_hash_when_records_are_missing(tmp_path: Path) ->
         with pytest.raises(RpcError, match="found 0 records, but the store counts 1"):
             await service.snapshot(stream)  # type: ignore[arg-type]
         damaged.close()
-    assert all(len(one.blob) != hashlib.sha256().digest_size for one in stream.answers)
+    assert all(len(response.blob) != hashlib.sha256().digest_size for response in stream.responses)

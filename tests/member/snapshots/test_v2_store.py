@@ -47,13 +47,13 @@ members = st.builds(
 
 @pytest.mark.slow
 @given(
-    st.lists(members, max_size=4, unique_by=lambda one: one.id),
+    st.lists(members, max_size=4, unique_by=lambda member: member.id),
     st.lists(st.integers(1, 2**64 - 1), max_size=4, unique=True),
     st.none() | texts,
 )
-def test_cluster_state_round_trips(found: list[Member], removed: list[int], version: str | None) -> None:
-    expected = ClusterState(tuple(sorted(found, key=lambda one: one.id)), tuple(sorted(removed)), version)
-    assert decode(encode(found, removed, version, 7)) == expected
+def test_cluster_state_round_trips(listed: list[Member], removed: list[int], version: str | None) -> None:
+    expected = ClusterState(tuple(sorted(listed, key=lambda member: member.id)), tuple(sorted(removed)), version)
+    assert decode(encode(listed, removed, version, 7)) == expected
 
 
 def test_removed_members_may_be_omitted() -> None:

@@ -10,17 +10,23 @@ from dualmode.peer.member import Member
 
 
 def members(count: int) -> tuple[Member, ...]:
+    """Return this many voters."""
     return tuple(Member(number + 1, (f"http://m{number}:2380",), f"m{number}") for number in range(count))
 
 
-def empty(number: int, **fields: Any) -> Report:
+def empty_report(number: int, **fields: Any) -> Report:
+    """Return the report of member `number` while it has no data."""
     return replace(Report(f"m{number}", (f"http://m{number}:2380",), run=f"run{number}", size=3), **fields)
 
 
-def running(number: int, voters: int = 3, **fields: Any) -> Report:
+def running_report(number: int, voters: int = 3, **fields: Any) -> Report:
+    """Return the report of member `number` while it runs in a cluster of `voters` members."""
     data = {"cluster_id": 9, "member_id": number + 1, "term": 2, "log_end": LogEnd(2, 50), "applied_index": 50}
-    return empty(number, **{"state": State.RUNNING, "size": voters, "members": members(voters), **data, **fields})
+    return empty_report(
+        number, **{"state": State.RUNNING, "size": voters, "members": members(voters), **data, **fields}
+    )
 
 
-def starting(number: int, voters: int = 3, **fields: Any) -> Report:
-    return running(number, voters, state=State.STARTING, **fields)
+def restarting_report(number: int, voters: int = 3, **fields: Any) -> Report:
+    """Return the report of member `number` while it has data but has not started Raft."""
+    return running_report(number, voters, state=State.STARTING, **fields)

@@ -13,7 +13,7 @@ from dualmode.errors import StartError
 from dualmode.member.unattended.restoring import Restorer, revision_bump
 
 
-def restorer(location: str, data_dir: Path) -> Restorer:
+def make_restorer(location: str, data_dir: Path) -> Restorer:
     flags = ["--cluster-hosts=localhost", "--cluster-size=1", "--cluster-allow-insecure-peers"]
     settings = load("member", [*flags, f"--data-dir={data_dir}", f"--restore-from={location}"], {}).settings(
         Mode.MEMBER
@@ -24,15 +24,15 @@ def restorer(location: str, data_dir: Path) -> Restorer:
 
 
 @pytest.mark.parametrize("name", ["20261220T013000Z-r1234.db", "20261220T013000Z-r1234.db.age", "snapshot.db"])
-def test_a_single_backup_is_not_taken_for_a_location_without_backups(name: str, tmp_path: Path) -> None:
+def test_a_restore_location_that_names_a_single_backup_is_rejected(name: str, tmp_path: Path) -> None:
     for location in (f"s3://bucket/etcd/{name}", str(tmp_path / name)):
         with pytest.raises(StartError, match="names a single backup"):
-            restorer(location, tmp_path / "data")
+            make_restorer(location, tmp_path / "data")
     (tmp_path / name).mkdir()
-    restorer(str(tmp_path / name), tmp_path / "data")
+    make_restorer(str(tmp_path / name), tmp_path / "data")
 
 
-def test_a_second_restore_of_a_backup_passes_every_revision_since_the_first() -> None:
+def test_a_later_restore_bumps_the_revision_beyond_all_writes_since_an_earlier_one() -> None:
     writes = 60 * 50_000
     assert revision_bump(660.0) > revision_bump(600.0) + writes
     assert revision_bump(-600.0) == revision_bump(0.0) == 1_000_000_000

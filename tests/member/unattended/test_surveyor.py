@@ -9,10 +9,10 @@ from dualmode.member.unattended.reports import State, Survey
 from dualmode.member.unattended.surveyor import Surveyor
 from dualmode.peer.dial import DEFAULT_DIALER
 from dualmode.urls import Url
-from tests.member.unattended.reports import empty
+from tests.member.unattended.reports import empty_report
 
 
-class Service:
+class FakeHosts:
     """A name with several addresses, and the responses from them. An exception is raised instead of returned."""
 
     dialer = DEFAULT_DIALER
@@ -32,22 +32,22 @@ class Service:
 
 
 async def survey(responses: dict[str, Any]) -> Survey:
-    service: Any = Service(responses)
-    return await Surveyor([Url("https", "etcd.ns", 2380)], service, service.resolve).survey(empty(0), ())
+    hosts: Any = FakeHosts(responses)
+    return await Surveyor([Url("https", "etcd.ns", 2380)], hosts, hosts.resolve).survey(empty_report(0), ())
 
 
 async def test_each_other_member_is_reported_once() -> None:
-    own, other = empty(0).to_json(), empty(1).to_json()
-    assert await survey({"10.0.0.1": own, "10.0.0.2": other, "fd00::2": other}) == Survey((empty(1),))
+    own, other = empty_report(0).to_json(), empty_report(1).to_json()
+    assert await survey({"10.0.0.1": own, "10.0.0.2": other, "fd00::2": other}) == Survey((empty_report(1),))
 
 
-async def test_an_unused_address_family_is_not_silent_but_a_stale_address_is() -> None:
-    responses = {"10.0.0.1": empty(0).to_json(), "10.0.0.9": PeerError("stale"), "fd00::1": PeerError("unused")}
+async def test_a_stale_address_counts_as_unresponsive_but_an_unused_address_family_does_not() -> None:
+    responses = {"10.0.0.1": empty_report(0).to_json(), "10.0.0.9": PeerError("stale"), "fd00::1": PeerError("unused")}
     assert await survey(responses) == Survey((), ("stale",))
 
 
 async def test_hosts_that_may_hold_data_are_not_overlooked() -> None:
     assert (await survey({})).silent == ("etcd.ns (the name has no address)",)
-    found = await survey({"10.0.0.1": empty(1, token="other").to_json(), "10.0.0.2": {}, "10.0.0.3": None})
+    found = await survey({"10.0.0.1": empty_report(1, token="other").to_json(), "10.0.0.2": {}, "10.0.0.3": None})
     assert len(found.silent) == 2
     assert [report.state for report in found.reports] == [State.UNKNOWN]

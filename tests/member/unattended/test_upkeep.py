@@ -9,7 +9,7 @@ import pytest
 from dualmode.member.cluster.autopilot import Removal
 from dualmode.member.unattended.reports import Survey
 from dualmode.member.unattended.upkeep import Move, next_change
-from tests.member.unattended.reports import empty, members, running
+from tests.member.unattended.reports import empty_report, members, running_report
 
 
 @pytest.mark.parametrize(
@@ -26,39 +26,43 @@ from tests.member.unattended.reports import empty, members, running
         ((1, 1), 0, Removal(2)),
     ],
 )
-def test_surplus_members(sizes: tuple[int | None, ...], absent_seconds: float, expected: Removal | None) -> None:
+def test_surplus_members_are_removed_when_the_cluster_size_shrinks(
+    sizes: tuple[int | None, ...], absent_seconds: float, expected: Removal | None
+) -> None:
     """A size of None is an absent member, and 0 one that does not run unattended."""
-    own, *others = (running(number, len(sizes), size=size) for number, size in enumerate(sizes) if size is not None)
+    own, *others = (
+        running_report(number, len(sizes), size=size) for number, size in enumerate(sizes) if size is not None
+    )
     absent = {number + 1: absent_seconds for number, size in enumerate(sizes) if size is None}
     assert next_change(own, Survey(tuple(others)), absent) == expected
 
 
 @pytest.mark.parametrize(("absent_seconds", "expected"), [(10, None), (60, Removal(3))])
-def test_an_absent_learner_makes_way(absent_seconds: float, expected: Removal | None) -> None:
+def test_an_absent_learner_is_removed_after_a_delay(absent_seconds: float, expected: Removal | None) -> None:
     *voters, last = members(3)
-    own = running(0, members=(*voters, replace(last, is_learner=True)))
-    assert next_change(own, Survey((running(1),)), {3: absent_seconds}) == expected
+    own = running_report(0, members=(*voters, replace(last, is_learner=True)))
+    assert next_change(own, Survey((running_report(1),)), {3: absent_seconds}) == expected
 
 
 @pytest.mark.parametrize(
     ("is_learner", "absent", "expected"), [(False, {2: 999.0}, None), (True, {}, None), (False, {}, Removal(4))]
 )
-def test_a_working_member_makes_way_only_for_working_voters(
+def test_a_healthy_surplus_member_is_removed_only_if_the_others_are_healthy_voters(
     is_learner: bool, absent: dict[int, float], expected: Removal | None
 ) -> None:
-    """m0 has joined m1, m2 and m3, for example because m1 is gone for good."""
+    """m0 has joined m1, m2 and m3, for example because m1 has failed permanently."""
     first, *rest = members(4)
     listed = (replace(first, is_learner=is_learner), *rest)
-    *others, own = (running(number, members=listed) for number in range(4) if number + 1 not in absent)
+    *others, own = (running_report(number, members=listed) for number in range(4) if number + 1 not in absent)
     assert next_change(own, Survey(tuple(others)), absent) == expected
 
 
 def test_members_that_swapped_addresses_are_updated_without_sharing_one() -> None:
     listed = {member.id: member for member in members(3)}
     wanted = {1: listed[2].peer_urls, 2: listed[3].peer_urls, 3: listed[1].peer_urls}
-    survey = Survey((running(1, peer_urls=wanted[2]), running(2, peer_urls=wanted[3])))
+    survey = Survey((running_report(1, peer_urls=wanted[2]), running_report(2, peer_urls=wanted[3])))
     for _ in range(4):
-        change = next_change(running(0, peer_urls=wanted[1], members=tuple(listed.values())), survey, {})
+        change = next_change(running_report(0, peer_urls=wanted[1], members=tuple(listed.values())), survey, {})
         assert isinstance(change, Move)
         assert change.peer_urls not in [member.peer_urls for member in listed.values()]
         listed[change.member_id] = replace(listed[change.member_id], peer_urls=change.peer_urls)
@@ -66,5 +70,7 @@ def test_members_that_swapped_addresses_are_updated_without_sharing_one() -> Non
 
 
 def test_an_absent_member_gives_up_an_address_that_another_has_taken() -> None:
-    survey = Survey((running(1, 5), running(2, 5), empty(3, peer_urls=("http://m4:2380",), size=5)))
-    assert next_change(running(0, 5), survey, {4: 0.0, 5: 0.0}) == Move(5, ("http://5.invalid:2380",))
+    survey = Survey(
+        (running_report(1, 5), running_report(2, 5), empty_report(3, peer_urls=("http://m4:2380",), size=5))
+    )
+    assert next_change(running_report(0, 5), survey, {4: 0.0, 5: 0.0}) == Move(5, ("http://5.invalid:2380",))

@@ -24,12 +24,12 @@ class FakeStream:
         self.peer: Any = None
         self.sent: list[bytes] = []
         self.unsent_bytes = 0
-        self.greatest_unsent_bytes = 0
+        self.peak_unsent_bytes = 0
         self.is_stalled = False
         self.is_open = True
-        self.ended_with: RpcError | None = None
+        self.error: RpcError | None = None
         self._on_drained: list[Callable[[], None]] = []
-        self._on_gone: list[Callable[[], None]] = []
+        self._on_disconnect: list[Callable[[], None]] = []
 
     def send_frames(self, data: bytes, count: int) -> None:
         messages = list(unframed(data))
@@ -41,12 +41,12 @@ class FakeStream:
         self.sent.append(message)
         if self.is_stalled:
             self.unsent_bytes += len(message)
-            self.greatest_unsent_bytes = max(self.greatest_unsent_bytes, self.unsent_bytes)
+            self.peak_unsent_bytes = max(self.peak_unsent_bytes, self.unsent_bytes)
 
     async def send(self, message: bytes) -> None:
         self.send_now(message)
 
-    def respond_immediately(self, answer: Callable[[list[bytes]], int]) -> None:
+    def respond_immediately(self, handler: Callable[[list[bytes]], int]) -> None:
         """Do nothing: all messages go through `receive`."""
 
     async def receive(self) -> bytes | None:
@@ -56,23 +56,24 @@ class FakeStream:
         self._on_drained.append(callback)
 
     def on_disconnect(self, callback: Callable[[], None]) -> None:
-        self._on_gone.append(callback)
+        self._on_disconnect.append(callback)
 
     def end(self, error: RpcError | None = None) -> None:
-        self.ended_with = error
+        self.error = error
 
     def drain(self) -> None:
+        """Resume reading, and notify the hub that the stream has capacity."""
         self.is_stalled = False
         self.unsent_bytes = 0
         for callback in self._on_drained:
             callback()
 
-    def go(self) -> None:
+    def disconnect(self) -> None:
         self.is_open = False
-        for callback in self._on_gone:
+        for callback in self._on_disconnect:
             callback()
 
-    def take(self) -> list[Any]:
+    def take_responses(self) -> list[Any]:
         """Return the decoded responses sent since the last call."""
         sent, self.sent = self.sent, []
         return [etcdserverpb.WatchResponse.FromString(message) for message in sent]
@@ -131,14 +132,14 @@ class FakeHistory:
         with_previous: bool = False,
         most_changes: int = sys.maxsize,
     ) -> Iterator[FakeCommit | LargeCommit]:
-        assert low_revision >= self.compacted, "the store refuses to read what is compacted"
+        assert low_revision >= self.compacted, "the store cannot read compacted revisions"
         low, high = interval(key, range_end)
         for commit in self.commits[max(0, low_revision - 2) : max(0, high_revision - 1)]:
             self.reads += 1
             found = [
-                FakeChange(one.key, one.kv, one.is_delete, None)
-                for one in commit.changes
-                if contains(low, high, one.key)
+                FakeChange(change.key, change.kv, change.is_delete, None)
+                for change in commit.changes
+                if contains(low, high, change.key)
             ]
             if len(found) > most_changes:
                 yield LargeCommit(commit.revision)
@@ -147,8 +148,11 @@ class FakeHistory:
                 yield FakeCommit(commit.revision, found)
 
     def changes_page(self, revision: int, start: int, count: int) -> list[FakeChange]:
-        [commit] = [one for one in self.commits if one.revision == revision]
-        return [FakeChange(one.key, one.kv, one.is_delete, None) for one in commit.changes[start : start + count]]
+        [commit] = [commit for commit in self.commits if commit.revision == revision]
+        return [
+            FakeChange(change.key, change.kv, change.is_delete, None)
+            for change in commit.changes[start : start + count]
+        ]
 
     def record_before(self, key: bytes, revision: int) -> bytes | None:
         if revision <= self.compacted:
@@ -161,7 +165,7 @@ class FakeHistory:
         return found
 
 
-class Scene:
+class WatchHarness:
     """A hub over a fake history, with a simulated clock."""
 
     def __init__(self, **options: Any) -> None:
@@ -188,12 +192,13 @@ class Scene:
 
     def open(self) -> tuple[FakeStream, Any]:
         """Open a stream, and return it with the hub's record of it."""
-        fake = FakeStream()
-        stream = self.hub.open_stream(fake)
-        fake.on_drained(lambda: self.hub.drained(stream))
-        return fake, stream
+        client = FakeStream()
+        stream = self.hub.open_stream(client)
+        client.on_drained(lambda: self.hub.drained(stream))
+        return client, stream
 
     def create(self, stream: Any, now: float = 0.0, **fields: Any) -> None:
+        """Create a watcher on `stream` from the fields of a WatchCreateRequest."""
         self.hub.create(stream, etcdserverpb.WatchCreateRequest(**fields), now)
 
     def catch_up(self) -> int:
@@ -202,5 +207,5 @@ class Scene:
         while self.hub.has_catching_up:
             self.hub.catch_up()
             slices += 1
-            assert slices < 100_000, "catching up does not end"
+            assert slices < 100_000, "catch-up does not terminate"
         return slices

@@ -20,6 +20,6 @@ def check_tree(node: Node | None) -> list[Node]:
     assert all(child.order < node.order for child in left)
     assert all(child.order > node.order for child in right)
     assert all(child.priority <= node.priority for child in below)
-    ends = [one.high for one in [node, *below]]
+    ends = [candidate.high for candidate in [node, *below]]
     assert node.greatest_end == (None if None in ends else max(end for end in ends if end is not None))
     return [*left, node, *right]

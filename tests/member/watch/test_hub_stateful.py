@@ -17,10 +17,10 @@ from dualmode.member.watch.hub import interval_of
 from dualmode.member.watch.watcher import WatchBounds
 from dualmode.storage.mvcc.changes import LargeCommit
 from dualmode.storage.mvcc.interval import contains
-from tests.member.watch.fakes import Scene
+from tests.member.watch.fakes import WatchHarness
 
 KEYS = st.sampled_from([b"a", b"a\0", b"b", b"bb", b"c"])
-Heard = tuple[int, int, bytes]
+ReceivedEvent = tuple[int, int, bytes]
 
 
 class Model:
@@ -31,16 +31,16 @@ class Model:
         self.filters = request["filters"]
         self.with_previous = request["prev_kv"]
         self.start = start
-        self.heard: list[Heard] = []
-        self.promised = 0
+        self.received: list[ReceivedEvent] = []
+        self.reported_revision = 0
         self.is_compacted = False
 
-    def expected(self, scene: Scene, up_to: int) -> list[Heard]:
+    def expected(self, watches: WatchHarness, up_to: int) -> list[ReceivedEvent]:
         assert self.interval is not None
         low, high = self.interval
         return [
             (commit.revision, int(change.is_delete), change.key)
-            for commit in scene.history.commits
+            for commit in watches.history.commits
             for change in commit.changes
             if self.start <= commit.revision <= up_to
             and contains(low, high, change.key)
@@ -50,47 +50,47 @@ class Model:
 
 class WatchMachine(RuleBasedStateMachine):
     @initialize(
-        unsent=st.sampled_from([60, 400]),
-        turn=st.sampled_from([100, 10_000]),
+        unsent_bytes=st.sampled_from([60, 400]),
+        iteration_bytes=st.sampled_from([100, 10_000]),
         changes=st.integers(1, 4),
         watchers=st.integers(1, 3),
-        is_long=st.booleans(),
+        is_large=st.booleans(),
     )
-    def begin(self, unsent: int, turn: int, changes: int, watchers: int, is_long: bool) -> None:
+    def begin(self, unsent_bytes: int, iteration_bytes: int, changes: int, watchers: int, is_large: bool) -> None:
         #: Whether a revision with two changes is treated as a large one.
-        self.is_long = is_long
+        self.is_large = is_large
         bounds = WatchBounds(
-            unsent_bytes=unsent,
-            turn_bytes=turn,
+            unsent_bytes=unsent_bytes,
+            turn_bytes=iteration_bytes,
             response_bytes=30,
             slice_changes=changes,
             slice_revisions=3,
             slice_watchers=watchers,
-            large_revision_changes=1 if is_long else 1000,
+            large_revision_changes=1 if is_large else 1000,
             large_slice_changes=changes,
         )
-        self.scene = Scene(fragment_bytes=100, bounds=bounds)
-        self.streams = [self.scene.open() for _ in range(2)]
+        self.watches = WatchHarness(fragment_bytes=100, bounds=bounds)
+        self.streams = [self.watches.open() for _ in range(2)]
         self.models: list[dict[int, Model]] = [{}, {}]
 
     def teardown(self) -> None:
-        if hasattr(self, "scene"):
+        if hasattr(self, "watches"):
             self.finish()
 
     def finish(self) -> None:
         """Drain all streams, and check that every watcher has received all its events."""
-        for fake, _ in self.streams:
-            fake.is_stalled = False
+        for client, _ in self.streams:
+            client.is_stalled = False
         while any(stream.lagging for _, stream in self.streams):
-            for fake, _ in self.streams:
-                fake.drain()
-            self.scene.catch_up()
-        self.read()
+            for client, _ in self.streams:
+                client.drain()
+            self.watches.catch_up()
+        self.check_responses()
         for models in self.models:
             for model in models.values():
                 if not model.is_compacted:
-                    assert model.heard == model.expected(self.scene, self.scene.hub.revision)
-        assert self.scene.hub.slow_watchers == 0
+                    assert model.received == model.expected(self.watches, self.watches.hub.revision)
+        assert self.watches.hub.slow_watchers == 0
 
     @rule(
         writes=st.lists(
@@ -98,83 +98,84 @@ class WatchMachine(RuleBasedStateMachine):
             max_size=3,
         )
     )
-    def a_pass(self, writes: list[list[tuple[bytes, bytes | None]]]) -> None:
-        commits = [one for one in (self.scene.history.write(*operations) for operations in writes) if one]
-        if self.is_long and len(commits) == 1 and len(commits[0].changes) > 1:
+    def apply_batch(self, writes: list[list[tuple[bytes, bytes | None]]]) -> None:
+        commits = [commit for commit in (self.watches.history.write(*operations) for operations in writes) if commit]
+        if self.is_large and len(commits) == 1 and len(commits[0].changes) > 1:
             keys = [change.key for change in commits[0].changes]
-            self.scene.hub.publish([LargeCommit(commits[0].revision, min(keys), max(keys) + b"\0")])
+            self.watches.hub.publish([LargeCommit(commits[0].revision, min(keys), max(keys) + b"\0")])
         else:
-            self.scene.hub.publish(commits)
+            self.watches.hub.publish(commits)
 
     @rule(
-        which=st.integers(0, 1),
+        stream_index=st.integers(0, 1),
         key=KEYS,
         range_end=st.sampled_from([b"", b"", b"\0", b"b", b"c", b"d"]),
         start=st.integers(-4, 3),
-        now=st.booleans(),
+        starts_now=st.booleans(),
         filters=st.sampled_from([[], [], [0], [1]]),
         prev_kv=st.booleans(),
         fragment=st.booleans(),
     )
-    def create(self, which: int, start: int, now: bool, **request: Any) -> None:
-        _fake, stream = self.streams[which]
-        head = self.scene.hub.revision
-        start = 0 if now else max(1, head + start)
+    def create(self, stream_index: int, start: int, starts_now: bool, **request: Any) -> None:
+        _client, stream = self.streams[stream_index]
+        head = self.watches.hub.revision
+        start = 0 if starts_now else max(1, head + start)
         if interval_of(request["key"], request["range_end"]) is None:
             return
-        self.scene.create(stream, start_revision=start, **request)
+        self.watches.create(stream, start_revision=start, **request)
         watch_id = stream.next_watch_id - 1
-        self.models[which][watch_id] = Model(request, start or head + 1)
+        self.models[stream_index][watch_id] = Model(request, start or head + 1)
 
-    @rule(which=st.integers(0, 1), data=st.data())
-    def cancel(self, which: int, data: st.DataObject) -> None:
-        models = self.models[which]
+    @rule(stream_index=st.integers(0, 1), data=st.data())
+    def cancel(self, stream_index: int, data: st.DataObject) -> None:
+        models = self.models[stream_index]
         if models:
             watch_id = data.draw(st.sampled_from(sorted(models)))
-            self.read()
-            self.scene.hub.cancel(self.streams[which][1], watch_id)
+            self.check_responses()
+            self.watches.hub.cancel(self.streams[stream_index][1], watch_id)
             del models[watch_id]
-            fake = self.streams[which][0]
-            (canceled,) = [one for one in fake.take() if one.canceled]
+            client = self.streams[stream_index][0]
+            (canceled,) = [response for response in client.take_responses() if response.canceled]
             assert canceled.watch_id == watch_id
 
-    @rule(which=st.integers(0, 1))
-    def stall(self, which: int) -> None:
-        self.streams[which][0].is_stalled = True
+    @rule(stream_index=st.integers(0, 1))
+    def stall(self, stream_index: int) -> None:
+        self.streams[stream_index][0].is_stalled = True
 
-    @rule(which=st.integers(0, 1))
-    def drain(self, which: int) -> None:
-        self.streams[which][0].drain()
+    @rule(stream_index=st.integers(0, 1))
+    def drain(self, stream_index: int) -> None:
+        self.streams[stream_index][0].drain()
 
-    @rule(which=st.integers(0, 1))
-    def ask_progress(self, which: int) -> None:
-        self.scene.hub.request_progress(self.streams[which][1])
+    @rule(stream_index=st.integers(0, 1))
+    def request_progress(self, stream_index: int) -> None:
+        self.watches.hub.request_progress(self.streams[stream_index][1])
 
     @rule(slices=st.integers(1, 5))
     def catch_up(self, slices: int) -> None:
         for _ in range(slices):
-            self.scene.hub.catch_up()
+            self.watches.hub.catch_up()
 
-    @precondition(lambda self: self.scene.hub.revision > 2)
-    @rule(back=st.integers(0, 6))
-    def compact(self, back: int) -> None:
-        self.scene.history.compacted = max(self.scene.history.compacted, self.scene.hub.revision - back)
+    @precondition(lambda self: self.watches.hub.revision > 2)
+    @rule(retained=st.integers(0, 6))
+    def compact(self, retained: int) -> None:
+        self.watches.history.compacted = max(self.watches.history.compacted, self.watches.hub.revision - retained)
 
     @rule()
-    def a_snapshot_arrives(self) -> None:
-        self.scene.history.write((b"a", b"v"))
-        self.scene.history.write((b"b", b"v"))
-        self.scene.hub.replace_history(self.scene.history)
+    def install_snapshot(self) -> None:
+        self.watches.history.write((b"a", b"v"))
+        self.watches.history.write((b"b", b"v"))
+        self.watches.hub.replace_history(self.watches.history)
 
     @invariant()
-    def read(self) -> None:
+    def check_responses(self) -> None:
         if hasattr(self, "streams"):
-            for (fake, stream), models in zip(self.streams, self.models, strict=True):
+            for (client, stream), models in zip(self.streams, self.models, strict=True):
                 revisions_open: dict[int, int] = {}
-                for response in fake.take():
+                for response in client.take_responses():
                     self.check(response, models, revisions_open)
                 assert stream.lagging == sum(
-                    not one.is_ended and one.index is not self.scene.hub.synced for one in stream.watchers.values()
+                    not watcher.is_ended and watcher.index is not self.watches.hub.synced
+                    for watcher in stream.watchers.values()
                 )
             self.check_counters()
 
@@ -183,37 +184,37 @@ class WatchMachine(RuleBasedStateMachine):
         if response.watch_id == -1:
             for model in models.values():
                 if not model.is_compacted:
-                    assert model.heard == model.expected(self.scene, revision), "progress must not overtake events"
+                    assert model.received == model.expected(self.watches, revision), "progress must not overtake events"
             return
         model = models[response.watch_id]
-        assert not model.is_compacted, "nothing comes after the end"
+        assert not model.is_compacted, "a canceled watcher receives nothing"
         if response.created:
-            assert not model.heard
+            assert not model.received
             return
         if response.canceled:
-            assert response.compact_revision == self.scene.history.compacted
+            assert response.compact_revision == self.watches.history.compacted
             # A watcher is canceled only if its next revision was compacted.
-            assert model.heard == model.expected(self.scene, self.scene.hub.revision)[: len(model.heard)]
-            assert max(model.start, model.promised + 1) < response.compact_revision
+            assert model.received == model.expected(self.watches, self.watches.hub.revision)[: len(model.received)]
+            assert max(model.start, model.reported_revision + 1) < response.compact_revision
             model.is_compacted = True
             return
         first = response.events[0].kv.mod_revision
         if fragmented.pop(response.watch_id, None) != first:
-            assert not model.heard or model.heard[-1][0] < first, "a revision came in two pieces"
+            assert not model.received or model.received[-1][0] < first, "a revision was split across responses"
         for event in response.events:
-            model.heard.append((event.kv.mod_revision, event.type, event.kv.key))
+            model.received.append((event.kv.mod_revision, event.type, event.kv.key))
             self.check_previous(model, event)
         if response.fragment:
             fragmented[response.watch_id] = response.events[-1].kv.mod_revision
         else:
-            model.promised = revision
-            assert model.heard == model.expected(self.scene, revision)
+            model.reported_revision = revision
+            assert model.received == model.expected(self.watches, revision)
 
     def check_previous(self, model: Model, event: Any) -> None:
         """Check that an event has the previous record, unless that was compacted before it was sent."""
         before = [
             change.kv
-            for commit in self.scene.history.commits
+            for commit in self.watches.history.commits
             for change in commit.changes
             if change.key == event.kv.key and commit.revision < event.kv.mod_revision and not change.is_delete
         ]
@@ -223,14 +224,14 @@ class WatchMachine(RuleBasedStateMachine):
         elif event.HasField("prev_kv"):
             assert event.prev_kv.SerializeToString() == before[-1]
         else:
-            assert event.kv.mod_revision <= self.scene.history.compacted
+            assert event.kv.mod_revision <= self.watches.history.compacted
 
     def check_counters(self) -> None:
-        hub = self.scene.hub
+        hub = self.watches.hub
         assert hub.watchers == sum(len(stream.watchers) for _, stream in self.streams)
         assert hub.slow_watchers == sum(stream.lagging for _, stream in self.streams)
         assert hub.synced.size == sum(
-            one.index is hub.synced for _, stream in self.streams for one in stream.watchers.values()
+            watcher.index is hub.synced for _, stream in self.streams for watcher in stream.watchers.values()
         )
 
 

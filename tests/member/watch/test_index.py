@@ -14,14 +14,14 @@ from tests.member.watch.fakes import FakeStream
 from tests.member.watch.intervals import INTERVALS, KEYS, check_tree
 
 
-def watcher(low: bytes, high: bytes | None) -> Watcher:
+def make_watcher(low: bytes, high: bytes | None) -> Watcher:
     stream: Any = FakeStream()
     return Watcher(WatchStream(stream, stream), 0, low, high, 0, 1)
 
 
-def found(index: WatchIndex, key: bytes) -> set[Watcher]:
+def watchers_for(index: WatchIndex, key: bytes) -> set[Watcher]:
     groups = index.matching(key)
-    return {one for group in groups for one in group.watchers()}
+    return {watcher for group in groups for watcher in group.watchers()}
 
 
 @pytest.mark.parametrize(
@@ -37,19 +37,19 @@ def test_a_watcher_is_found_by_the_keys_of_its_interval(
     low: bytes, high: bytes | None, inside: list[bytes], outside: list[bytes]
 ) -> None:
     index = WatchIndex()
-    one = watcher(low, high)
-    index.add(one)
+    watcher = make_watcher(low, high)
+    index.add(watcher)
     for key in inside:
-        assert found(index, key) == {one}
+        assert watchers_for(index, key) == {watcher}
     for key in outside:
-        assert not found(index, key)
+        assert not watchers_for(index, key)
 
 
 def test_watchers_of_one_interval_share_a_group() -> None:
     index = WatchIndex()
-    watchers = [watcher(b"a", b"b") for _ in range(3)]
-    for one in watchers:
-        index.add(one)
+    watchers = [make_watcher(b"a", b"b") for _ in range(3)]
+    for watcher in watchers:
+        index.add(watcher)
     assert len(index.matching(b"a")) == 1
     assert index.size == 3
 
@@ -67,19 +67,21 @@ def test_lookups_match_a_linear_scan(
     present: list[Watcher] = []
     for (low, high), removes in changes:
         if removes and present:
-            gone = present.pop(random.randrange(len(present)))
-            index.remove(gone)
-            assert gone.index is None
+            removed = present.pop(random.randrange(len(present)))
+            index.remove(removed)
+            assert removed.index is None
         else:
-            one = watcher(low, high)
-            index.add(one)
-            present.append(one)
+            watcher = make_watcher(low, high)
+            index.add(watcher)
+            present.append(watcher)
         check_tree(index._tree.root)
     for key in keys:
-        expected = {one for one in present if one.low <= key and (one.high is None or key < one.high)}
-        assert found(index, key) == expected
+        expected = {
+            watcher for watcher in present if watcher.low <= key and (watcher.high is None or key < watcher.high)
+        }
+        assert watchers_for(index, key) == expected
     assert index.size == len(present)
     assert set(index.watchers()) == set(present)
     assert set(index.release()) == set(present)
     assert index.size == 0
-    assert not any(found(index, key) for key in keys)
+    assert not any(watchers_for(index, key) for key in keys)

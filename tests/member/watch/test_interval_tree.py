@@ -25,7 +25,11 @@ def test_lookups_match_a_linear_scan(intervals: list[tuple[bytes, bytes | None]]
         found: list[Node] = []
         tree.search(key, found)
         assert len(found) == len(set(found))
-        assert set(found) == {one for one in nodes if one.low <= key and (one.high is None or key < one.high)}
+        assert set(found) == {
+            candidate
+            for candidate in nodes
+            if candidate.low <= key and (candidate.high is None or key < candidate.high)
+        }
         assert set(check_tree(tree.root)) == set(nodes)
         if not nodes:
             return

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,63 +10,55 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.watch.hub import WatchHub
-from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 from tests.member.watch.fakes import FakeStream
 
 
-@pytest.fixture
-def store(tmp_path: Path) -> Iterator[Store]:
-    one = Store(Backend.open(tmp_path / "store"))
-    yield one
-    one.backend.close()
-
-
-def a_pass(store: Store, hub: WatchHub, dice: random.Random) -> None:
+def apply_random_batch(store: Store, hub: WatchHub, rng: random.Random) -> None:
     store.begin_batch()
-    for _ in range(dice.randrange(1, 4)):
+    for _ in range(rng.randrange(1, 4)):
         store.begin_transaction()
         put = set()
         # A transaction may delete a key that it puts later (in another branch of a nested one), never the other way.
-        for key in dice.choices([b"a", b"a\0", b"b", b"c"], k=dice.randrange(1, 5)):
+        for key in rng.choices([b"a", b"a\0", b"b", b"c"], k=rng.randrange(1, 5)):
             if key in put:
                 continue
-            if dice.random() < 0.3:
+            if rng.random() < 0.3:
                 store.delete_range(key)
             else:
                 put.add(key)
-                store.put(key, b"v%d" % dice.randrange(100))
+                store.put(key, b"v%d" % rng.randrange(100))
         store.commit_transaction()
     hub.publish(store.end_batch(store.applied_index + 1, 1))
 
 
-def events(fake: FakeStream) -> list[bytes]:
-    return [event.SerializeToString() for response in fake.take() for event in response.events]
+def encoded_events(client: FakeStream) -> list[bytes]:
+    return [event.SerializeToString() for response in client.take_responses() for event in response.events]
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_live_and_catch_up_events_are_identical(store: Store, seed: int) -> None:
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     hub = WatchHub(store, ResponseHeaders(1, 2).field, interval_seconds=lambda: 600.0)
-    wishes: list[dict[str, Any]] = [
+    watch_requests: list[dict[str, Any]] = [
         {"key": b"a"},
         {"key": b"a", "range_end": b"b", "prev_kv": True},
         {"key": b"\0", "range_end": b"\0", "prev_kv": True},
         {"key": b"a", "range_end": b"c", "filters": [1]},
     ]
     live = []
-    for wish in wishes:
-        fake = FakeStream()
-        hub.create(hub.open_stream(fake), pb.WatchCreateRequest(**wish), 0.0)
-        live.append(fake)
+    for request in watch_requests:
+        client = FakeStream()
+        hub.create(hub.open_stream(client), pb.WatchCreateRequest(**request), 0.0)
+        live.append(client)
     for _ in range(50):
-        a_pass(store, hub, dice)
-    for wish, heard in zip(wishes, live, strict=True):
-        fake = FakeStream()
-        hub.create(hub.open_stream(fake), pb.WatchCreateRequest(start_revision=1, **wish), 0.0)
+        apply_random_batch(store, hub, rng)
+    for request, live_client in zip(watch_requests, live, strict=True):
+        client = FakeStream()
+        hub.create(hub.open_stream(client), pb.WatchCreateRequest(start_revision=1, **request), 0.0)
         while hub.has_catching_up:
             hub.catch_up()
-        assert events(fake) == events(heard)
+        assert encoded_events(client) == encoded_events(live_client)
 
 
 def test_a_compaction_cancels_watchers_that_are_too_far_behind(store: Store) -> None:
@@ -80,13 +70,13 @@ def test_a_compaction_cancels_watchers_that_are_too_far_behind(store: Store) -> 
     store.begin_batch()
     store.compact(4)
     store.end_batch(store.applied_index + 1, 1)
-    fake = FakeStream()
-    stream = hub.open_stream(fake)
+    client = FakeStream()
+    stream = hub.open_stream(client)
     for start in (3, 4):
         hub.create(stream, pb.WatchCreateRequest(key=b"a", start_revision=start, prev_kv=True), 0.0)
     while hub.has_catching_up:
         hub.catch_up()
-    _, compacted, _, caught_up = fake.take()
+    _, compacted, _, caught_up = client.take_responses()
     assert (compacted.watch_id, compacted.compact_revision) == (0, 4)
     assert [event.kv.mod_revision for event in caught_up.events] == [4, 5, 6]
     assert [event.HasField("prev_kv") for event in caught_up.events] == [False, True, True]

@@ -16,7 +16,7 @@ from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.member.state.auth.authorization import ROOT_KINDS
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
-from tests.member.auth.harness import CHANGES, READ, READWRITE, WRITE, AuthHarness, permission
+from tests.member.auth.harness import MESSAGE_NAMES, READ, READWRITE, WRITE, AuthHarness, permission
 from tests.member.state.harness import ApplierHarness
 
 DENIED = errors.PERMISSION_DENIED
@@ -188,7 +188,7 @@ def test_nothing_is_checked_while_authentication_is_disabled(auth: AuthHarness) 
     assert not isinstance(auth.apply(requests.PUT, put(b"s1")), RpcError)
 
 
-@pytest.mark.parametrize("kind", sorted(ROOT_KINDS), ids=lambda kind: CHANGES[kind])
+@pytest.mark.parametrize("kind", sorted(ROOT_KINDS), ids=lambda kind: MESSAGE_NAMES[kind])
 def test_auth_management_requires_root(auth: AuthHarness, kind: int) -> None:
     before = (auth.accounts.revision, auth.accounts.is_enabled)
     assert auth.change(kind, auth.as_user("alice")) == DENIED
@@ -198,4 +198,4 @@ def test_auth_management_requires_root(auth: AuthHarness, kind: int) -> None:
 
 
 def test_every_kind_of_management_is_in_the_table() -> None:
-    assert set(CHANGES) == ROOT_KINDS
+    assert set(MESSAGE_NAMES) == ROOT_KINDS

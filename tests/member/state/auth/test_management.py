@@ -14,7 +14,7 @@ from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import Caller
-from tests.member.auth.harness import READ, READWRITE, WRITE, AuthHarness, hashed, permission
+from tests.member.auth.harness import READ, READWRITE, WRITE, AuthHarness, password_hash, permission
 from tests.member.state.harness import ApplierHarness
 
 ADD, DELETE, CHANGE = requests.AUTH_USER_ADD, requests.AUTH_USER_DELETE, requests.AUTH_USER_CHANGE_PASSWORD
@@ -46,13 +46,13 @@ def test_a_user_is_stored_in_the_etcd_format(auth: AuthHarness) -> None:
 
 def test_users_are_added_changed_and_deleted(auth: AuthHarness) -> None:
     refused(auth, ADD, errors.USER_EMPTY, name="")
-    auth.must_change(ADD, name="bob", hashedPassword=hashed("b"))
+    auth.must_change(ADD, name="bob", hashedPassword=password_hash("b"))
     refused(auth, ADD, errors.USER_EXISTS, name="bob")
     refused(auth, ADD, errors.NO_PASSWORD_USER, name="eve", hashedPassword="no base64!")
     refused(auth, DELETE, errors.USER_NOT_FOUND, name="eve")
-    refused(auth, CHANGE, errors.USER_NOT_FOUND, name="eve", hashedPassword=hashed("x"))
+    refused(auth, CHANGE, errors.USER_NOT_FOUND, name="eve", hashedPassword=password_hash("x"))
     refused(auth, CHANGE, errors.NO_PASSWORD_USER, name="bob", hashedPassword="a")
-    auth.must_change(CHANGE, name="bob", hashedPassword=hashed("c"))
+    auth.must_change(CHANGE, name="bob", hashedPassword=password_hash("c"))
     assert bcrypt.checkpw(b"c", auth.accounts.user("bob").password)
     auth.must_change(DELETE, name="bob")
     assert auth.accounts.user("bob") is None
@@ -60,9 +60,11 @@ def test_users_are_added_changed_and_deleted(auth: AuthHarness) -> None:
 
 
 def test_a_user_without_password_never_gets_one(auth: AuthHarness) -> None:
-    auth.must_change(ADD, name="cert", hashedPassword=hashed("x"), options=authpb.UserAddOptions(no_password=True))
+    auth.must_change(
+        ADD, name="cert", hashedPassword=password_hash("x"), options=authpb.UserAddOptions(no_password=True)
+    )
     assert auth.accounts.user("cert").password == b""
-    auth.must_change(CHANGE, name="cert", hashedPassword=hashed("x"))
+    auth.must_change(CHANGE, name="cert", hashedPassword=password_hash("x"))
     assert auth.accounts.user("cert").password == b""
     assert auth.accounts.user("cert").options.no_password
 
@@ -221,13 +223,13 @@ def test_login_fails_for_a_missing_or_passwordless_user(auth: AuthHarness) -> No
 @pytest.mark.parametrize(
     ("kind", "fields"),
     [
-        (CHANGE, {"name": "bob", "hashedPassword": hashed("new")}),
+        (CHANGE, {"name": "bob", "hashedPassword": password_hash("new")}),
         (DELETE, {"name": "bob"}),
         (DISABLE, {}),
     ],
 )
 def test_account_changes_invalidate_tokens(auth: AuthHarness, kind: int, fields: dict[str, Any]) -> None:
-    auth.must_change(ADD, name="bob", hashedPassword=hashed("old"))
+    auth.must_change(ADD, name="bob", hashedPassword=password_hash("old"))
     auth.enable()
     tokens = auth.harness.applier._management.tokens
     text = log_in(auth, "bob").token

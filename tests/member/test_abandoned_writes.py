@@ -68,7 +68,7 @@ class GrpcClient:
     def put(self, key: bytes) -> int:
         return self._http.open_stream(PUT, frame(pb.PutRequest(key=key).SerializeToString()), end=True)
 
-    def give_up(self, stream_id: int) -> None:
+    def cancel(self, stream_id: int) -> None:
         self._http.reset_stream(stream_id, ErrorCode.CANCEL)
 
     def send(self) -> None:
@@ -78,23 +78,23 @@ class GrpcClient:
         self._sock.close()
 
 
-@pytest.mark.parametrize("others", [0, 5])
-async def test_a_write_read_together_with_its_cancellation_is_not_applied(tmp_path: Path, others: int) -> None:
+@pytest.mark.parametrize("other_writes", [0, 5])
+async def test_a_write_read_together_with_its_cancellation_is_not_applied(tmp_path: Path, other_writes: int) -> None:
     """This happens when the event loop stalls and the client cancels in the meantime."""
     async with running_member(tmp_path, environment=QUICK_DISK) as member, serving(member) as port:
         client = GrpcClient(port)
         client.put(b"first")
         client.send()
         await until(lambda: member.store.get(b"first"))
-        client.give_up(client.put(b"given up"))
-        for number in range(others):
+        client.cancel(client.put(b"given up"))
+        for number in range(other_writes):
             client.put(b"other %d" % number)
         client.send()
         client.put(b"last")
         client.send()
         await until(lambda: member.store.get(b"last"))
         assert member.store.get(b"given up") is None
-        assert member.store.revision == 3 + others
+        assert member.store.revision == 3 + other_writes
         client.close()
 
 
@@ -116,13 +116,13 @@ async def test_json_writes_abandoned_while_the_member_is_frozen_are_not_applied(
         time.sleep(2 * TYPICAL_RESPONSE_SECONDS)  # noqa: ASYNC251  # stall the event loop
         await trio.lowlevel.wait_readable(late)
         assert late.recv(4096).startswith(b"HTTP/1.1 499 ")
-        answer = b""
+        response = b""
         with trio.fail_after(20):
-            while not answer.startswith(b"HTTP/1.1 200 "):  # a busy machine can stall this request too
+            while not response.startswith(b"HTTP/1.1 200 "):  # a busy machine can stall this request too
                 with json_put(port, b"shell") as shell:
                     shell.shutdown(socket.SHUT_WR)
                     await trio.lowlevel.wait_readable(shell)
-                    answer = shell.recv(4096)
+                    response = shell.recv(4096)
         await until(lambda: not member.replica.pending.pending_proposals)
         assert [member.store.count(b"gone", b"gonf"), member.store.get(b"late")] == [0, None]
         assert member.store.get(b"shell") is not None
@@ -137,19 +137,19 @@ async def test_writes_abandoned_while_the_disk_is_full_are_not_applied(tmp_path:
     ):
         await submit(member, requests.PUT, pb.PutRequest(key=b"a"))
         disk.faults["write"] = no_space_error
-        client, closes, resets = (GrpcClient(port) for _ in range(3))
+        client, closing_client, resetting_client = (GrpcClient(port) for _ in range(3))
         client.put(b"in the log")  # a proposed write cannot be withdrawn
         client.send()
         await until(lambda: len(member.replica.pending.waiting))
-        given_up = resets.put(b"reset")
-        resets.send()
-        closes.put(b"closed")
-        closes.send()
+        reset_stream_id = resetting_client.put(b"reset")
+        resetting_client.send()
+        closing_client.put(b"closed")
+        closing_client.send()
         shell = json_put(port, b"half closed")
         await until(lambda: len(member.replica.pending.incoming) == 3)
-        resets.give_up(given_up)
-        resets.send()
-        closes.close()
+        resetting_client.cancel(reset_stream_id)
+        resetting_client.send()
+        closing_client.close()
         shell.shutdown(socket.SHUT_WR)
         await trio.sleep(0.3)  # as long as a typical response takes
         disk.faults.clear()
@@ -161,4 +161,4 @@ async def test_writes_abandoned_while_the_disk_is_full_are_not_applied(tmp_path:
         assert shell.recv(4096).startswith(b"HTTP/1.1 499 ")  # a half-closed client learns of the cancellation
         shell.close()
         client.close()
-        resets.close()
+        resetting_client.close()

@@ -30,15 +30,16 @@ def put(key: bytes, value: bytes = b"v") -> pb.PutRequest:
     return pb.PutRequest(key=key, value=value)
 
 
-def propose(member: MemberServer, key: bytes) -> AwaitableReply:
+def start_put(member: MemberServer, key: bytes) -> AwaitableReply:
+    """Propose a put without waiting for its result."""
     reply, request = AwaitableReply(), put(key)
     member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
     return reply
 
 
-async def change(member: MemberServer, wanted: ConfChange) -> None:
+async def change_membership(member: MemberServer, change: ConfChange) -> None:
     reply = AwaitableReply()
-    member.replica.pending.propose_change(wanted, reply)
+    member.replica.pending.propose_change(change, reply)
     with trio.fail_after(20):
         await reply.result()
 
@@ -48,8 +49,8 @@ async def test_a_proposal_on_any_member_is_applied_on_all(tmp_path: Path) -> Non
         revisions = []
         for number in range(5):
             for member in group.members.values():
-                answer = await submit(member, requests.PUT, put(b"k%d" % number, group.name_of(member).encode()))
-                revisions.append(pb.PutResponse.FromString(answer).header.revision)
+                response = await submit(member, requests.PUT, put(b"k%d" % number, group.name_of(member).encode()))
+                revisions.append(pb.PutResponse.FromString(response).header.revision)
         assert revisions == list(range(2, 17))
         await group.assert_converged()
 
@@ -71,19 +72,19 @@ async def test_a_hundred_reads_on_a_follower_cost_few_messages(tmp_path: Path) -
     async with running_group(tmp_path) as group:
         follower = await group.follower()
         await follower.replica.pending.wait_until_readable()
-        asked = 0
+        read_requests = 0
 
-        def note(message: Message) -> bool:
-            nonlocal asked
-            asked += message.type is MessageType.READ_INDEX
+        def count_read_requests(message: Message) -> bool:
+            nonlocal read_requests
+            read_requests += message.type is MessageType.READ_INDEX
             return True
 
-        group.should_deliver = note
+        group.should_deliver = count_read_requests
         with trio.fail_after(20):
             async with trio.open_nursery() as nursery:
                 for _ in range(100):
                     nursery.start_soon(follower.replica.pending.wait_until_readable)
-        assert 1 <= asked <= 4
+        assert 1 <= read_requests <= 4
 
 
 async def test_a_read_is_retried_if_its_response_is_lost(tmp_path: Path) -> None:
@@ -109,16 +110,16 @@ async def test_a_partitioned_leader_serves_no_reads_and_loses_uncommitted_writes
         former = await group.leader()
         await submit(former, requests.PUT, put(b"before"))
         group.isolate(former)
-        lost = [propose(former, b"lost%d" % number) for number in range(3)]
+        lost = [start_put(former, b"lost%d" % number) for number in range(3)]
         read = AwaitableReply()
         former.replica.pending.when_readable(lambda: read.reply(b"stale"), read)
         leader = await group.leader(excluding=former)
         for number in range(5):
             await submit(leader, requests.PUT, put(b"new%d" % number))
         group.heal()
-        told = [await outcome(reply) for reply in lost]
-        assert all(isinstance(one, RpcError) for one in told), told
-        assert told[0] == errors.LEADER_CHANGED, "another entry stands in its place"
+        outcomes = [await outcome(reply) for reply in lost]
+        assert all(isinstance(result, RpcError) for result in outcomes), outcomes
+        assert outcomes[0] == errors.LEADER_CHANGED, "the new leader has overwritten the entry"
         assert await outcome(read) == b"stale"  # served after the partition healed, from the current state
         await group.assert_converged()
         assert former.store.get(b"lost0") is None
@@ -129,8 +130,8 @@ async def test_a_new_leader_counts_as_one_change_after_any_leaderless_period(tmp
     async with running_group(tmp_path) as group:
         former, follower = await group.leader(), await group.follower()
         leadership = follower.replica.leadership
-        heard: list[int] = []
-        leadership.on_leader.append(heard.append)
+        new_leaders: list[int] = []
+        leadership.on_leader.append(new_leaders.append)
         before = follower.counters.leader_changes
         group.should_deliver = lambda message: message.type is not MessageType.PRE_VOTE  # prevent an election
         group.isolate(former)
@@ -138,7 +139,7 @@ async def test_a_new_leader_counts_as_one_change_after_any_leaderless_period(tmp
         assert follower.counters.leader_changes == before
         group.should_deliver = lambda message: True
         await until(lambda: leadership.leader)
-        assert follower.counters.leader_changes == before + len(heard)
+        assert follower.counters.leader_changes == before + len(new_leaders)
 
 
 async def test_a_leader_transfer_during_batches_loses_no_acknowledged_write(tmp_path: Path) -> None:
@@ -148,12 +149,12 @@ async def test_a_leader_transfer_during_batches_loses_no_acknowledged_write(tmp_
         refused: list[bytes] = []
 
         async def write(member: MemberServer, number: int) -> None:
-            for turn in range(40):
-                key = b"%d/%d" % (number, turn)
-                told = await outcome(propose(member, key))
-                if isinstance(told, bytes):
+            for step in range(40):
+                key = b"%d/%d" % (number, step)
+                result = await outcome(start_put(member, key))
+                if isinstance(result, bytes):
                     acknowledged.append(key)
-                elif told == errors.LEADER_CHANGED:
+                elif result == errors.LEADER_CHANGED:
                     refused.append(key)
 
         async with trio.open_nursery() as nursery:
@@ -162,9 +163,9 @@ async def test_a_leader_transfer_during_batches_loses_no_acknowledged_write(tmp_
                     nursery.start_soon(write, member, number * 4 + worker)
             for _ in range(3):
                 leader = await group.leader()
-                target = next(one for one in group.members.values() if one is not leader)
-                enough = len(acknowledged) + 20
-                await until(lambda enough=enough: len(acknowledged) > enough)
+                target = next(member for member in group.members.values() if member is not leader)
+                target_count = len(acknowledged) + 20
+                await until(lambda target_count=target_count: len(acknowledged) > target_count)
                 leader.replica.transfer_leadership(target.replica.node.id)
         assert len(acknowledged) > 100
         await group.assert_converged()
@@ -178,7 +179,7 @@ async def test_invalid_membership_changes_have_no_effect_and_block_nothing(tmp_p
         leader, follower = await group.leader(), await group.follower()
         before = leader.replica.applier.membership.members()
         known = before[0]
-        refusals = [
+        invalid_changes = [
             (add_change(1, known), errors.MEMBER_EXISTS),
             (add_change(2, Member(77, known.peer_urls)), errors.PEER_URL_EXISTS),
             (remove_change(3, 77), errors.MEMBER_NOT_FOUND),
@@ -189,21 +190,21 @@ async def test_invalid_membership_changes_have_no_effect_and_block_nothing(tmp_p
             (ConfChange(ConfChangeType.ADD_NODE, 77, b'{"id":78,"peerURLs":[]}', 8), errors.BAD_MEMBER_URLS),
         ]
         change_ids = count(100)  # unique, like the IDs that members generate
-        for wanted, refusal in refusals:
-            for asked in (leader, follower):
+        for change, error in invalid_changes:
+            for member in (leader, follower):
                 with pytest.raises(RpcError) as caught:
-                    await change(asked, replace(wanted, id=next(change_ids)))
-                assert caught.value == refusal
+                    await change_membership(member, replace(change, id=next(change_ids)))
+                assert caught.value == error
         assert leader.replica.applier.membership.members() == before
         learner = Member(77, ("http://learner:1",), is_learner=True)
-        await change(follower, add_change(20, learner))
+        await change_membership(follower, add_change(20, learner))
         assert leader.replica.conf_state.learners == (77,)
         with pytest.raises(RpcError) as caught:
-            await change(leader, add_change(21, Member(78, ("http://other:1",), is_learner=True)))
+            await change_membership(leader, add_change(21, Member(78, ("http://other:1",), is_learner=True)))
         assert caught.value == errors.TOO_MANY_LEARNERS
-        await change(leader, remove_change(22, 77))
+        await change_membership(leader, remove_change(22, 77))
         with pytest.raises(RpcError) as caught:
-            await change(leader, add_change(23, learner))
+            await change_membership(leader, add_change(23, learner))
         assert caught.value == errors.MEMBER_NOT_FOUND  # its id is never used again
         await submit(follower, requests.PUT, put(b"a"))
         await group.assert_converged()
@@ -217,7 +218,9 @@ async def test_concurrent_membership_changes_are_serialized(tmp_path: Path) -> N
             async with trio.open_nursery() as nursery:
                 for number in range(6):
                     learner = Member(70 + number, (f"http://learner{number}:1",), is_learner=True)
-                    nursery.start_soon(change, (leader, follower)[number % 2], add_change(20 + number, learner))
+                    nursery.start_soon(
+                        change_membership, (leader, follower)[number % 2], add_change(20 + number, learner)
+                    )
         assert leader.replica.conf_state.learners == tuple(range(70, 76))
         await group.assert_converged()
 
@@ -226,8 +229,10 @@ async def test_refused_changes_are_refused_again_after_a_restart(tmp_path: Path)
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         with pytest.raises(RpcError):
-            await change(leader, add_change(2, Member(77, leader.replica.applier.membership.members()[0].peer_urls)))
-        await change(leader, add_change(3, Member(78, ("http://learner:1",), is_learner=True)))
+            await change_membership(
+                leader, add_change(2, Member(77, leader.replica.applier.membership.members()[0].peer_urls))
+            )
+        await change_membership(leader, add_change(3, Member(78, ("http://learner:1",), is_learner=True)))
         await group.assert_converged()
         for name in list(group.members):
             await group.stop(name)
@@ -238,7 +243,8 @@ async def test_refused_changes_are_refused_again_after_a_restart(tmp_path: Path)
             assert 77 not in member.replica.conf_state.voters
 
 
-async def _leave_behind(group: Group, leader: MemberServer, count: int) -> None:
+async def write_and_compact_log(group: Group, leader: MemberServer, count: int) -> None:
+    """Write `count` keys and compact the log, so that a disconnected member needs a snapshot."""
     for number in range(count):
         await submit(leader, requests.PUT, put(b"away/%d" % number))
         await leader.log_compactor.wait_until_taken()
@@ -252,7 +258,7 @@ async def test_a_follower_installs_a_snapshot_while_serving_a_watch(tmp_path: Pa
         create = pb.WatchCreateRequest(key=b"away/", range_end=b"away0")
         with LocalWatch(follower.watch_hub, create) as watch:
             group.isolate(follower)
-            await _leave_behind(group, leader, 40)
+            await write_and_compact_log(group, leader, 40)
             group.heal()
             seen: list[bytes] = []
             with trio.fail_after(30):
@@ -276,7 +282,7 @@ async def test_a_member_that_restarts_far_behind_gets_a_snapshot(tmp_path: Path)
     async with running_group(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
         name = group.name_of(await group.follower())
         await group.stop(name)
-        await _leave_behind(group, await group.leader(), 40)
+        await write_and_compact_log(group, await group.leader(), 40)
         await group.start(name)
         await group.assert_converged()
         assert group.snapshots_sent
@@ -290,7 +296,7 @@ async def test_a_returning_member_needs_only_one_snapshot_under_write_load(tmp_p
         name = group.name_of(await group.follower())
         await group.stop(name)
         leader = await group.leader()
-        await _leave_behind(group, leader, 20)
+        await write_and_compact_log(group, leader, 20)
         written = 0
 
         async def write() -> None:
@@ -304,8 +310,8 @@ async def test_a_returning_member_needs_only_one_snapshot_under_write_load(tmp_p
                 writers.start_soon(write)
             restarted = await group.start(name)
             await until(lambda: restarted.store.get(b"k") is not None)
-            enough = written + 200
-            await until(lambda: written > enough)
+            target_count = written + 200
+            await until(lambda: written > target_count)
             writers.cancel_scope.cancel()
         await group.assert_converged()
         assert group.snapshots_sent == 1
@@ -317,16 +323,16 @@ async def test_writes_abandoned_without_a_leader_are_not_applied_later(tmp_path:
         group.should_deliver = lambda message: message.type is not MessageType.PRE_VOTE  # prevent an election
         group.isolate(leader)  # it is still the known leader, so proposals are sent to it and returned
         keys = [b"given up %d" % number for number in range(20)]
-        given_up = [propose(follower, key) for key in keys[:10]]
+        abandoned = [start_put(follower, key) for key in keys[:10]]
         await until(lambda: not follower.replica.has_leader)
-        given_up += [propose(follower, key) for key in keys[10:]]
-        awaited = propose(follower, b"awaited")
-        for reply in given_up:
+        abandoned += [start_put(follower, key) for key in keys[10:]]
+        awaited = start_put(follower, b"awaited")
+        for reply in abandoned:
             with trio.move_on_after(0):
                 await reply.result()
         group.should_deliver = lambda message: True
         assert isinstance(await outcome(awaited), bytes)
-        assert [await outcome(reply) for reply in given_up] == [errors.REQUEST_CANCELED] * 20
+        assert [await outcome(reply) for reply in abandoned] == [errors.REQUEST_CANCELED] * 20
         group.heal()
         await group.assert_converged()
         assert all(follower.store.get(key) is None for key in keys)
@@ -338,10 +344,10 @@ async def test_writes_time_out_without_a_quorum(tmp_path: Path) -> None:
         for name in list(group.members):
             if group.members[name] is not leader:
                 await group.stop(name)
-        reply, read = propose(leader, b"a"), AwaitableReply()
+        reply, read = start_put(leader, b"a"), AwaitableReply()
         leader.replica.pending.when_readable(lambda: read.reply(b""), read)
-        for told in (await outcome(reply), await outcome(read)):
-            assert told in (errors.TIMEOUT, errors.TIMEOUT_CONNECTION_LOST, errors.TIMEOUT_LEADER_FAIL)
+        for result in (await outcome(reply), await outcome(read)):
+            assert result in (errors.TIMEOUT, errors.TIMEOUT_CONNECTION_LOST, errors.TIMEOUT_LEADER_FAIL)
 
 
 async def test_an_empty_entry_follows_a_snapshot_in_an_idle_cluster(tmp_path: Path) -> None:
@@ -349,7 +355,7 @@ async def test_an_empty_entry_follows_a_snapshot_in_an_idle_cluster(tmp_path: Pa
     async with running_group(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
         leader, name = await group.leader(), group.name_of(await group.follower())
         await group.stop(name)
-        await _leave_behind(group, leader, 20)
+        await write_and_compact_log(group, leader, 20)
         index, revision = leader.store.applied_index, leader.store.revision
         restarted = await group.start(name)
         await until(lambda: restarted.store.applied_index > index)

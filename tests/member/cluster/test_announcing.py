@@ -44,38 +44,40 @@ async def test_members_announce_themselves_in_a_format_that_all_support(tmp_path
                 await member.announcer.publish(name, [f"http://{name}:2379"])
         await group.assert_converged()
         for member in group.members.values():
-            found = {one.name: one.client_urls for one in member.replica.applier.membership.members()}
+            found = {other.name: other.client_urls for other in member.replica.applier.membership.members()}
             assert found == {name: (f"http://{name}:2379",) for name in group.members}
             assert member.replica.applier.membership.cluster_version == version
 
 
-def hearing(member: MemberServer, others: str | None) -> Announcer:
+def delayed_announcer(member: MemberServer, peer_release: str | None) -> Announcer:
     """Return an announcer that learns the peers' release after a short delay, or never."""
-    asked = count()
-    return Announcer(member.replica, member.request_ids.next, lambda member_id: others if next(asked) >= 2 else None)
+    queries = count()
+    return Announcer(
+        member.replica, member.request_ids.next, lambda member_id: peer_release if next(queries) >= 2 else None
+    )
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [None, "3.0.0"])
-@pytest.mark.parametrize(("others", "is_old"), [("3.4.23", True), ("3.5.1", False), ("3.7.0", False)])
+@pytest.mark.parametrize(("peer_release", "uses_legacy_format"), [("3.4.23", True), ("3.5.1", False), ("3.7.0", False)])
 async def test_a_new_cluster_checks_peer_versions_before_announcing(
-    tmp_path: Path, others: str, is_old: bool, version: str | None
+    tmp_path: Path, peer_release: str, uses_legacy_format: bool, version: str | None
 ) -> None:
     """etcd 3.4 exits on requests in the new format, and 3.7 on requests in the old one."""
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         leader.replica.applier.membership.cluster_version = version  # 3.0 means that some member versions were unknown
-        announcer = hearing(leader, others)
+        announcer = delayed_announcer(leader, peer_release)
         with trio.fail_after(20):
             await announcer.publish("one", [])
         storage = leader.opened.raft_storage
-        written = b"".join(one.data for one in storage.entries(storage.first_index(), storage.last_index() + 1))
-        assert (b"/attributes" in written) is is_old
+        written = b"".join(entry.data for entry in storage.entries(storage.first_index(), storage.last_index() + 1))
+        assert (b"/attributes" in written) is uses_legacy_format
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("cluster_version", "others", "expected"),
+    ("cluster_version", "peer_release", "expected"),
     [
         (None, "3.4.23", True),
         ("3.0.0", "3.4.23", True),
@@ -86,13 +88,17 @@ async def test_a_new_cluster_checks_peer_versions_before_announcing(
     ],
 )
 async def test_peers_are_queried_while_the_cluster_version_is_undecided(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster_version: str | None, others: str | None, expected: bool
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    cluster_version: str | None,
+    peer_release: str | None,
+    expected: bool,
 ) -> None:
     monkeypatch.setattr(announcing, "PEER_VERSIONS_TIMEOUT_SECONDS", 0.3)
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         leader.replica.applier.membership.cluster_version = cluster_version
-        announcer = hearing(leader, others)
+        announcer = delayed_announcer(leader, peer_release)
         with trio.fail_after(20):
             assert await announcer.has_old_members() is expected
 
@@ -108,7 +114,7 @@ async def test_a_joining_member_waits_for_the_membership_before_announcing_itsel
             nursery.start_soon(leader.announcer.publish, "one", [])
             await trio.sleep(0.2)
             membership._members, membership.cluster_version = members, "3.4.0"
-        written = b"".join(one.data for one in storage.entries(storage.first_index(), storage.last_index() + 1))
+        written = b"".join(entry.data for entry in storage.entries(storage.first_index(), storage.last_index() + 1))
         assert b"/attributes" in written
 
 
@@ -118,23 +124,25 @@ async def test_the_log_is_compacted_past_entries_that_the_newest_etcd_rejects(tm
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         await leader.announcer.announce_version("3.4.0")
-        away = group.name_of(await group.follower())
-        await group.stop(away)
+        stopped = group.name_of(await group.follower())
+        await group.stop(stopped)
         storage = leader.opened.raft_storage
-        old = LegacyEntryCompactor(leader.membership, storage, leader.log_compactor)
+        compactor = LegacyEntryCompactor(leader.membership, storage, leader.log_compactor)
 
-        def has_old() -> bool:
-            return any(is_legacy(one.data) for one in storage.entries(storage.first_index(), storage.last_index() + 1))
+        def has_legacy_entries() -> bool:
+            return any(
+                is_legacy(entry.data) for entry in storage.entries(storage.first_index(), storage.last_index() + 1)
+            )
 
         with trio.fail_after(20):
             await leader.announcer.publish("one", [])
-            await old.check()
-            assert has_old(), "members of 3.4 write them, and may need them"
+            await compactor.check()
+            assert has_legacy_entries(), "3.4 members may still need legacy entries"
             await leader.announcer.announce_version("3.6.0")
             await submit(leader, requests.PUT, put(b"k"))
-            await old.check()
-        assert not has_old()
-        assert (await group.start(away)).store.get(b"k") is None
+            await compactor.check()
+        assert not has_legacy_entries()
+        assert (await group.start(stopped)).store.get(b"k") is None
         await group.assert_converged()
         assert group.snapshots_sent == 1
 
@@ -144,24 +152,24 @@ async def test_the_log_is_compacted_past_versions_from_before_a_downgrade(tmp_pa
     """An etcd member exits when it reads a cluster version above its own, even a superseded one."""
     async with running_group(tmp_path) as group:
         leader = await group.leader()
-        away = group.name_of(await group.follower())
-        await group.stop(away)
+        stopped = group.name_of(await group.follower())
+        await group.stop(stopped)
         storage = leader.opened.raft_storage
-        old = LegacyEntryCompactor(leader.membership, storage, leader.log_compactor)
+        compactor = LegacyEntryCompactor(leader.membership, storage, leader.log_compactor)
 
         def versions() -> list[str]:
             entries = storage.entries(storage.first_index(), storage.last_index() + 1)
-            return [version for one in entries if (version := set_version(one))]
+            return [version for entry in entries if (version := set_version(entry))]
 
         with trio.fail_after(20):
             await leader.announcer.announce_version("3.6.0")
-            await old.check()
-            assert versions() == ["3.6.0"], "who joins now can read it"
+            await compactor.check()
+            assert versions() == ["3.6.0"], "a joining member can still read this version"
             await leader.announcer.announce_version("3.5.0")
             await submit(leader, requests.PUT, put(b"k"))
-            await old.check()
+            await compactor.check()
         assert "3.6.0" not in versions()
-        await group.start(away)
+        await group.start(stopped)
         await group.assert_converged()
         assert group.snapshots_sent == 1
 
@@ -183,18 +191,18 @@ async def test_a_name_with_special_characters_is_announced_intact(tmp_path: Path
 async def test_leadership_confirmation_requires_a_quorum_and_expires(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
-        at_leader = ClusterLeader(leader.replica, PeerClient(None), 1000.0)
-        assert not at_leader.is_confirmed
+        cluster_leader = ClusterLeader(leader.replica, PeerClient(None), 1000.0)
+        assert not cluster_leader.is_confirmed
         with trio.fail_after(20):
-            await at_leader.confirm()
-        assert at_leader.is_confirmed
+            await cluster_leader.confirm()
+        assert cluster_leader.is_confirmed
         assert not ClusterLeader(leader.replica, PeerClient(None), 0.0).is_confirmed
         with pytest.raises(RpcError) as caught:
             await ClusterLeader(follower.replica, PeerClient(None), 1000.0).confirm()
         assert caught.value == errors.LEADER_CHANGED
         leader.replica.transfer_leadership(follower.replica.node.id)
         await until(lambda: not leader.replica.is_leader)
-        assert not at_leader.is_confirmed
+        assert not cluster_leader.is_confirmed
 
 
 # --- Forcing a new cluster ----------------------------------------------------------------------------------------
@@ -207,9 +215,9 @@ async def test_force_new_cluster_recovers_a_member_that_lost_its_quorum(tmp_path
             await submit(await group.leader(), requests.PUT, put(b"k%d" % number))
         await group.assert_converged()
     member_dir = tmp_path / "two" / "member"
-    nobody = Bootstrap("", {}, "")
+    no_bootstrap = Bootstrap("", {}, "")
     for urls in (("http://two:2380",), None):  # the second start is a normal one
-        opened = open_member(member_dir, member_dir / "wal", nobody, urls)
+        opened = open_member(member_dir, member_dir / "wal", no_bootstrap, urls)
         try:
             options = CoreSettings(tmp_path / "two", free_space_bytes=0, heartbeat_seconds=0.05, election_seconds=0.5)
             member = MemberServer(options, opened, Flusher())
@@ -218,7 +226,7 @@ async def test_force_new_cluster_recovers_a_member_that_lost_its_quorum(tmp_path
                 await until(lambda member=member: member.replica.is_leader)
                 await submit(member, requests.PUT, put(b"alone"))
                 assert member.replica.has_sole_voter
-                assert [one.id for one in member.replica.applier.membership.members()] == [opened.member_id]
+                assert [other.id for other in member.replica.applier.membership.members()] == [opened.member_id]
                 assert len(member.replica.applier.membership.removed) == 2
                 assert all(member.store.get(b"k%d" % number) is not None for number in range(25))
                 nursery.cancel_scope.cancel()

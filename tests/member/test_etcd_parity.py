@@ -19,7 +19,7 @@ from tests.interop.servers import start_dualmode, start_etcd
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
 #: The timeout for expected responses, which is generous because the machine may be busy.
-ANSWER_SECONDS = 30.0
+RESPONSE_TIMEOUT_SECONDS = 30.0
 #: How long to listen for unexpected responses. A busy machine may hide some, but cannot cause a false failure.
 QUIET_SECONDS = 0.25
 
@@ -29,17 +29,17 @@ def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Client, 
     """Clients of etcd and of dualmode."""
     with (
         start_etcd(tmp_path_factory.mktemp("etcd"), name="one") as etcd,
-        start_dualmode(tmp_path_factory.mktemp("dualmode"), name="one") as ours,
+        start_dualmode(tmp_path_factory.mktemp("dualmode"), name="one") as dualmode,
         connect(etcd) as etcd_client,
-        connect(ours) as our_client,
+        connect(dualmode) as dualmode_client,
     ):
-        yield etcd_client, our_client
+        yield etcd_client, dualmode_client
 
 
 _END = object()
 
 
-class Watching:
+class WatchCall:
     """A watch call and the responses that it has received."""
 
     def __init__(self, client: Client) -> None:
@@ -61,20 +61,20 @@ class Watching:
     def cancel(self, watch_id: int) -> None:
         self._feed.send(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch_id)))
 
-    def ask_progress(self) -> None:
+    def request_progress(self) -> None:
         self._feed.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
-    def heard(self, count: int, leaving_out: Callable[[Any], bool] = lambda response: False) -> list[str]:
+    def receive(self, count: int, ignore: Callable[[Any], bool] = lambda response: False) -> list[str]:
         """Return exactly the next `count` responses, as text that does not depend on the server."""
         found: list[str] = []
         while True:
             try:
-                response = self._arrived.get(timeout=QUIET_SECONDS if len(found) >= count else ANSWER_SECONDS)
+                response = self._arrived.get(timeout=QUIET_SECONDS if len(found) >= count else RESPONSE_TIMEOUT_SECONDS)
             except queue.Empty:
                 assert len(found) == count, found
                 return found
             if not isinstance(response, grpc.StatusCode):
-                if leaving_out(response):
+                if ignore(response):
                     continue
                 response.header.ClearField("cluster_id")
                 response.header.ClearField("member_id")
@@ -90,15 +90,15 @@ class Watching:
 def outcome(call: Callable[[], Any]) -> str:
     """Return a call's response without its member-specific fields, or its error."""
     try:
-        answer = call()
+        response = call()
     except grpc.RpcError as error:
         return f"{error.code()} {error.details()}"
     for field in ("cluster_id", "member_id", "raft_term"):
-        answer.header.ClearField(field)
-    return str(answer)
+        response.header.ClearField(field)
+    return str(response)
 
 
-Script = Callable[[Client, Watching, int], Iterator[Any]]
+Script = Callable[[Client, WatchCall, int], Iterator[Any]]
 SCRIPTS: list[Script] = []
 
 
@@ -109,22 +109,22 @@ def script(function: Script) -> Script:
 
 
 @script
-def live_events(client: Client, watching: Watching, start: int) -> Iterator[Any]:
-    watching.create(key=b"a", range_end=b"b", prev_kv=True)
-    yield watching.heard(1)
+def live_events(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
+    watch.create(key=b"a", range_end=b"b", prev_kv=True)
+    yield watch.receive(1)
     client.Put(key=b"a1", value=b"1")
-    yield watching.heard(1)
+    yield watch.receive(1)
     client.Put(key=b"a1", value=b"2")
-    yield watching.heard(1)
+    yield watch.receive(1)
     puts = [pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"3")) for key in (b"a2", b"b", b"a1")]
     client.Txn(success=puts)
-    yield watching.heard(1)
+    yield watch.receive(1)
     client.DeleteRange(key=b"a", range_end=b"z")
-    yield watching.heard(1)
+    yield watch.receive(1)
 
 
 @script
-def the_kinds_of_interval(client: Client, watching: Watching, start: int) -> Iterator[Any]:
+def key_ranges(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
     for fields in (
         {"key": b"k"},
         {"key": b""},
@@ -135,109 +135,109 @@ def the_kinds_of_interval(client: Client, watching: Watching, start: int) -> Ite
         {"key": b"k", "range_end": b"k"},
         {"key": b"l", "range_end": b"k"},
     ):
-        watching.create(**fields)
-        yield watching.heard(1)
+        watch.create(**fields)
+        yield watch.receive(1)
     for key, events in ((b"\0", 4), (b"j", 3), (b"k", 4), (b"k\0", 3), (b"\xff", 3)):
         client.Put(key=key)
-        yield sorted(watching.heard(events))
+        yield sorted(watch.receive(events))
 
 
 @script
-def watch_ids(client: Client, watching: Watching, start: int) -> Iterator[Any]:
-    for asked in (0, 2, 2, 0, 0, 0, -1, -1, (1 << 63) - 1):
-        watching.create(key=b"k", watch_id=asked)
-        yield watching.heard(1)
-    watching.cancel(2)
-    yield watching.heard(1)
-    watching.cancel(2)
-    watching.cancel(99)
-    yield watching.heard(0)
-    watching.create(key=b"k", watch_id=2)
-    yield watching.heard(1)
+def watch_ids(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
+    for watch_id in (0, 2, 2, 0, 0, 0, -1, -1, (1 << 63) - 1):
+        watch.create(key=b"k", watch_id=watch_id)
+        yield watch.receive(1)
+    watch.cancel(2)
+    yield watch.receive(1)
+    watch.cancel(2)
+    watch.cancel(99)
+    yield watch.receive(0)
+    watch.create(key=b"k", watch_id=2)
+    yield watch.receive(1)
 
 
 @script
-def filters(client: Client, watching: Watching, start: int) -> Iterator[Any]:
+def filters(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
     for chosen in ([], [0], [1], [0, 1], [1, 1]):
-        watching.create(key=b"k", filters=chosen, prev_kv=True)
-    yield watching.heard(5)
+        watch.create(key=b"k", filters=chosen, prev_kv=True)
+    yield watch.receive(5)
     client.Put(key=b"k", value=b"1")
-    yield sorted(watching.heard(3))
+    yield sorted(watch.receive(3))
     client.DeleteRange(key=b"k")
-    yield sorted(watching.heard(2))
+    yield sorted(watch.receive(2))
 
 
 @script
-def history(client: Client, watching: Watching, start: int) -> Iterator[Any]:
+def history(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
     for number in range(5):
         client.Put(key=b"k%d" % (number % 2), value=b"%d" % number)
     client.DeleteRange(key=b"k0")
     for offset in (1, 3, 5, 6):
-        watching.create(key=b"k0", start_revision=start + offset, prev_kv=True)
-        yield watching.heard(2)
-    watching.create(key=b"k", range_end=b"l", start_revision=start + 1)
-    yield watching.heard(2)
+        watch.create(key=b"k0", start_revision=start + offset, prev_kv=True)
+        yield watch.receive(2)
+    watch.create(key=b"k", range_end=b"l", start_revision=start + 1)
+    yield watch.receive(2)
 
 
 @script
-def a_start_to_come(client: Client, watching: Watching, start: int) -> Iterator[Any]:
+def future_start_revision(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
     def too_early(response: Any) -> bool:  # etcd below 3.5.22 leaks the first put to the second watch
         return response.watch_id == 1 and any(event.kv.mod_revision == start + 1 for event in response.events)
 
-    watching.create(key=b"k", start_revision=start + 1)
-    watching.create(key=b"k", start_revision=start + 2)
-    yield watching.heard(2)
+    watch.create(key=b"k", start_revision=start + 1)
+    watch.create(key=b"k", start_revision=start + 2)
+    yield watch.receive(2)
     client.Put(key=b"k", value=b"1")
-    yield watching.heard(1, too_early)
+    yield watch.receive(1, too_early)
     client.Put(key=b"k", value=b"2")
-    yield sorted(watching.heard(2, too_early))
+    yield sorted(watch.receive(2, too_early))
 
 
 @script
-def a_compacted_start(client: Client, watching: Watching, start: int) -> Iterator[Any]:
+def compacted_start_revision(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
     for _ in range(4):
         client.Put(key=b"k", value=b"v")
     client.Compact(revision=start + 3, physical=True)
-    watching.create(key=b"k", start_revision=1)
-    yield watching.heard(2)
-    watching.create(key=b"k", start_revision=start + 2, watch_id=7)
-    yield watching.heard(2)
-    watching.create(key=b"k", watch_id=7)
-    yield watching.heard(1)
-    watching.cancel(7)
-    yield watching.heard(1)
-    watching.create(key=b"k", start_revision=start + 3, prev_kv=True)
-    yield watching.heard(2)
+    watch.create(key=b"k", start_revision=1)
+    yield watch.receive(2)
+    watch.create(key=b"k", start_revision=start + 2, watch_id=7)
+    yield watch.receive(2)
+    watch.create(key=b"k", watch_id=7)
+    yield watch.receive(1)
+    watch.cancel(7)
+    yield watch.receive(1)
+    watch.create(key=b"k", start_revision=start + 3, prev_kv=True)
+    yield watch.receive(2)
 
 
 @script
-def progress(client: Client, watching: Watching, start: int) -> Iterator[Any]:
-    watching.create(key=b"k")
-    yield watching.heard(1)
+def progress(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
+    watch.create(key=b"k")
+    yield watch.receive(1)
     client.Put(key=b"other")
-    watching.ask_progress()
-    yield watching.heard(1)
+    watch.request_progress()
+    yield watch.receive(1)
     client.Put(key=b"k")
-    yield watching.heard(1)
-    watching.ask_progress()
-    yield watching.heard(1)
+    yield watch.receive(1)
+    watch.request_progress()
+    yield watch.receive(1)
 
 
 @script
-def leases(client: Client, watching: Watching, start: int) -> Iterator[Any]:
-    watching.create(key=b"", range_end=b"\0", prev_kv=True)
-    yield watching.heard(1)
+def leases(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
+    watch.create(key=b"", range_end=b"\0", prev_kv=True)
+    yield watch.receive(1)
     for lease_id, ttl in ((70, 100), (70, 100), (71, 99), (73, 9_000_000_000), (74, 9_000_000_001), (-75, 50)):
         yield outcome(lambda lease_id=lease_id, ttl=ttl: client.LeaseGrant(ID=lease_id, TTL=ttl))  # type: ignore[misc]
     for key, lease_id in ((b"c", 70), (b"a", 70), (b"b", 71), (b"moved", 70), (b"x", 99)):
         yield outcome(lambda key=key, lease_id=lease_id: client.Put(key=key, lease=lease_id))  # type: ignore[misc]
     client.Put(key=b"moved", lease=73)
-    yield sorted(watching.heard(5))
+    yield sorted(watch.receive(5))
     for lease_id in (70, 71, 73, 99, 0):
-        answer = client.LeaseTimeToLive(ID=lease_id, keys=True)
-        yield answer.ID, answer.grantedTTL, sorted(answer.keys), answer.TTL == -1  # etcd's order is a Go map's
+        response = client.LeaseTimeToLive(ID=lease_id, keys=True)
+        yield response.ID, response.grantedTTL, sorted(response.keys), response.TTL == -1  # etcd's order is a Go map's
     yield outcome(lambda: client.LeaseRevoke(ID=70))
-    yield watching.heard(1)
+    yield watch.receive(1)
     for lease_id in (70, 0, 99):
         yield outcome(lambda lease_id=lease_id: client.LeaseRevoke(ID=lease_id))  # type: ignore[misc]
     yield outcome(lambda: client.LeaseRevoke(ID=-75))
@@ -245,31 +245,31 @@ def leases(client: Client, watching: Watching, start: int) -> Iterator[Any]:
 
 
 @script
-def the_shortest_leases(client: Client, watching: Watching, start: int) -> Iterator[Any]:
+def minimum_ttl(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
     for lease_id, ttl in ((76, 1), (77, 0), (78, -5)):  # no further queries, as they may expire at any time
         yield outcome(lambda lease_id=lease_id, ttl=ttl: client.LeaseGrant(ID=lease_id, TTL=ttl))  # type: ignore[misc]
 
 
 @script
-def keep_alive(client: Client, watching: Watching, start: int) -> Iterator[Any]:
+def keep_alive(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
     client.LeaseGrant(ID=80, TTL=100)
     feed = RequestFeed()
-    answers = client.keep_alive(feed)
+    responses = client.keep_alive(feed)
     for lease_id in (80, 81, 0, 80):
         feed.send(pb.LeaseKeepAliveRequest(ID=lease_id))
-        answer = next(answers)
-        yield answer.ID, answer.TTL, answer.header.revision
+        response = next(responses)
+        yield response.ID, response.TTL, response.header.revision
     feed.close()
-    yield list(answers)
+    yield list(responses)
 
 
 @script
-def expiry(client: Client, watching: Watching, start: int) -> Iterator[Any]:
-    watching.create(key=b"k", range_end=b"l")
-    yield watching.heard(1)  # only now is the watch known to precede the put
+def expiry(client: Client, watch: WatchCall, start: int) -> Iterator[Any]:
+    watch.create(key=b"k", range_end=b"l")
+    yield watch.receive(1)  # only now is the watch known to precede the put
     put_with_a_short_lease(client, 90, b"k2", b"k1")
-    yield watching.heard(1)
-    yield watching.heard(1)  # both deletions
+    yield watch.receive(1)
+    yield watch.receive(1)  # both deletions
     yield outcome(lambda: client.LeaseTimeToLive(ID=90))
 
 
@@ -281,21 +281,21 @@ def put_with_a_short_lease(client: Client, lease_id: int, *keys: bytes) -> None:
         with suppress_not_found():
             client.Txn(success=puts)
             return
-    raise AssertionError("the lease ended before every put")
+    raise AssertionError("the lease expired before the put in every attempt")
 
 
-@pytest.mark.parametrize("conversation", SCRIPTS, ids=lambda one: one.__name__)
-def test_responses_match_etcd(clients: tuple[Client, Client], conversation: Script) -> None:
+@pytest.mark.parametrize("scenario", SCRIPTS, ids=lambda script: script.__name__)
+def test_responses_match_etcd(clients: tuple[Client, Client], scenario: Script) -> None:
     start = reset_servers(*clients)
-    watchings = [Watching(client) for client in clients]
+    watches = [WatchCall(client) for client in clients]
     try:
-        sides = [conversation(client, watching, start) for client, watching in zip(clients, watchings, strict=True)]
-        with ThreadPoolExecutor(len(sides)) as both:
+        runs = [scenario(client, watch, start) for client, watch in zip(clients, watches, strict=True)]
+        with ThreadPoolExecutor(len(runs)) as pool:
             for step in count():
-                theirs, ours = both.map(lambda side: next(side, _END), sides)
-                assert ours == theirs, f"step {step}"
-                if theirs is _END:
+                expected, actual = pool.map(lambda run: next(run, _END), runs)
+                assert actual == expected, f"step {step}"
+                if expected is _END:
                     return
     finally:
-        for watching in watchings:
-            watching.close()
+        for watch in watches:
+            watch.close()
