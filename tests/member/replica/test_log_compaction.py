@@ -11,7 +11,7 @@ from dualmode.member.replica.log_compaction import index_before_tail
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.raft import Entry, EntryType
-from tests.member.cluster import group as cluster
+from tests.member.cluster.group import running_group
 from tests.member.harness import FakeFreeSpace, running_member, submit
 
 
@@ -83,9 +83,9 @@ def test_the_newest_entries_within_the_budget_are_retained_for_followers(budget_
 
 
 async def test_entries_that_every_member_has_are_dropped_from_memory(tmp_path: Path) -> None:
-    async with cluster.running(tmp_path, snapshot_catch_up_entries=10) as group:
+    async with running_group(tmp_path, snapshot_catch_up_entries=10) as group:
         await put(await group.leader(), 40, 1)
-        await group.check_equal()
+        await group.assert_converged()
         await put(await group.leader(), 1, 1)
         assert all(10 <= entries_in_memory(member) < 20 for member in group.members.values())
         assert all(member.log_compactor.newest.index == 0 for member in group.members.values())
@@ -93,7 +93,7 @@ async def test_entries_that_every_member_has_are_dropped_from_memory(tmp_path: P
 
 @pytest.mark.slow
 async def test_a_leader_keeps_the_entries_that_a_stopped_member_lacks(tmp_path: Path) -> None:
-    async with cluster.running(tmp_path, snapshot_catch_up_entries=10, election_seconds=1) as group:
+    async with running_group(tmp_path, snapshot_catch_up_entries=10, election_seconds=1) as group:
         leader, name = await group.leader(), group.name_of(await group.follower())
         await put(leader, 1, 1)
         await group.stop(name)
@@ -103,13 +103,13 @@ async def test_a_leader_keeps_the_entries_that_a_stopped_member_lacks(tmp_path: 
 
 @pytest.mark.slow
 async def test_a_new_leader_sends_a_snapshot_for_entries_that_it_has_dropped(tmp_path: Path) -> None:
-    async with cluster.running(tmp_path, snapshot_catch_up_entries=10) as group:
+    async with running_group(tmp_path, snapshot_catch_up_entries=10) as group:
         leader, name = await group.leader(), group.name_of(await group.follower())
         await group.stop(name)
         await put(leader, 40, 1)
-        await group.check_equal()
+        await group.assert_converged()
         await group.stop(group.name_of(leader))
         await group.start(name)
-        await group.check_equal()
+        await group.assert_converged()
         assert group.snapshots_sent
         assert group.members[name].store.count(b"\0", b"\0") == 40
