@@ -10,16 +10,47 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 #: The pages whose `sh` blocks run, in this order. The first one sets up the cluster that the others use.
 PAGES = ("operations", "clusters", "backup", "storage", "tls", "troubleshooting")
+#: The command that causes the failure which a runbook repairs, by heading. Each is one line.
+FAILURES = {
+    "Replacing a failed member": "kill -9 $(cat m3.pid)",
+    "Recovering from quorum loss": "kill -9 $(cat m2.pid m3.pid); kill $(cat m1.pid); wait $(cat m1.pid)",
+    "Restoring a cluster": "kill -9 $(cat m1.pid m2.pid m3.pid); rm -r m1.etcd m2.etcd m3.etcd",
+}
+#: Shell functions for the commands that tests run between the runbooks. The manual itself uses none.
+FUNCTIONS = r"""
+start() { dualmode member --config-file $1.yml "${@:3}" & echo $! >$1.pid; }  # NAME PORT-PREFIX [FLAGS]
+healthy() { until dualmode ctl endpoint health --cluster; do sleep 1; done; }
+id_of() { dualmode ctl member list | awk -F ', ' -v name=$1 '$3 == name {print $1}'; }
+join() {  # NAME PORT-PREFIX
+    if [ -e $1.etcd ]; then mv $1.etcd $(mktemp -d $1.old.XXXX); fi
+    until dualmode ctl member add $1 --learner --peer-urls https://127.0.0.1:${2}380 >added; do sleep 1; done
+    start $1 $2 --initial-cluster-state existing
+    until dualmode ctl member promote $(awk '/^Member/ {print $2}' added); do sleep 1; done
+}
+"""
+_BACKGROUND_COMMAND = re.compile(r"^ *dualmode (?:member --config-file|backup take) ([\w$]+).* &$", re.MULTILINE)
 
 
-def blocks() -> dict[str, str]:
-    """Return the commands of each section that has any, by heading."""
+def runbooks() -> dict[str, str]:
+    """Return the commands of each section that has any, by heading, exactly as the manual shows them."""
     text = "\n".join((ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8") for page in PAGES)
     found = {}
     for part in re.split(r"^##? ", text, flags=re.MULTILINE)[1:]:
         commands = re.findall(r"^```sh\n(.*?)^```", part, re.MULTILINE | re.DOTALL)
         if commands:
             found[part.partition("\n")[0]] = "\n".join(commands)
+    return found
+
+
+def blocks() -> dict[str, str]:
+    """Return the runbooks prepared for a test, by heading.
+
+    The first one also defines `FUNCTIONS`, a repair starts with its line of `FAILURES`, and each background process
+    leaves its ID in NAME.pid.
+    """
+    found = {heading: _BACKGROUND_COMMAND.sub(r"\g<0> echo $! >\1.pid", text) for heading, text in runbooks().items()}
+    for heading, prelude in {next(iter(found)): FUNCTIONS, **FAILURES}.items():
+        found[heading] = f"{prelude}\n{found[heading]}"
     return found
 
 
