@@ -35,6 +35,17 @@ def check_addition(members: Sequence[Member], own_id: int, connected_since: Conn
         raise errors.UNHEALTHY
 
 
+def check_learner_addition(members: Sequence[Member], own_id: int, connected_since: ConnectedSince, now: float) -> None:
+    """Raise UNHEALTHY if too few voters are connected for a cluster with one more, as etcd does even for a learner.
+
+    A learner cannot cost the quorum, so a voter counts as soon as it is connected.
+    """
+    voters = [member.id for member in members if not member.is_learner]
+    connected = sum(voter == own_id or connected_since(voter) is not None for voter in voters)
+    if len(voters) > 1 and connected < _majority(len(voters) + 1):
+        raise errors.UNHEALTHY
+
+
 def check_removal(
     members: Sequence[Member], member_id: int, own_id: int, connected_since: ConnectedSince, now: float
 ) -> None:

@@ -136,8 +136,8 @@ class ClusterService:
         """
         request = decode(etcdserverpb.MemberAddRequest, message)
         urls = self._normalize_urls(request.peerURLs)
-        if self._is_strict and not request.isLearner:
-            self._check(reconfiguration.check_addition)
+        if self._is_strict:
+            self._check(reconfiguration.check_learner_addition if request.isLearner else reconfiguration.check_addition)
         member_id = identity.member_id(urls, "", int(self._unix_seconds()))
         member = Member(member_id, tuple(sorted(urls)), is_learner=request.isLearner)
         call.spawn(self._add, call, member)

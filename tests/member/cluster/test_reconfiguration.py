@@ -4,7 +4,12 @@ import pytest
 
 from dualmode import errors
 from dualmode.errors import RpcError
-from dualmode.member.cluster.reconfiguration import check_addition, check_promotion, check_removal
+from dualmode.member.cluster.reconfiguration import (
+    check_addition,
+    check_learner_addition,
+    check_promotion,
+    check_removal,
+)
 from dualmode.peer.member import Member
 
 
@@ -44,6 +49,25 @@ def test_adding_a_voter_requires_a_healthy_quorum(
     kinds: str, connected: dict[int, float], expected: RpcError | None
 ) -> None:
     assert error_from(check_addition, members(kinds), 1, connected.get, 10.0) == expected
+
+
+@pytest.mark.parametrize(
+    ("kinds", "connected", "expected"),
+    [
+        ("S", {}, None),
+        ("SS", {2: 0.0}, None),  # after a lost member of three was removed
+        ("SSS", {2: 0.0, 3: 9.9}, None),
+        ("SSS", {2: 0.0}, errors.UNHEALTHY),
+        ("SSSl", {2: 0.0, 4: 0.0}, errors.UNHEALTHY),
+        ("SSSS", {2: 0.0, 3: 0.0}, None),  # after a lost member of five was removed, while another is down
+        ("SSSSS", {2: 0.0, 3: 0.0, 4: 0.0}, None),
+        ("SSSSS", {2: 0.0, 3: 0.0}, errors.UNHEALTHY),
+    ],
+)
+def test_adding_a_learner_requires_connected_voters(
+    kinds: str, connected: dict[int, float], expected: RpcError | None
+) -> None:
+    assert error_from(check_learner_addition, members(kinds), 1, connected.get, 10.0) == expected
 
 
 @pytest.mark.parametrize(
