@@ -117,6 +117,7 @@ def _watch_and_lease(member: MemberServer) -> Bindings:
         "etcd_debugging_mvcc_watcher_total": lambda: hub.watchers,
         "etcd_debugging_mvcc_slow_watcher_total": lambda: hub.slow_watchers,
         "etcd_debugging_mvcc_events_total": lambda: hub.events,
+        "etcd_debugging_mvcc_pending_events_total": lambda: hub.pending_events,
         "etcd_debugging_lease_granted_total": lambda: lessor.granted,
         "etcd_debugging_lease_ttl_total": lambda: lessor.ttl_seconds,
         "etcd_debugging_lease_renewed_total": lambda: lessor.renewed,

@@ -66,7 +66,6 @@ _SERVER: Final = (
     Family(
         "etcd_server_feature_enabled", GAUGE, "Whether the feature gate is enabled (1) or not (0).", ("name", "stage")
     ),
-    Family("etcd_server_range_duration_seconds", HISTOGRAM, "Time to read a range.", ("success",)),
     Family("dualmode_requests_refused_total", COUNTER, "Number of requests refused by a client limit.", ("limit",)),
     Family("dualmode_prefix_keys", GAUGE, "Number of keys under a prefix that has a quota.", ("prefix",)),
     Family("dualmode_prefix_bytes", GAUGE, "Bytes of keys and values under a prefix that has a quota.", ("prefix",)),
@@ -95,9 +94,6 @@ _SERVER: Final = (
 
 _DISK: Final = (
     Family("etcd_disk_wal_fsync_duration_seconds", HISTOGRAM, "Time to sync the write-ahead log."),
-    Family(
-        "etcd_disk_wal_write_duration_seconds", HISTOGRAM, "Time to write to the write-ahead log, excluding the sync."
-    ),
     Family("etcd_disk_wal_write_bytes_total", COUNTER, "Bytes written to the write-ahead log."),
     Family("etcd_disk_backend_commit_duration_seconds", HISTOGRAM, "Time to write one apply batch to the store."),
     Family("etcd_disk_backend_snapshot_duration_seconds", HISTOGRAM, "Time to write a snapshot of the store."),
@@ -111,7 +107,6 @@ _DISK: Final = (
 _MVCC: Final = (
     Family("etcd_mvcc_db_total_size_in_bytes", GAUGE, "Size of the store in bytes, as counted against the quota."),
     Family("etcd_mvcc_db_total_size_in_use_in_bytes", GAUGE, "Size in bytes of the data in use in the store."),
-    Family("etcd_mvcc_db_open_read_transactions", GAUGE, "Number of reads that hold a view of the store."),
     Family("etcd_mvcc_put_total", COUNTER, "Puts applied by this member."),
     Family("etcd_mvcc_delete_total", COUNTER, "Deletes applied by this member."),
     Family("etcd_mvcc_range_total", COUNTER, "Ranges read by this member."),
@@ -123,7 +118,6 @@ _MVCC: Final = (
 _NETWORK: Final = (
     Family("etcd_network_client_grpc_received_bytes_total", COUNTER, "Bytes received from clients."),
     Family("etcd_network_client_grpc_sent_bytes_total", COUNTER, "Bytes sent to clients."),
-    Family("etcd_network_server_stream_failures_total", COUNTER, "Number of failed client streams.", ("Type", "API")),
     Family("etcd_network_active_peers", GAUGE, "Whether the peer is connected (1) or not (0).", ("Local", "Remote")),
     Family("etcd_network_known_peers", GAUGE, "Peers known to this member.", ("Local", "Remote")),
     Family(
@@ -132,9 +126,6 @@ _NETWORK: Final = (
     Family("etcd_network_peer_sent_bytes_total", COUNTER, "Bytes sent to a peer.", ("To",)),
     Family("etcd_network_peer_received_bytes_total", COUNTER, "Bytes received from a peer.", ("From",)),
     Family("etcd_network_peer_sent_failures_total", COUNTER, "Number of failures to send to a peer.", ("To",)),
-    Family(
-        "etcd_network_peer_received_failures_total", COUNTER, "Number of failures to receive from a peer.", ("From",)
-    ),
     Family("etcd_network_peer_round_trip_time_seconds", HISTOGRAM, "Round-trip time to a peer.", ("To",)),
     Family("etcd_network_snapshot_send_success", COUNTER, "Number of snapshots sent to a peer.", ("To",)),
     Family(
@@ -173,7 +164,9 @@ _DEBUGGING: Final = (
     Family("etcd_debugging_mvcc_watcher_total", GAUGE, "Number of watchers."),
     Family("etcd_debugging_mvcc_slow_watcher_total", GAUGE, "Number of watchers that are behind the current revision."),
     Family("etcd_debugging_mvcc_events_total", COUNTER, "Events sent to watchers."),
-    Family("etcd_debugging_mvcc_pending_events_total", GAUGE, "Number of events waiting to be sent to watchers."),
+    Family(
+        "etcd_debugging_mvcc_pending_events_total", GAUGE, "Estimated number of events that watchers have yet to read."
+    ),
     Family("etcd_debugging_mvcc_total_put_size_in_bytes", GAUGE, "Bytes of all puts applied."),
     Family("etcd_debugging_mvcc_current_revision", GAUGE, "Current revision of the store."),
     Family("etcd_debugging_mvcc_compact_revision", GAUGE, "Revision of the last compaction."),
@@ -198,11 +191,6 @@ _PROXY: Final = (
     Family("etcd_grpc_proxy_cache_hits_total", COUNTER, "Number of reads served from the proxy's cache."),
     Family("etcd_grpc_proxy_cache_misses_total", COUNTER, "Number of cacheable reads forwarded to a member."),
     Family("etcd_grpc_proxy_cache_keys_total", GAUGE, "Number of entries in the proxy's cache."),
-    Family(
-        "etcd_grpc_proxy_events_coalescing_total",
-        COUNTER,
-        "Number of events delivered to several clients from one upstream watch.",
-    ),
     Family("dualmode_proxy_endpoints", GAUGE, "Number of endpoints known to the proxy."),
     Family("dualmode_proxy_connected", GAUGE, "Whether the proxy is connected to an endpoint (1) or not (0)."),
     Family(

@@ -33,9 +33,9 @@ def test_alerts_use_existing_metrics() -> None:
     assert {name.removesuffix("_bucket") for name in asked} <= {*FAMILIES, *OF_BACKUPS}
 
 
-def test_each_catalogued_metric_is_bound_or_documented_as_missing() -> None:
+def test_each_catalogued_metric_is_bound() -> None:
     sources = [file for file in (CONF.parent / "dualmode").rglob("*.py") if file.name != "catalogue.py"]
-    text = "".join(file.read_text() for file in (*sources, CONF.parent / "docs" / "differences.md"))
+    text = "".join(file.read_text() for file in sources)
     named = set(re.findall(r"\w+", text))
     named |= {name.replace("etcd_mvcc", "etcd_debugging_mvcc") for name in named}  # their names before etcd 3.5
     assert FAMILIES.keys() - named == set()

@@ -36,7 +36,7 @@ class Delivery:
     watchers that requested fragments.
     """
 
-    __slots__ = ("_fragment_bytes", "_header_field", "_pause", "_response_bytes", "events", "turn")
+    __slots__ = ("_fragment_bytes", "_header_field", "_pause", "_response_bytes", "events", "sent_bytes", "turn")
 
     def __init__(
         self,
@@ -51,8 +51,9 @@ class Delivery:
         self._response_bytes = response_bytes
         #: Identifies the event-loop iteration. The caller increments it before delivering.
         self.turn = 0
-        #: The number of events sent, for the metrics.
+        #: The number of events sent and the size of their responses, for the metrics.
         self.events = 0
+        self.sent_bytes = 0
 
     def deliver(
         self,
@@ -134,6 +135,7 @@ class Delivery:
         for response in responses:
             data = response.frames_for(equal.ids)
             stream.capacity -= len(data)
+            self.sent_bytes += len(data)
             if at_once:
                 stream.stream.send_frames(data, count)
             else:
@@ -158,6 +160,7 @@ class Delivery:
                 messages = [head + batch.body]
             for message in messages:
                 stream.capacity -= len(message)
+                self.sent_bytes += len(message)
                 stream.outgoing.append(frame(message))
             stream.outgoing_count += len(messages)
             watcher.is_quiet = False

@@ -91,6 +91,12 @@ class WatchHub:
         """The number of events sent since start-up."""
         return self._delivery.events
 
+    @property
+    def pending_events(self) -> int:
+        """The number of events in the streams' send buffers, estimated from the average size of an event."""
+        unsent_bytes = sum([stream.stream.unsent_bytes for stream in self._streams])
+        return round(unsent_bytes * self.events / max(self._delivery.sent_bytes, 1))
+
     def open_streams(self) -> list[WatchStream]:
         """Return the open streams, oldest first."""
         return list(self._streams)
