@@ -27,8 +27,7 @@ from typing import Final
 
 from dualmode.config.option import Mode
 from dualmode.errors import IncompleteDataError, StartError, StorageError
-from dualmode.runtime import platform
-from dualmode.runtime.directories import make_private_directory
+from dualmode.runtime.directories import make_private_directory, sync_directory, write_durably
 
 FORMAT: Final = 1
 MARKER: Final = "dualmode.json"
@@ -187,9 +186,9 @@ def claim(path: Path, mode: Mode) -> Path:
                 write_durably(directory / MARKER, json.dumps({"format": FORMAT}) + "\n")
             guard_against_etcd(directory)
         # Sync existing directories too: the process that created them may have been killed before it synced them.
-        _sync(path)
+        sync_directory(path)
         with contextlib.suppress(PermissionError):  # The parent directory may not be readable.
-            _sync(path.absolute().parent)
+            sync_directory(path.absolute().parent)
     except OSError as error:
         raise StartError(f"cannot write to the data dir {path}: {error.strerror}") from error
     return directory
@@ -203,8 +202,8 @@ def guard_against_etcd(member_dir: Path) -> None:
     make_private_directory(guard)
     # The file explains the directory, and preserves it in copies that skip empty directories.
     write_durably(guard / "README", _ETCD_GUARD_TEXT)
-    _sync(guard.parent)
-    _sync(member_dir)
+    sync_directory(guard.parent)
+    sync_directory(member_dir)
 
 
 def prepare_snapshot_dir(member_dir: Path) -> Path:
@@ -245,23 +244,3 @@ def _read_marker(path: Path) -> str | None:
         return None
     except OSError as error:
         raise StartError(f"cannot read {path}: {error.strerror}") from error
-
-
-def write_durably(path: Path, text: str) -> None:
-    """Replace the file at `path` atomically and sync it to disk."""
-    temporary = path.with_suffix(".tmp")
-    with temporary.open("w", encoding="utf-8") as file:
-        file.write(text)
-        file.flush()
-        platform.sync_file(file.fileno())
-    temporary.rename(path)
-    _sync(path.parent)
-
-
-def _sync(directory: Path) -> None:
-    """Sync the entries of `directory` to disk."""
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        platform.sync_file(descriptor)
-    finally:
-        os.close(descriptor)

@@ -12,7 +12,7 @@ from dualmode.backups.errors import LocationError
 from dualmode.backups.interface import ABANDONED_SECONDS, Progress
 from dualmode.backups.names import parse_name
 from dualmode.runtime import platform
-from dualmode.storage.wal.files import sync_directory
+from dualmode.runtime.directories import sync_directory
 
 #: The start of the name of a temporary directory in which a backup is being taken.
 SCRATCH_PREFIX: Final = ".taking-"

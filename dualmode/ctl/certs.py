@@ -7,7 +7,6 @@ if the CA did not sign it or it lacks a requested host. `--force` regenerates ev
 from __future__ import annotations
 
 import datetime
-import os
 import re
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -32,6 +31,7 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, number, text
 from dualmode.ctl.local_tools import run_tool
 from dualmode.edge.tls.compatibility import find_problems
+from dualmode.runtime.directories import write_durably
 
 _MOST_DAYS: Final = 3650
 _HOSTS: Final = "localhost,127.0.0.1,::1"
@@ -138,8 +138,8 @@ class _Maker:
                 print(f"kept {certificate}")
                 return there
         pair = make()
-        _write(key, pair.key_pem, 0o600)
-        _write(certificate, pair.certificate_pem, 0o644)
+        write_durably(key, pair.key_pem, 0o600)
+        write_durably(certificate, pair.certificate_pem, 0o644)
         print(f"made {certificate} and {key}")
         return pair
 
@@ -148,15 +148,6 @@ class _Maker:
 
     def _key(self, name: str) -> Path:
         return self._directory / f"{name}-key.pem"
-
-
-def _write(file: Path, data: bytes, mode: int) -> None:
-    """Write a file atomically. The temporary file never has wider permissions than `mode`."""
-    making = file.with_suffix(".tmp")
-    with open(os.open(making, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as stream:
-        os.fchmod(stream.fileno(), mode)
-        stream.write(data)
-    making.replace(file)
 
 
 CERTS: Final = Command(

@@ -27,6 +27,7 @@ from dualmode.embed.ports import Port
 from dualmode.embed.relays import Relays
 from dualmode.embed.tls import PEERS, scheme_of
 from dualmode.errors import PERMISSION_DENIED, USER_EMPTY, StartError
+from dualmode.runtime.directories import write_durably
 
 #: A member that does not respond to a status request within this time is skipped.
 _PROBE_TIMEOUT_SECONDS: Final = 1.0
@@ -36,6 +37,8 @@ _SET_BY_CLUSTER: Final = frozenset(
 )
 #: Several members cannot share these options.
 _SINGLE_MEMBER_ONLY: Final = frozenset({"listen_client_urls", "advertise_client_urls", "config_file"})
+#: Threads that create clients concurrently take turns to write the bundle of self-signed certificates.
+_BUNDLE_LOCK: Final = threading.Lock()
 
 
 class Cluster:
@@ -231,12 +234,11 @@ def _concatenate_atomically(file: Path, parts: list[Path]) -> None:
 
     Raises `RuntimeError` if a part does not exist yet.
     """
-    made = file.with_name(f"{file.name}.{threading.get_ident()}")
     try:
-        made.write_bytes(b"".join(part.read_bytes() for part in parts))
+        with _BUNDLE_LOCK:
+            write_durably(file, b"".join(part.read_bytes() for part in parts))
     except FileNotFoundError:
         raise RuntimeError("the members generate their certificates when they start: start the cluster first") from None
-    made.replace(file)
 
 
 def _probe_client(member: Member) -> Client:

@@ -1,8 +1,15 @@
-"""Directories that only their owner can read."""
+"""Private directories, and changes to a directory that survive a crash."""
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
+from typing import Final
+
+from dualmode.runtime import platform
+
+#: The directory that `mkfs` creates at the top of an otherwise empty volume.
+LOST_AND_FOUND: Final = "lost+found"
 
 
 def make_private_directory(path: Path) -> None:
@@ -17,3 +24,28 @@ def make_private_directory(path: Path) -> None:
             raise
         make_private_directory(path.parent)
         path.mkdir(mode=0o700, exist_ok=True)
+
+
+def sync_directory(directory: Path) -> None:
+    """Make the entries of a directory durable. Raises `OSError`."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        platform.sync_file(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def write_durably(path: Path, content: str | bytes, mode: int | None = None) -> None:
+    """Replace the file at `path` atomically and sync it to disk. Raises `OSError`.
+
+    `mode` is set before anything is written. Without it, the umask decides. Writers of one path must take turns.
+    """
+    temporary = path.with_suffix(".tmp")
+    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode or 0o666), "wb") as file:
+        if mode is not None:
+            os.fchmod(file.fileno(), mode)
+        file.write(content.encode() if isinstance(content, str) else content)
+        file.flush()
+        platform.sync_file(file.fileno())
+    temporary.replace(path)
+    sync_directory(path.parent)

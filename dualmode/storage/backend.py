@@ -27,6 +27,7 @@ from typing import Any, Final, Protocol, TypeVar
 from rocksdict import ReadOptions
 
 from dualmode.errors import CorruptionError, NoSpaceError, StorageError
+from dualmode.runtime.directories import sync_directory
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.storage.batch import Batch
 from dualmode.storage.changed_rows import PostponedRows
@@ -35,7 +36,6 @@ from dualmode.storage.failures import FailureLatch, classify, corruption
 from dualmode.storage.memtable_flushing import FlushControl
 from dualmode.storage.rocksdb import RECORDS_FROM
 from dualmode.storage.view import View, Walk, check_cursor
-from dualmode.storage.wal.files import sync_directory
 
 #: The number of values that are read between two checks of a byte limit.
 _MEASURED_ROWS: Final = 64

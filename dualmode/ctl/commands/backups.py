@@ -34,6 +34,7 @@ from dualmode.ctl.session import BLOCKING_LINK, Session
 from dualmode.ctl.snapshot_save import save
 from dualmode.ctl.termination import clean_up_on_signal
 from dualmode.errors import DualmodeError, StorageError
+from dualmode.runtime.directories import write_durably
 
 #: The delay before a failed backup is retried, unless the next one is due sooner.
 _RETRY_SECONDS: Final = 60.0
@@ -128,9 +129,7 @@ def _print_taken(taken: BackupResult, directory: Path | None) -> None:
 
 def _write_metrics(taken: BackupResult, directory: Path | None) -> None:
     if directory is not None:
-        part = directory / f".{METRICS_FILE_NAME}"
-        part.write_text(metrics_text(taken, time.time()))
-        part.replace(directory / METRICS_FILE_NAME)
+        write_durably(directory / METRICS_FILE_NAME, metrics_text(taken, time.time()))
 
 
 def _list(call: Call, words: tuple[str, ...]) -> None:

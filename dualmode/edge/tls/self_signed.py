@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import datetime
 import ipaddress
-import os
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -18,8 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from dualmode.errors import StartError
-from dualmode.runtime import platform
-from dualmode.runtime.directories import make_private_directory
+from dualmode.runtime.directories import make_private_directory, write_durably
 
 _YEAR = datetime.timedelta(days=365)
 
@@ -40,8 +38,8 @@ def self_signed_pair(
         key_bytes = key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
-        _write(key_file, key_bytes, 0o600)
-        _write(cert_file, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
+        write_durably(key_file, key_bytes, 0o600)
+        write_durably(cert_file, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
     except OSError as error:
         raise StartError(
             f"{error.filename or directory}: cannot save the self-signed certificate: {error.strerror}"
@@ -77,13 +75,3 @@ def _general_name(host: str) -> x509.GeneralName:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
         return x509.DNSName(host)
-
-
-def _write(file: Path, data: bytes, mode: int) -> None:
-    """Write a file atomically, so that a crash cannot leave a partial key to be reused."""
-    temporary = file.with_suffix(".tmp")
-    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as stream:
-        stream.write(data)
-        stream.flush()
-        platform.sync_file(stream.fileno())
-    os.replace(temporary, file)

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from dualmode.datadir import write_durably
 from dualmode.peer.data_dir_identity import REPLACE, DataDir
+from dualmode.runtime.directories import write_durably
 from dualmode.storage.failures import classify, corruption
 
 NAME: Final = "identity.json"

@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.runtime import log
+from dualmode.runtime.directories import sync_directory
 from dualmode.storage.backend import Backend
 from dualmode.storage.failures import classify
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import WriteAheadLog, read_snapshots
-from dualmode.storage.wal.files import sync_directory
 
 _log = log.get("snapshot")
 _FIRST: Final = "store"

@@ -21,9 +21,9 @@ from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_memb
 from dualmode.member.snapshots.restoring import ProgressCallback, check_is_unused, creating_member_dir
 from dualmode.peer.codec import encode_conf_state
 from dualmode.runtime import platform
-from dualmode.runtime.directories import make_private_directory
+from dualmode.runtime.directories import make_private_directory, sync_directory
 from dualmode.storage.wal import WriteAheadLog
-from dualmode.storage.wal.files import list_segments, newest_run, staging_directory, sync_directory
+from dualmode.storage.wal.files import list_segments, newest_run, staging_directory
 from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME
 
 #: Used only if the log has not added the member to its cluster yet. Otherwise it keeps its peer URLs.

@@ -31,11 +31,11 @@ from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.raft import EntryType
 from dualmode.runtime import platform
+from dualmode.runtime.directories import sync_directory
 from dualmode.storage.bbolt.dump import Dump
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc import rows
-from dualmode.storage.wal.files import sync_directory
 
 #: Entries per apply batch.
 _BATCH_ENTRIES: Final = 1000

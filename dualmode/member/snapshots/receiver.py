@@ -26,10 +26,10 @@ from dualmode.member.snapshots import v2_store
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.raft import Message, Ready, Snapshot
 from dualmode.runtime import log
+from dualmode.runtime.directories import sync_directory
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.wal.files import sync_directory
 
 #: The delay before opening a received store is retried on a full disk.
 SNAPSHOT_FULL_RETRY_SECONDS: Final = 1.0

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
-from dualmode.datadir import write_durably
 from dualmode.member.unattended.reports import Report
 from dualmode.raft import RawNode
 from dualmode.runtime import log
+from dualmode.runtime.directories import write_durably
 
 NAME: Final = "progress.json"
 

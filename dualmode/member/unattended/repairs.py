@@ -8,12 +8,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from dualmode.datadir import OLD_MEMBER, REPAIRS, write_durably
+from dualmode.datadir import OLD_MEMBER, REPAIRS
 from dualmode.runtime import platform
-from dualmode.runtime.directories import make_private_directory
+from dualmode.runtime.directories import make_private_directory, sync_directory, write_durably
 from dualmode.storage.directory_lock import DirectoryLock
 from dualmode.storage.failures import classify
-from dualmode.storage.wal.files import sync_directory
 
 #: The period over which repairs are counted.
 RECENT_SECONDS: Final = 24 * 3600.0

@@ -19,15 +19,14 @@ from dualmode.backups.fetching import fetched
 from dualmode.backups.locations import open_location, single_file
 from dualmode.backups.names import ENCRYPTED_SUFFIX
 from dualmode.config.settings import MemberSettings, UnattendedSettings
-from dualmode.datadir import RESTORING, write_durably
+from dualmode.datadir import RESTORING
 from dualmode.errors import StartError
 from dualmode.member.replica.open_member import Bootstrap
 from dualmode.member.snapshots.restoring import RestorePlan, restore_snapshot
 from dualmode.member.unattended.repairs import move_files
 from dualmode.runtime import log
-from dualmode.runtime.directories import make_private_directory
+from dualmode.runtime.directories import make_private_directory, sync_directory, write_durably
 from dualmode.storage.failures import classify
-from dualmode.storage.wal.files import sync_directory
 
 #: Added to the backup's revision, which is then marked as compacted. No client can have seen a later revision of the
 #: lost cluster, so every watcher has to resynchronise. It is what Kubernetes recommends.

@@ -7,13 +7,12 @@ configured endpoints. The file is replaced atomically, so a crash leaves either 
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from dualmode.errors import StartError, StorageError
-from dualmode.runtime import platform
+from dualmode.runtime.directories import write_durably
 from dualmode.urls import Url, parse_url
 
 
@@ -61,7 +60,6 @@ class ClusterFile:
         """Store `known` if it has changed. Raises StorageError."""
         if known == self._written or not self._is_writable:
             return
-        making = self.path.with_name("cluster.bak")
         fields = {
             "PeerURLs": [*map(str, known.peer_urls)],
             "ClientURLs": [*map(str, known.client_urls)],
@@ -69,12 +67,7 @@ class ClusterFile:
             "Named": list(known.named),
         }
         try:
-            descriptor = os.open(making, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-            with os.fdopen(descriptor, "w") as file:
-                file.write(json.dumps(fields))
-                file.flush()
-                platform.sync_file(file.fileno())
-            making.replace(self.path)
+            write_durably(self.path, json.dumps(fields), 0o600)
         except OSError as error:
             raise StorageError(f"cannot write {self.path}: {error.strerror}") from error
         self._written = known

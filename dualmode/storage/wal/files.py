@@ -13,6 +13,7 @@ from pathlib import Path
 
 from dualmode.errors import StorageError
 from dualmode.runtime import platform
+from dualmode.runtime.directories import sync_directory
 from dualmode.storage.disk_space import free_bytes
 from dualmode.storage.failures import classify, corruption
 from dualmode.storage.wal.records import parse_segment_name
@@ -144,12 +145,3 @@ def staging_directory(directory: Path, suffix: str) -> Iterator[Path]:
         sync_directory(directory.parent)
     except OSError as error:
         raise classify("create a write-ahead log in", directory, error) from error
-
-
-def sync_directory(directory: Path) -> None:
-    """Make the entries of a directory durable. Raises `OSError`."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        platform.sync_file(descriptor)
-    finally:
-        os.close(descriptor)

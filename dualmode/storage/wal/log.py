@@ -21,6 +21,7 @@ from typing import Final, NoReturn
 from dualmode import limits
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.runtime import platform
+from dualmode.runtime.directories import sync_directory
 from dualmode.storage.failures import OUT_OF_SPACE, REPLACE_OR_RESTORE, corruption
 from dualmode.storage.raft_entries import EntryLike
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
@@ -31,7 +32,6 @@ from dualmode.storage.wal.files import (
     open_locked,
     segments_from,
     staging_directory,
-    sync_directory,
     write_all,
 )
 from dualmode.storage.wal.records import (

@@ -15,8 +15,9 @@ import os
 from typing import Final
 
 from dualmode.runtime import platform
+from dualmode.runtime.directories import sync_directory
 from dualmode.storage.failures import OUT_OF_SPACE, classify
-from dualmode.storage.wal.files import Segment, preallocate, sync_directory, write_all
+from dualmode.storage.wal.files import Segment, preallocate, write_all
 from dualmode.storage.wal.records import Encoder
 from dualmode.storage.wal.replay import Replay
 
