@@ -27,7 +27,7 @@ from typing import Final
 
 from dualmode.config.option import Mode
 from dualmode.errors import IncompleteDataError, StartError, StorageError
-from dualmode.runtime.directories import make_private_directory, sync_directory, write_durably
+from dualmode.runtime.directories import LOST_AND_FOUND, make_private_directory, sync_directory, write_durably
 
 FORMAT: Final = 1
 MARKER: Final = "dualmode.json"
@@ -35,7 +35,7 @@ OLD_MEMBER: Final = "member.old"
 REPAIRS: Final = "repairs.json"
 RESTORING: Final = "restoring"
 #: The two mode directories, the certificates of --auto-tls, what file systems create, and an unattended member's own.
-_EXPECTED: Final = frozenset({"member", "proxy", "fixtures", "lost+found", OLD_MEMBER, REPAIRS, RESTORING})
+_EXPECTED: Final = frozenset({"member", "proxy", "fixtures", LOST_AND_FOUND, OLD_MEMBER, REPAIRS, RESTORING})
 _MARKER_BYTES: Final = 4096
 
 #: Earlier releases delete and recreate `snap` at every start, so it must stay a directory for a rollback to work.
@@ -233,7 +233,7 @@ def _names(path: Path) -> frozenset[str]:
 
 def _is_empty(path: Path) -> bool:
     """Return whether `path` is an empty directory, such as a mount point for the WAL before the first start."""
-    return path.is_dir() and not any(path.iterdir())
+    return path.is_dir() and _names(path) <= {LOST_AND_FOUND}
 
 
 def _read_marker(path: Path) -> str | None:

@@ -10,13 +10,17 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from dualmode.errors import StorageError
 from dualmode.runtime import platform
-from dualmode.runtime.directories import sync_directory
+from dualmode.runtime.directories import LOST_AND_FOUND, sync_directory
 from dualmode.storage.disk_space import free_bytes
 from dualmode.storage.failures import classify, corruption
 from dualmode.storage.wal.records import parse_segment_name
+
+#: The start of the name under which a new log is staged inside an existing directory.
+_STAGING: Final = ".staging"
 
 
 @dataclass(slots=True)
@@ -131,17 +135,29 @@ def write_all(descriptor: int, data: bytes, offset: int) -> None:
 
 @contextmanager
 def staging_directory(directory: Path, suffix: str) -> Iterator[Path]:
-    """Yield a staging path for a new log, and rename it to `directory` when the block ends.
+    """Yield a staging path for a new log, and make it `directory` when the block ends.
 
-    A half-created log is thus never opened. Raises `StorageError` for any `OSError`.
+    A half-created log is thus never opened. An existing `directory` may be a mount point, which cannot be replaced. The
+    log is then staged inside it and must have a single segment. Raises `StorageError` for any `OSError`.
     """
-    staging = directory.with_name(directory.name + suffix)
     try:
+        is_prepared = directory.exists()
+        if is_prepared and (others := sorted(name for name in os.listdir(directory) if not _is_ignored(name))):
+            raise StorageError(f"cannot create a write-ahead log in {directory}: it has {others[0]}; move that away")
+        staging = directory / (_STAGING + suffix) if is_prepared else directory.with_name(directory.name + suffix)
         shutil.rmtree(staging, ignore_errors=True)
         yield staging
-        if directory.exists():
-            directory.rmdir()  # an empty directory that the operator has prepared
-        staging.rename(directory)
+        if is_prepared:
+            ((_, _, segment),) = list_segments(staging)
+            segment.rename(directory / segment.name)
+            shutil.rmtree(staging)  # Only the sync mark is left, which the log does not need.
+            sync_directory(directory)
+        else:
+            staging.rename(directory)
         sync_directory(directory.parent)
     except OSError as error:
         raise classify("create a write-ahead log in", directory, error) from error
+
+
+def _is_ignored(name: str) -> bool:
+    return name == LOST_AND_FOUND or name.startswith(_STAGING)
