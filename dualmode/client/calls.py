@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
 
 import trio
@@ -11,6 +12,7 @@ import trio
 from dualmode.client import status
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.core.session import CLIENT_MESSAGE_BYTES
+from dualmode.client.request_heads import Metadata, request_pairs
 from dualmode.client.status import CallError
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import ErrorCode, Fields, Pairs
@@ -268,3 +270,32 @@ class ClientStream(_Call):
     def _raise_if_ended(self) -> None:
         if self.is_ended:
             raise self.error or CallError(Code.INTERNAL, "the server has ended the call")
+
+
+class ConnectionCalls:
+    """An implementation of `client.etcd.Calls` on the connections that `ready` returns. Its methods raise CallError.
+
+    `ready` waits for a connection that can open a stream. Timeouts, in seconds, include that wait.
+    """
+
+    def __init__(self, ready: Callable[[], Awaitable[UpstreamConnection]]) -> None:
+        self._ready = ready
+
+    async def unary(self, path: str, message: bytes, metadata: Metadata = (), timeout: float | None = None) -> bytes:
+        """Make a unary call and return the response. `timeout` is also sent to the server."""
+        call: UnaryCall | None = None
+        with trio.move_on_after(math.inf if timeout is None else timeout):
+            connection = await self._ready()
+            call = UnaryCall(connection)
+            call.start(Fields(*request_pairs(connection.target, path, metadata, timeout)), message)
+            return await call.result()
+        raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=call is not None)
+
+    async def stream(self, path: str, metadata: Metadata = (), timeout: float | None = None) -> ClientStream:
+        """Open a stream. `timeout` covers only the wait for a connection."""
+        with trio.move_on_after(math.inf if timeout is None else timeout):
+            connection = await self._ready()
+            call = ClientStream(connection)
+            call.start(Fields(*request_pairs(connection.target, path, metadata, None)))
+            return call
+        raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=False)

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import contextlib
 import socket
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import trio
 
 from dualmode import limits
+from dualmode.client.calls import ConnectionCalls
 from dualmode.client.connection import UpstreamConnection
+from dualmode.client.status import lost
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.socket_stream import SocketStream
-from dualmode.edge.tls import ClientTls
+from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.edge.tls.client_handshake import client_handshake
 from dualmode.errors import PeerError, reason_of
 from dualmode.http.interface import HttpClientConnection
+from dualmode.http.native import ClientConnection
 from dualmode.urls import Url
 
 
@@ -54,6 +57,40 @@ async def connect(
     if not connection.is_open:
         raise PeerError(f"{target}: {connection.reason}")
     return connection
+
+
+@contextlib.asynccontextmanager
+async def calls_to(
+    target: Url,
+    tls: ClientTlsOptions,
+    make_http: Callable[[], HttpClientConnection] = ClientConnection,
+    connect_seconds: float = limits.CONNECT_TIMEOUT_SECONDS,
+) -> AsyncIterator[ConnectionCalls]:
+    """Yield the transport for one task's calls to a server. It connects when needed, and disconnects at the end.
+
+    Raises StartError for unusable certificate files.
+    """
+    client_tls, flusher = ClientTls(tls) if target.is_tls else None, Flusher()
+    opened: list[UpstreamConnection] = []
+
+    async def ready() -> UpstreamConnection:
+        if not opened or not opened[-1].can_open_stream:
+            try:
+                opened.append(
+                    await connect(target, client_tls, make_http, flusher, nursery.start_soon, connect_seconds)
+                )
+            except PeerError as error:
+                raise lost(f"connection error: {error}", may_have_left=False) from error
+        return opened[-1]
+
+    async with trio.open_nursery() as nursery:
+        flusher.start(nursery)
+        try:
+            yield ConnectionCalls(ready)
+        finally:
+            for connection in opened:
+                connection.abort()
+            nursery.cancel_scope.cancel()
 
 
 async def _connect_socket(target: Url) -> socket.socket:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class Calls(Protocol):
-    """The transport of an EtcdClient: a Channel or a substitute for one."""
+    """The transport of an EtcdClient, such as `ConnectionCalls`."""
 
     async def unary(
         self, path: str, message: bytes, metadata: Metadata = (), timeout: float | None = None

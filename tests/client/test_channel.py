@@ -12,7 +12,6 @@ import trio
 import trio.testing
 
 from dualmode.client.calls import CLIENT_UNSENT_BYTES, UnaryCall
-from dualmode.client.channel import Channel, open_channel
 from dualmode.client.request_heads import RequestHeads, timeout_text
 from dualmode.client.status import CallError
 from dualmode.edge.mux import MuxBuilder
@@ -25,6 +24,7 @@ from dualmode.http.native import Http2Options, ServerConnection
 from dualmode.http.options import HTTP2_STREAM_WINDOW_BYTES
 from dualmode.http.routing import Link, Sink
 from dualmode.rpc.grpc.framing import frame
+from tests.client.channel import Channel, open_channel
 from tests.edge import certificates
 from tests.edge.peers import serving, until
 from tests.edge.toy import Echo, Notes, Streamed, Whole

@@ -4,10 +4,10 @@ import pytest
 import trio
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.channel import open_channel
 from dualmode.client.status import CallError
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import Code
+from tests.client.channel import open_channel
 from tests.interop.servers import Certificates, Server
 
 pytestmark = pytest.mark.interop

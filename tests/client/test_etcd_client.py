@@ -3,10 +3,10 @@
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.channel import open_channel
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.errors import Code
+from tests.client.channel import open_channel
 from tests.interop.servers import Server
 
 pytestmark = pytest.mark.interop

@@ -23,10 +23,10 @@ import trio
 
 from benchmarks.costs import resident_mib
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.channel import Channel, open_channel
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.proxy.start import PROXY_DEADLINE_TICK_SECONDS
+from tests.client.channel import Channel, open_channel
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.servers import Server
 from tests.soak.measure import growth

@@ -11,7 +11,6 @@ from typing import Any
 
 import trio
 
-from dualmode.client.channel import open_channel
 from dualmode.client.etcd import EtcdClient
 from dualmode.config.load import load
 from dualmode.config.option import Mode
@@ -21,6 +20,7 @@ from dualmode.http.routing import Mux
 from dualmode.member import start as member_start
 from dualmode.proxy import start as proxy_start
 from dualmode.serving import Serving
+from tests.client.channel import open_channel
 from tests.edge.toy import OK, Whole
 from tests.interop.processes import free_port
 

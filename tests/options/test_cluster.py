@@ -15,11 +15,11 @@ from structlog.testing import capture_logs
 from trio.testing import MockClock
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.channel import open_channel
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.member.cluster.corruption import CorruptionChecks
+from tests.client.channel import open_channel
 from tests.edge.certificates import Certificates
 from tests.options.security import enable_authentication, mutual_tls
 from tests.options.servers import (

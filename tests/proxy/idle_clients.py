@@ -20,9 +20,9 @@ import trio
 from benchmarks.costs import resident_mib
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.calls import ClientStream
-from dualmode.client.channel import open_channel
 from dualmode.client.etcd import EtcdClient
 from dualmode.edge.flusher import Flusher
+from tests.client.channel import open_channel
 from tests.interop.servers import start_dualmode, start_proxy
 
 _WATCHERS = re.compile(r"^etcd_debugging_mvcc_watcher_total (\d+)$", re.MULTILINE)

@@ -9,7 +9,6 @@ from typing import Any
 import trio
 
 from dualmode.client.allowed_addresses import EndpointInfo
-from dualmode.client.channel import Channel, open_channel
 from dualmode.client.connecting import connect
 from dualmode.client.connection import SharedRounds
 from dualmode.config.settings import UpstreamTls
@@ -26,6 +25,7 @@ from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.urls import Url
+from tests.client.channel import Channel, open_channel
 from tests.edge.peers import serving
 
 NO_TLS = UpstreamTls("", "", "", "", skip_verify=False)

@@ -10,7 +10,6 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dualmode.client.channel import Channel, open_channel
 from dualmode.client.status import CallError
 from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import Code
@@ -21,6 +20,7 @@ from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.urls import parse_address
+from tests.client.channel import Channel, open_channel
 from tests.edge.peers import dial, get, serving
 from tests.proxy.mock_members import transports, upstreams_to
 

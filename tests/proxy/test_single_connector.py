@@ -14,7 +14,7 @@ CONNECTING_NAMES = {
     "open_tcp_stream",
     "open_unix_socket",
     "open_ssl_over_tcp_stream",
-    "open_channel",
+    "calls_to",
     "create_connection",
     "connect",
     "connect_ex",

@@ -12,7 +12,7 @@ from typing import Final
 import trio
 
 from dualmode.api import etcdserverpb, mvccpb
-from dualmode.client.channel import open_channel
+from dualmode.client.connecting import calls_to
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.srv import Lookup, look_up, service_name
 from dualmode.client.status import CallError
@@ -112,10 +112,8 @@ async def members_by_service(name: str, member_id: int, urls: Sequence[str], set
         started = trio.current_time()
         endpoint = endpoints[0]
         endpoints.append(endpoints.pop(0))
-        async with open_channel(
-            str(endpoint), tls, make_http=make_http, connect_seconds=settings.dial_timeout_seconds
-        ) as channel:
-            client = EtcdClient(channel, timeout=settings.request_timeout_seconds)
+        async with calls_to(endpoint, tls, make_http, settings.dial_timeout_seconds) as calls:
+            client = EtcdClient(calls, timeout=settings.request_timeout_seconds)
             outcome = await _attempt(client, settings, name, member_id, urls)
         if isinstance(outcome, dict):
             return outcome
@@ -130,7 +128,7 @@ async def members_by_service(name: str, member_id: int, urls: Sequence[str], set
 async def _attempt(
     client: EtcdClient, settings: DiscoverySettings, name: str, member_id: int, urls: Sequence[str]
 ) -> Members | StartError | CallError:
-    """Try to join once. Errors are returned, because the channel's nursery would wrap them in an exception group."""
+    """Try to join once. Errors are returned, because the connection's nursery would wrap them in an exception group."""
     try:
         await _log_in(client, settings)
         return await _Registry(client, settings.token).join(name, member_id, urls)

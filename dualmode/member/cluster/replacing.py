@@ -20,7 +20,7 @@ import trio
 
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb
-from dualmode.client.channel import open_channel
+from dualmode.client.connecting import calls_to
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.edge.tls import ClientTlsOptions
@@ -32,6 +32,7 @@ from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.runtime import log
+from dualmode.urls import parse_address
 
 _log = log.get("member")
 _RETRY_SECONDS: Final = 0.5
@@ -154,8 +155,8 @@ class LostMemberReplacer:
         """Remove `lost`, add a learner with its peer URLs, and return the learner's ID. Raises CallError."""
         pb = etcdserverpb
         outcome: list[int | CallError] = []
-        async with open_channel(url, self._tls) as channel:  # Its nursery would wrap an exception in a group.
-            client = EtcdClient(channel, timeout=2 * limits.PEER_CALL_SECONDS)
+        async with calls_to(parse_address(url), self._tls) as calls:  # Its nursery would wrap an error in a group.
+            client = EtcdClient(calls, timeout=2 * limits.PEER_CALL_SECONDS)
             try:
                 removal = pb.MemberRemoveRequest(ID=lost.id)
                 remove = partial(client.call, "/etcdserverpb.Cluster/MemberRemove", removal, pb.MemberRemoveResponse)

@@ -2,47 +2,22 @@
 
 from __future__ import annotations
 
-import math
+from functools import partial
 
 import trio
 
-from dualmode.client.calls import ClientStream, UnaryCall
+from dualmode.client.calls import ConnectionCalls
 from dualmode.client.connection import UpstreamConnection
-from dualmode.client.request_heads import Metadata
 from dualmode.client.status import CallError
 from dualmode.errors import Code
-from dualmode.http.interface import Fields
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.probing import request_head
 
 
-class EndpointCalls:
-    """An implementation of `client.etcd.Calls` that uses the proxy's current endpoint and adds no token."""
+class EndpointCalls(ConnectionCalls):
+    """Calls to the proxy's current endpoint, without a token."""
 
     def __init__(self, upstreams: Upstreams) -> None:
-        self._upstreams = upstreams
-
-    async def unary(self, path: str, message: bytes, metadata: Metadata = (), timeout: float | None = None) -> bytes:
-        call: UnaryCall | None = None
-        with trio.move_on_after(math.inf if timeout is None else timeout):
-            connection = await ready_connection(self._upstreams)
-            call = UnaryCall(connection)
-            call.start(self._head(connection, path, metadata), message)
-            return await call.result()
-        raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=call is not None)
-
-    async def stream(self, path: str, metadata: Metadata = (), timeout: float | None = None) -> ClientStream:
-        """Open a stream. `timeout` covers only the wait for a connection."""
-        with trio.move_on_after(math.inf if timeout is None else timeout):
-            connection = await ready_connection(self._upstreams)
-            call = ClientStream(connection)
-            call.start(self._head(connection, path, metadata))
-            return call
-        raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=False)
-
-    def _head(self, connection: UpstreamConnection, path: str, metadata: Metadata) -> Fields:
-        head = request_head(connection.target, path.encode())
-        return head.plus(*((name.encode(), value.encode()) for name, value in metadata))
+        super().__init__(partial(ready_connection, upstreams))
 
 
 async def ready_connection(upstreams: Upstreams, path: bytes = b"", client: object = None) -> UpstreamConnection:

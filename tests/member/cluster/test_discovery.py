@@ -5,12 +5,12 @@ from pathlib import Path
 import pytest
 import trio
 
-from dualmode.client.channel import open_channel
 from dualmode.client.etcd import EtcdClient
 from dualmode.config.settings import DiscoverySettings
 from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster.discovery import Members, members_by_service, members_by_srv
 from dualmode.urls import parse_url
+from tests.client.channel import open_channel
 from tests.interop.servers import start_dualmode, start_etcd
 
 HOSTS = {"a.example": "10.0.0.1", "b.example": "10.0.0.2", "c.example": "10.0.0.3"}

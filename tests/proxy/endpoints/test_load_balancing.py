@@ -7,11 +7,11 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import trio.testing
 
-from dualmode.client.channel import Channel
 from dualmode.http.native import ClientConnection
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.load_balancing import POLICIES, LoadBalancer
 from dualmode.urls import parse_address
+from tests.client.channel import Channel
 from tests.edge.peers import serving, until
 from tests.proxy.forwarding.test_grpc_route import PROXY_OPTIONS
 from tests.proxy.grpc_member import PUT, RANGE, Member

@@ -8,7 +8,6 @@ import pytest
 import trio
 
 from dualmode.client.calls import CLIENT_UNSENT_BYTES
-from dualmode.client.channel import Channel, open_channel
 from dualmode.client.status import CallError
 from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
@@ -26,6 +25,7 @@ from dualmode.proxy.limits import UNSENT_BYTES
 from dualmode.proxy.start import PROXY_STREAM_WINDOW_BYTES
 from dualmode.rpc.grpc.framing import frame
 from dualmode.urls import parse_address
+from tests.client.channel import Channel, open_channel
 from tests.edge.peers import H2Peer, dial, serving, until
 from tests.edge.toy import Notes, Streamed
 from tests.proxy.grpc_member import OK_TRAILERS, PROXY_OPTIONS, PUT, RANGE, RESPONSE_HEAD, Member

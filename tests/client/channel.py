@@ -1,4 +1,4 @@
-"""Calls to one server on trio, over a connection that is opened on demand and reopened after a failure.
+"""A client that exposes its connection to tests. The connection is opened on demand and reopened after a failure.
 
     async with open_channel(url) as channel:
         await channel.unary(path, message)
@@ -8,27 +8,25 @@ Any number of tasks may share a channel.
 
 from __future__ import annotations
 
-import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 import trio
 
 from dualmode import limits
-from dualmode.client.calls import ClientStream, UnaryCall
+from dualmode.client.calls import ConnectionCalls
 from dualmode.client.connecting import connect
 from dualmode.client.connection import UpstreamConnection
-from dualmode.client.request_heads import Metadata, RequestHeads
-from dualmode.client.status import CallError, lost
+from dualmode.client.status import lost
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
-from dualmode.errors import Code, PeerError
+from dualmode.errors import PeerError
 from dualmode.http.interface import HttpClientConnection
 from dualmode.http.native import ClientConnection
 from dualmode.urls import Url, parse_address
 
 
-class Channel:
+class Channel(ConnectionCalls):
     """A channel to one server, created by `open_channel`."""
 
     def __init__(
@@ -40,6 +38,7 @@ class Channel:
         nursery: trio.Nursery,
         connect_seconds: float = limits.CONNECT_TIMEOUT_SECONDS,
     ) -> None:
+        super().__init__(self._wait_for_free_stream)
         self.target = target
         self._tls = tls
         self._make_http = make_http
@@ -48,7 +47,6 @@ class Channel:
         self._connect_seconds = connect_seconds
         self._connection: UpstreamConnection | None = None
         self._connecting = trio.Lock()
-        self._heads = RequestHeads(target)
 
     @property
     def has_capacity(self) -> bool:
@@ -66,26 +64,6 @@ class Channel:
             capacity = trio.Event()
             self._connection.when_capacity(capacity.set)
             await capacity.wait()
-
-    async def unary(self, path: str, message: bytes, metadata: Metadata = (), timeout: float | None = None) -> bytes:
-        """Make a unary call and return the response. Raises CallError.
-
-        `timeout`, in seconds, includes connecting and is also sent to the server.
-        """
-        deadline = math.inf if timeout is None else timeout
-        call: UnaryCall | None = None
-        with trio.move_on_after(deadline):
-            connection = await self._ready()
-            call = UnaryCall(connection)
-            call.start(self._heads.head(path, metadata, timeout), message)
-            return await call.result()
-        raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=call is not None)
-
-    async def stream(self, path: str, metadata: Metadata = (), timeout: float | None = None) -> ClientStream:
-        """Open a streaming call, which the server ends after `timeout` seconds. Raises CallError."""
-        call = ClientStream(await self._ready())
-        call.start(self._heads.head(path, metadata, timeout))
-        return call
 
     async def connection(self) -> UpstreamConnection:
         """Return the connection, opening it if necessary. Raises CallError (UNAVAILABLE)."""
@@ -114,7 +92,7 @@ class Channel:
             self._flusher.flush()
             self._connection.abort()
 
-    async def _ready(self) -> UpstreamConnection:
+    async def _wait_for_free_stream(self) -> UpstreamConnection:
         """Return a connection that has a free stream."""
         while True:
             connection = await self.connection()
