@@ -36,7 +36,7 @@ from dualmode.rpc.audit.writer import AuditLog
 from dualmode.rpc.calls import ClientCall
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime import log
-from dualmode.status.rpc_metrics import Bindings
+from dualmode.status.metrics import Bindings
 from dualmode.urls import Url
 
 _log = log.get("embed")

@@ -14,8 +14,8 @@ from dualmode.member.state.applier import Applier, Effect
 from dualmode.peer.remote_peer import RemotePeer
 from dualmode.peer.transport import PeerTransport
 from dualmode.runtime.metrics import Histogram, exponential_buckets
+from dualmode.status.metrics import Bindings
 from dualmode.status.prometheus_text import Labels, Value
-from dualmode.status.rpc_metrics import Bindings
 from dualmode.version import ETCD_VERSION
 
 _ALPHA = "ALPHA"

@@ -19,12 +19,11 @@ from dualmode.member.cluster.autopilot import AUTOPILOT_SECONDS, AutopilotTask
 from dualmode.member.cluster.corruption import CorruptionChecks
 from dualmode.member.cluster.etcd_members import EtcdMembers
 from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor
-from dualmode.member.cluster.overview import Overview
+from dualmode.member.cluster.overview import Overview, client_watches
 from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.cluster.quorum_monitor import QuorumMonitor
 from dualmode.member.cluster.version_monitor import VersionMonitor
 from dualmode.member.server import MemberServer
-from dualmode.member.watch.listing import client_watches
 from dualmode.peer.data_dir_identity import REPLACE
 from dualmode.peer.member import Member
 from dualmode.peer.routes import peer_mux

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import sys
 import time
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from dualmode import limits
 from dualmode.config.settings import MemberSettings
 from dualmode.edge.mux import NOT_FOUND, Guard, MuxBuilder
-from dualmode.http.routing import Mux
-from dualmode.member.auth.limit_keys import LimitKeys
+from dualmode.http.routing import Mux, PeerIdentity
+from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.method_rules import check_identity
 from dualmode.member.client_calls import ClientCalls
 from dualmode.member.maintenance.facts import MemberFacts
@@ -21,6 +22,7 @@ from dualmode.member.quotas.service import quota_bindings
 from dualmode.member.server import MemberServer
 from dualmode.rpc.access_guard import AccessGuard
 from dualmode.rpc.call_times import CallTimes
+from dualmode.rpc.calls import Metadata
 from dualmode.rpc.gateway.json_paths import ALIASES, PREFIX
 from dualmode.rpc.gateway.routes import JsonNotFoundRoute, json_routes, upgraded
 from dualmode.rpc.grpc.routes import UnknownMethodRoute, grpc_routes
@@ -30,9 +32,8 @@ from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.method_table import MethodTable, Shared
 from dualmode.rpc.reflection import ReflectionService
 from dualmode.status.browser_page import BrowserPageRoute
-from dualmode.status.metrics import process_page
+from dualmode.status.metrics import Bindings, process_page, rpc_bindings
 from dualmode.status.routes import CallerPageRoute, StatusRoutes
-from dualmode.status.rpc_metrics import Bindings, rpc_bindings
 from dualmode.throttling.clients import Clients
 from dualmode.throttling.guard import ClientLimits, refusal_bindings
 from dualmode.throttling.paced_watches import paced
@@ -132,3 +133,25 @@ class MemberRoutes:
         for path, route in self._status.monitoring().items():
             builder.path(path, route)
         return builder.build()
+
+
+@dataclass(frozen=True, slots=True)
+class _Call:
+    metadata: Metadata
+    peer: PeerIdentity
+
+
+class LimitKeys:
+    """The `throttling.guard.NameOf` function of a member."""
+
+    def __init__(self, access: Access, clients: Clients) -> None:
+        self._access = access
+        self._clients = clients
+
+    def __call__(self, metadata: Metadata, peer: PeerIdentity) -> str | None:
+        """Return the key for a call, or None if it is exempt. A call with an invalid token counts under its address."""
+        call = _Call(metadata, peer)
+        user = self._access.name_of(call)
+        if not user:
+            return self._clients.address(peer)
+        return None if self._access.is_root(call) else self._clients.user(user)

@@ -14,9 +14,8 @@ from dualmode.edge.flusher import Flusher
 from dualmode.member.auth.assembly import make_management
 from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.method_rules import after_pending_login, guarded
-from dualmode.member.auth.passwords import Passwords
+from dualmode.member.auth.passwords import Passwords, VerifiedPasswords
 from dualmode.member.auth.service import AuthService
-from dualmode.member.auth.verified_passwords import VerifiedPasswords
 from dualmode.member.cluster.announcing import Announcer
 from dualmode.member.cluster.prechecks import PrecheckingProposer
 from dualmode.member.cluster.service import ClusterService
@@ -72,7 +71,7 @@ from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.changes import Commit
-from dualmode.throttling.refusal_log import RefusalLog
+from dualmode.throttling.guard import RefusalLog
 
 
 class MemberServer:

@@ -38,11 +38,9 @@ from dualmode.member.unattended.supervisor import Supervisor
 from dualmode.member.unattended.vote_floor import VoteFloor
 from dualmode.member.watch.revocation import WatchRevoker
 from dualmode.peer.client import PeerClient
-from dualmode.peer.dial import Dialer
+from dualmode.peer.dial import Dialer, local_address, peer_client_tls
 from dualmode.peer.interface import PeerIdentity
-from dualmode.peer.local_address import local_address
 from dualmode.peer.routes import Endpoint
-from dualmode.peer.tls import peer_client_tls
 from dualmode.peer.transport import PeerTransport
 from dualmode.runtime import log
 from dualmode.runtime.garbage_collection import collect_all_garbage

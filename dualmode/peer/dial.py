@@ -1,22 +1,26 @@
-"""Connecting to a peer, and opening a stream from it: an HTTP/1.1 GET whose response never ends.
+"""Connecting to a peer, with the source address and the TLS settings for that, and opening a stream from it.
 
-A stream uses h11 and a raw socket instead of an HTTP client library, so that the poller can read the body directly (see
-`inbound_stream`).
+A stream is an HTTP/1.1 GET whose response never ends. It uses h11 and a raw socket instead of an HTTP client library,
+so that the poller can read the body directly (see `inbound_stream`).
 """
 
 from __future__ import annotations
 
+import datetime
+import ipaddress
 import socket
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
 from dualmode import limits
+from dualmode.config.settings import TlsSettings
 from dualmode.edge.socket_stream import SocketStream
-from dualmode.edge.tls import ClientTls
+from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.edge.tls.client_handshake import client_handshake
 from dualmode.errors import PeerError, UnreachableError, reason_of
 from dualmode.http.interface import Pairs
@@ -201,3 +205,49 @@ async def _feed(socket_stream: SocketStream, connection: h11.Connection) -> bool
     except h11.RemoteProtocolError as error:
         raise PeerError(f"not HTTP/1.1: {error}") from None
     return bool(data)
+
+
+def local_address(advertised: Iterable[Url]) -> str | None:
+    """Return the first advertised IP address that is neither loopback nor unspecified, or None.
+
+    On a machine with several addresses, the routing table would choose. Peers check a member's certificate against its
+    source address, and firewalls may filter on it, so the member uses the address that it advertises.
+    """
+    for url in advertised:
+        try:
+            address = ipaddress.ip_address(url.host)
+        except ValueError:
+            continue
+        if not address.is_loopback and not address.is_unspecified:
+            return str(address)
+    return None
+
+
+def peer_client_tls(
+    group: TlsSettings, fixtures: Path, urls: Iterable[Url], report: Callable[[str], None], server_name: str = ""
+) -> tuple[ClientTls, ClientTls]:
+    """Return separate TLS configurations for streams and for calls, because httpx modifies its context's ALPN.
+
+    With automatic TLS, peers are not verified, as in etcd. Raises StartError if a file is unusable.
+    """
+    cert_file = group.client_cert_file or group.cert_file
+    key_file = group.client_key_file or group.key_file
+    automatic = group.is_automatic and not group.cert_file
+    if automatic and any(url.is_tls for url in urls):
+        from dualmode.edge.tls.self_signed import self_signed_pair  # Slow to import.
+
+        hosts = [url.host for url in urls if url.is_tls and not url.is_unix]
+        now = datetime.datetime.now(datetime.UTC)
+        cert_file, key_file = self_signed_pair(fixtures, hosts, now, group.self_signed_validity_years)
+    settings = ClientTlsOptions(
+        trusted_ca_file=group.trusted_ca_file,
+        cert_file=cert_file,
+        key_file=key_file,
+        server_name=server_name,
+        insecure_skip_verify=automatic,
+        min_version=group.min_version or "TLS1.2",
+        max_version=group.max_version,
+        cipher_suites=group.cipher_suites,
+        protocols=("http/1.1",),
+    )
+    return ClientTls(settings, report), ClientTls(settings, report)

@@ -17,11 +17,10 @@ from dualmode.proxy.endpoints.health_checks import health
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.workers.worker import Worker, metrics_route
-from dualmode.status.metrics import process_page
+from dualmode.status.metrics import Bindings, process_page
 from dualmode.status.prometheus_text import Labels
 from dualmode.status.responses import JSON, HttpResponse
 from dualmode.status.routes import PageRoute
-from dualmode.status.rpc_metrics import Bindings
 
 
 def local_pages(

@@ -19,7 +19,7 @@ from dualmode.proxy.workers.worker import Worker
 from dualmode.rpc.calls import Method
 from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
-from dualmode.status.rpc_metrics import Bindings
+from dualmode.status.metrics import Bindings
 from dualmode.throttling.guard import ClientLimits
 from dualmode.throttling.paced_watches import paced
 

@@ -24,8 +24,7 @@ from dualmode.proxy.identity.logins import Logins
 from dualmode.proxy.local_pages import local_pages
 from dualmode.proxy.member_pages import MONITORING, add_member_pages
 from dualmode.proxy.namespace.key_space import KeySpace
-from dualmode.proxy.namespace.routes import NamespaceRoutes
-from dualmode.proxy.namespace.service import observe_rewriters
+from dualmode.proxy.namespace.service import NamespaceRoutes, observe_rewriters
 from dualmode.proxy.parts import Parts
 from dualmode.proxy.sharing.identities import identity_in
 from dualmode.proxy.sharing.observe_service import ObserveService

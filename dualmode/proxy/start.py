@@ -56,7 +56,7 @@ from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.runtime import log
 from dualmode.serving import Serving, until_cancelled
-from dualmode.status.rpc_metrics import Bindings
+from dualmode.status.metrics import Bindings
 from dualmode.throttling.guard import refusal_bindings
 
 #: How much a member may send on one stream before the client has read it.

@@ -1,23 +1,36 @@
-"""The table of a server's methods, with their counters and the state that their calls share."""
+"""The table of a server's methods, with their counters, their hooks and the state that their calls share."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
 from dualmode import limits
 from dualmode.api.methods import METHODS
 from dualmode.errors import Code, RpcError
-from dualmode.rpc.calls import Method
+from dualmode.rpc.calls import ClientCall, Metadata, Method
 from dualmode.rpc.connection_budget import ConnectionBudget
 from dualmode.rpc.counters import MethodCounters
 from dualmode.rpc.inbox import PARTIAL_MESSAGES_BYTES
-from dualmode.rpc.interceptors import BeforeCall, CheckIdentity, allow, allow_anyone
 from dualmode.rpc.timeouts import Deadlines
 
 #: The default limit for a request message. As in etcd, it is `--max-request-bytes` plus 512 KiB.
 RECEIVED_BYTES: Final = limits.MAX_REQUEST_BYTES + limits.GRPC_OVERHEAD_BYTES
+
+#: Raises `RpcError` to refuse a call, for example without a leader or on a learner. It runs on the hot path.
+BeforeCall = Callable[[Metadata, Method], None]
+#: Raises `RpcError` if the method needs a user and the call has none. It runs before a large or compressed request is
+#: expanded, and does not replace the handler's permission checks.
+CheckIdentity = Callable[[ClientCall, Method], None]
+
+
+def allow(_metadata: Metadata, _method: Method) -> None:
+    """Allow every call."""
+
+
+def allow_anyone(_call: ClientCall, _method: Method) -> None:
+    """Require no user."""
 
 
 @dataclass(frozen=True, slots=True)

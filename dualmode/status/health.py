@@ -1,4 +1,4 @@
-"""The health endpoints.
+"""The health endpoints, and the interface through which they inspect a member or a proxy.
 
 /health reports one result with its reason. The newer /livez and /readyz run named checks in the style of Kubernetes'
 probes, each of which also has its own subpath.
@@ -7,12 +7,12 @@ probes, each of which also has its own subpath.
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Any, Final, Protocol
 
 from dualmode.errors import RpcError
-from dualmode.status.facts import ServerFacts
 from dualmode.status.prometheus_text import Labels
 from dualmode.status.responses import TEXT, HttpResponse, Query, http_error
 
@@ -21,6 +21,44 @@ Check = Callable[[], Awaitable[str]]
 Page = Callable[[Query], Awaitable[HttpResponse]]
 
 _NO_SNIFFING: Final = (b"x-content-type-options", b"nosniff")
+
+
+@dataclass(frozen=True, slots=True)
+class Versions:
+    """The versions reported by /version. `cluster` is None until the cluster has agreed on one."""
+
+    server: str
+    cluster: str | None
+    storage: str | None
+    #: dualmode's own version, as opposed to the etcd version in `server`.
+    own: str
+
+
+class ServerFacts(Protocol):
+    """A server's state. The properties are cheap to read at any time; the two read methods may wait."""
+
+    @property
+    def has_leader(self) -> bool: ...
+
+    @property
+    def is_learner(self) -> bool: ...
+
+    @property
+    def alarms(self) -> Sequence[str]:
+        """The names of the active alarms of all members, such as "NOSPACE"."""
+
+    @property
+    def versions(self) -> Versions: ...
+
+    @property
+    def raft_status(self) -> Mapping[str, Any]:
+        """The Raft status for /debug/vars, as JSON-compatible values."""
+
+    async def linearizable_read(self) -> None:
+        """Perform a linearizable read within the server's request timeout. Raises RpcError if it fails."""
+
+    async def serializable_read(self) -> None:
+        """Read from the local store. Raises RpcError if that fails."""
 
 
 def unhealthy_reason(facts: ServerFacts, excluded_alarms: Collection[str], is_serializable: bool) -> str:

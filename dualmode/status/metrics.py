@@ -1,4 +1,4 @@
-"""The /metrics endpoint, which reads each bound metric at scrape time, and the process metrics that it always has."""
+"""The /metrics endpoint, which reads each bound metric at scrape time, and the metrics that both modes have."""
 
 from __future__ import annotations
 
@@ -7,17 +7,40 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from dualmode.errors import CODE_NAMES
+from dualmode.rpc.counters import MethodCounters
+from dualmode.rpc.method_table import MethodTable
 from dualmode.runtime import platform
 from dualmode.runtime.lazy_imports import import_in_thread
 from dualmode.status.catalogue import FAMILIES
-from dualmode.status.prometheus_text import render
+from dualmode.status.prometheus_text import Labels, Value, render
 from dualmode.status.responses import HttpResponse, Query
-from dualmode.status.rpc_metrics import Bindings
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+
+#: Metric names, each with a function that returns its current value.
+Bindings = dict[str, Callable[[], Value]]
+
+
+def rpc_bindings(table: MethodTable) -> Bindings:
+    """Return the gRPC metrics of the methods in `table`."""
+    rows: list[tuple[Labels, MethodCounters]] = [
+        ((entry.method.kind.value, entry.method.service, entry.method.name), entry.counters)
+        for entry in table.entries.values()
+    ]
+    return {
+        "grpc_server_started_total": lambda: {labels: counters.started for labels, counters in rows},
+        "grpc_server_handled_total": lambda: {
+            (*labels, name): counters.handled(code) for labels, counters in rows for code, name in CODE_NAMES.items()
+        },
+        "grpc_server_msg_received_total": lambda: {labels: counters.messages_received for labels, counters in rows},
+        "etcd_network_client_grpc_received_bytes_total": lambda: sum(counters.received_bytes for _, counters in rows),
+        "etcd_network_client_grpc_sent_bytes_total": lambda: sum(counters.sent_bytes for _, counters in rows),
+        "grpc_server_msg_sent_total": lambda: {labels: counters.messages_sent for labels, counters in rows},
+    }
 
 
 class MetricsPage:

@@ -17,8 +17,7 @@ from dualmode.http.routing import BodylessRoute, Link, PeerIdentity, Route, Sink
 from dualmode.rpc.calls import Metadata
 from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.gateway.responses import refuse
-from dualmode.status.facts import ServerFacts, Versions
-from dualmode.status.health import HealthChecks, HealthPage
+from dualmode.status.health import HealthChecks, HealthPage, ServerFacts, Versions
 from dualmode.status.metrics import MetricsPage
 from dualmode.status.responses import JSON, HttpResponse, Query, not_allowed, query_of
 

@@ -8,7 +8,9 @@ because clients and clusters need them to stay up. Neither do calls that only ro
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping
+from time import monotonic
 from typing import Final
 
 from dualmode.api.methods import ROWS, Caller
@@ -24,9 +26,10 @@ from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.grpc.status import error_only
 from dualmode.rpc.metadata import metadata_of
 from dualmode.rpc.resolved_paths import resolved
+from dualmode.runtime import log
+from dualmode.runtime.log_limiter import LogLimiter
+from dualmode.status.metrics import Bindings
 from dualmode.status.prometheus_text import Labels
-from dualmode.status.rpc_metrics import Bindings
-from dualmode.throttling.refusal_log import RefusalLog
 from dualmode.throttling.token_buckets import TokenBuckets
 
 #: Anyone may log in, but it counts, because it costs a member about 0.1 s of CPU time.
@@ -44,6 +47,34 @@ _EVENT_PATHS: Final = frozenset((b"/watch", b"/election/observe"))
 
 #: Returns the key under which a call is counted, or None if its client is exempt.
 NameOf = Callable[[Metadata, PeerIdentity], str | None]
+
+#: The maximum number of clients with a count of suppressed lines. The least recently refused is evicted first.
+_MAX_CLIENTS: Final = 1000
+
+_log = log.get("limits")
+
+
+class RefusalLog:
+    """Logs refusals of one kind with the message `text`. `now` returns the time in seconds."""
+
+    def __init__(self, text: str, now: Callable[[], float] = monotonic) -> None:
+        self._text = text
+        self._now = now
+        self._refusals = LogLimiter()
+        self._suppressed: Counter[str] = Counter()
+
+    def record(self, option: str, **whose: str) -> None:
+        """Log that the limit `option` refused a request, unless too many lines were logged recently.
+
+        `whose` holds the log fields that identify the client or prefix. The `untold` field counts its suppressed lines.
+        """
+        name = " ".join(whose.values())
+        if self._refusals.take(self._now(), name) is None:
+            self._suppressed[name] = self._suppressed.pop(name, 0) + 1
+            if len(self._suppressed) > _MAX_CLIENTS:
+                del self._suppressed[next(iter(self._suppressed))]
+            return
+        _log.warning(self._text, **whose, limit=f"--{option}", untold=self._suppressed.pop(name, 0))
 
 
 def is_counted(head: RequestHead) -> bool:

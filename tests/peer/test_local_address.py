@@ -10,8 +10,7 @@ import trio
 
 from dualmode.errors import PeerError
 from dualmode.peer.client import PeerClient
-from dualmode.peer.dial import Dialer
-from dualmode.peer.local_address import local_address
+from dualmode.peer.dial import Dialer, local_address
 from dualmode.raft import Message, MessageType
 from dualmode.urls import parse_url
 from tests.peer.fakes import running_peer

@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from dualmode.rpc.fair_queue import Party
-from dualmode.rpc.places import Places
+from dualmode.rpc.step_scheduler import Places
 
 
 @pytest.mark.parametrize(("connections", "share"), [(1, 8), (16, 12)])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dualmode.errors import RpcError
-from dualmode.status.facts import Versions
+from dualmode.status.health import Versions
 
 
 class FakeFacts:

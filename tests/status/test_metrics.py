@@ -16,9 +16,8 @@ from dualmode.rpc.calls import Kind, Method
 from dualmode.rpc.method_table import MethodTable
 from dualmode.runtime.metrics import Histogram
 from dualmode.status.catalogue import FAMILIES
-from dualmode.status.metrics import MetricsPage, process_page
+from dualmode.status.metrics import MetricsPage, process_page, rpc_bindings
 from dualmode.status.prometheus_text import Family, number_text, render
-from dualmode.status.rpc_metrics import rpc_bindings
 
 
 def samples(text: str) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]:

@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from dualmode.http.interface import RequestHead
-from dualmode.status.facts import Versions
+from dualmode.status.health import Versions
 from dualmode.status.metrics import MetricsPage
 from dualmode.status.routes import StatusRoutes
 from tests.rpc.fake_link import Answer, FakeLink

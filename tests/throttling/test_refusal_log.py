@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from structlog.testing import capture_logs
 
-from dualmode.throttling.refusal_log import RefusalLog
+from dualmode.throttling.guard import RefusalLog
 
 
 def test_suppressed_lines_are_counted_per_client() -> None:

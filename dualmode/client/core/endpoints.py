@@ -1,13 +1,14 @@
-"""Parsing and validation of a client's endpoints and connection arguments."""
+"""Parsing and validation of a client's endpoints and connection arguments, including etcdctl's variables."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
 
 from dualmode.client.allowed_addresses import dialable
 from dualmode.client.core.cluster_guard import ClusterGuard
 from dualmode.client.request_heads import RequestHeads
+from dualmode.config.durations import SECOND, parse_duration
 from dualmode.urls import Url, parse_address
 
 if TYPE_CHECKING:
@@ -17,6 +18,9 @@ if TYPE_CHECKING:
 FOREVER_SECONDS: Final = 1e8
 _WILDCARDS: Final = ("0.0.0.0", "::")  # noqa: S104
 _TLS_ARGUMENTS: Final = ("ca_file", "cert_file", "key_file", "server_name")
+
+_FILES: Final = {"ETCDCTL_CACERT": "ca_file", "ETCDCTL_CERT": "cert_file", "ETCDCTL_KEY": "key_file"}
+_TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 
 
 class Server:
@@ -100,3 +104,31 @@ def check_arguments(endpoints: tuple[str, ...], servers: list[Server], user: str
     plain = next((str(server.url) for server in servers if server.tls is None), "")
     if given and plain:
         raise ValueError(f"{given} requires TLS, but the endpoint {plain} does not use it; use https://")
+
+
+def options_of(environment: Mapping[str, str], arguments: Mapping[str, Any]) -> tuple[tuple[str, ...], dict[str, Any]]:
+    """Return a client's endpoints and keyword arguments, where `arguments` override the variables.
+
+    Raises ValueError for a variable that the client cannot honour.
+    """
+    given = {name: value for name, value in environment.items() if name.startswith("ETCDCTL_") and value}
+    if "ETCDCTL_DISCOVERY_SRV" in given:
+        raise ValueError("ETCDCTL_DISCOVERY_SRV is not supported by this client; set ETCDCTL_ENDPOINTS instead")
+    options: dict[str, Any] = {argument: given[name] for name, argument in _FILES.items() if name in given}
+    password = given.get("ETCDCTL_PASSWORD", "")
+    if "user" in arguments:
+        options["password"] = password if arguments["user"] else ""
+    elif "ETCDCTL_USER" in given:  # as in etcdctl, a colon belongs to the name if the password is separate
+        name, _, inline_password = (
+            (given["ETCDCTL_USER"], "", password) if password else given["ETCDCTL_USER"].partition(":")
+        )
+        options |= {"user": name, "password": inline_password}
+    if "ETCDCTL_INSECURE_SKIP_TLS_VERIFY" in given:
+        options["insecure"] = given["ETCDCTL_INSECURE_SKIP_TLS_VERIFY"] in _TRUE
+    if "ETCDCTL_COMMAND_TIMEOUT" in given:
+        options["timeout"] = parse_duration(given["ETCDCTL_COMMAND_TIMEOUT"]) / SECOND
+    is_plain = given.get("ETCDCTL_INSECURE_TRANSPORT", "true") in _TRUE
+    options |= arguments
+    files = [options.get(name, "") for name in _FILES.values()]
+    named = [one.strip() for one in given.get("ETCDCTL_ENDPOINTS", "" if is_plain else "localhost:2379").split(",")]
+    return tuple(endpoint_url(one, files, is_plain) for one in named if one), options

@@ -13,13 +13,12 @@ from dualmode import errors
 from dualmode.api import concurrency
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import CLIENT_CALL_SECONDS, Cluster
-from dualmode.client.core.endpoints import call_seconds, check_arguments, servers_of
+from dualmode.client.core.endpoints import call_seconds, check_arguments, options_of, servers_of
 from dualmode.client.core.link import Link
 from dualmode.client.core.renewals import renewal
 from dualmode.client.core.snapshots import save_snapshot
 from dualmode.client.core.tracing import Trace
 from dualmode.client.core.watching import Feed
-from dualmode.client.public.environment import options_of
 from dualmode.client.public.readers import AsyncObserver, AsyncPages, AsyncWatch
 from dualmode.client.public.users import AsyncUsers
 from dualmode.client.recipes import queue, stm

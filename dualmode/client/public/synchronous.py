@@ -15,11 +15,11 @@ from types import FunctionType
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
 
 from dualmode.client.core.cluster import CLIENT_CALL_SECONDS
+from dualmode.client.core.endpoints import options_of
 from dualmode.client.core.link import finish
 from dualmode.client.core.tracing import Trace
 from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.public.asynchronous import AsyncClient
-from dualmode.client.public.environment import options_of
 from dualmode.client.public.readers import AsyncReader
 from dualmode.client.public.users import AsyncUsers
 from dualmode.client.recipes.leases import AsyncLease

@@ -28,7 +28,7 @@ from dualmode.ctl.commands.data_dirs import copy_command
 from dualmode.ctl.commands.snapshots import restore_command, restore_snapshot
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.output.go_strings import format_size
-from dualmode.ctl.output.table import table
+from dualmode.ctl.output.reply import table
 from dualmode.ctl.progress import Progress, print_status
 from dualmode.ctl.session import BLOCKING_LINK, Session
 from dualmode.ctl.snapshot_save import save

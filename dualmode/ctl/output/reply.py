@@ -70,7 +70,7 @@ class Reply(NamedTuple):
             )
             return "".join(_field(name, value) for name, value in shown).encode()
         if form == "table" and self.table is not None:
-            from dualmode.ctl.output.table import table
+            from dualmode.ctl.output.reply import table
 
             return table(*self.table()).encode() + b"\n"
         raise CommandError(f"{form} not supported as output format", Exit.BAD_FEATURE)
@@ -100,3 +100,20 @@ def header_fields(header: pb.ResponseHeader) -> list[tuple[str, object]]:
 def format_bool(value: bool) -> str:
     """Format a boolean as Go does."""
     return "true" if value else "false"
+
+
+def table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """Draw a table with centred headings and right-aligned cells, without a trailing newline."""
+    widths = [max(map(len, column)) for column in zip(headings, *rows, strict=True)]
+    line = "+".join(["", *("-" * (width + 2) for width in widths), ""])
+    titles = [_centred(heading, width) for heading, width in zip(headings, widths, strict=True)]
+    lines = [line, f"| {' | '.join(titles)} |", line]
+    for row in rows:
+        cells = [cell.rjust(width) for cell, width in zip(row, widths, strict=True)]
+        lines.append(f"| {' | '.join(cells)} |")
+    return "\n".join([*lines, line])
+
+
+def _centred(text: str, width: int) -> str:
+    """Centre `text`, with the extra space on the right if the padding is odd."""
+    return (" " * ((width - len(text)) // 2) + text).ljust(width)

@@ -8,8 +8,7 @@ from typing import Final
 from dualmode.ctl.errors import CommandError, Exit
 from dualmode.ctl.output.go_json import in_base64
 from dualmode.ctl.output.go_strings import format_size, quoted
-from dualmode.ctl.output.reply import Fields, Reply, line
-from dualmode.ctl.output.table import table
+from dualmode.ctl.output.reply import Fields, Reply, line, table
 
 #: One row. Keys are bytes, and the name of a size ends with `_bytes`.
 Record = Mapping[str, bytes | int | str]

@@ -6,14 +6,15 @@ cached password from a wrong one without paying for bcrypt, by filling the queue
 
 from __future__ import annotations
 
+import hmac
 from collections.abc import Callable
+from hashlib import blake2b
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from dualmode import errors
 from dualmode.member.auth.password_queue import PasswordQueue
-from dualmode.member.auth.verified_passwords import VerifiedPasswords
 from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
@@ -26,6 +27,42 @@ BCRYPT_PASSWORD_BYTES: Final = 72
 
 #: The version prefix that Go's bcrypt writes, so that stored hashes look the same as etcd's.
 _PREFIX = b"2a"
+
+#: The maximum number of cached passwords.
+VERIFIED_PASSWORDS: Final = 4096
+
+
+class VerifiedPasswords:
+    """An LRU cache of verified passwords. `key` is 16 to 64 random bytes, generated once per process.
+
+    The cache holds a keyed hash of each password, indexed by the bcrypt hash that it matched. A new password has a new
+    bcrypt hash, so the old entry is never used again.
+    """
+
+    def __init__(self, key: bytes, most: int = VERIFIED_PASSWORDS) -> None:
+        self._most = most
+        self._key = key
+        #: Maps a bcrypt hash to the keyed hash of its password, least recently used first.
+        self._digests: dict[bytes, bytes] = {}
+
+    def _digest(self, password: bytes, hashed: bytes) -> bytes:
+        # The salted bcrypt hash is part of the input, so equal passwords of two users have different digests.
+        return blake2b(len(hashed).to_bytes(4, "big") + hashed + password, key=self._key, digest_size=32).digest()
+
+    def add(self, password: bytes, hashed: bytes) -> None:
+        """Record that bcrypt has verified `password` against `hashed`."""
+        self._digests.pop(hashed, None)
+        while len(self._digests) >= self._most:
+            del self._digests[next(iter(self._digests))]
+        self._digests[hashed] = self._digest(password, hashed)
+
+    def knows(self, password: bytes, hashed: bytes) -> bool:
+        """Return whether the password was verified earlier. False does not mean that it is wrong."""
+        known = self._digests.get(hashed)
+        if known is None or not hmac.compare_digest(known, self._digest(password, hashed)):
+            return False
+        self._digests[hashed] = self._digests.pop(hashed)
+        return True
 
 
 def hash_now(password: str, cost: int) -> bytes:

@@ -7,6 +7,7 @@ by name. The member state is cached, so members are queried at most twice per se
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from itertools import islice
 from typing import Any, Final
 
 import trio
@@ -15,9 +16,12 @@ from dualmode.errors import PeerError, RpcError
 from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.maintenance.facts import alarm_name
 from dualmode.member.replica.replica import Replica
+from dualmode.member.watch.hub import WatchHub
+from dualmode.member.watch.watcher import Watcher
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
+from dualmode.rpc.calls import ClientCall
 
 #: A member that does not respond in this time is reported as unreachable. The status page shows that within 3 s.
 _TIMEOUT_SECONDS: Final = 1.5
@@ -26,6 +30,11 @@ _CACHE_SECONDS: Final = 0.5
 
 #: A request to a peer at one of its peer URLs. Raises PeerError.
 Request = Callable[[str], Awaitable[Any]]
+
+#: The most watches that one listing examines, which takes a few milliseconds.
+_WATCHES: Final = 10_000
+#: The most rows in one listing.
+_LINES: Final = 1_000
 
 
 class Overview:
@@ -146,3 +155,24 @@ def rows(
             row["behind"] = max(0, committed - match_indexes[member.id])
         result.append(row)
     return result
+
+
+def client_watches(hub: WatchHub, user_of: Callable[[ClientCall], str]) -> list[ClientWatches]:
+    """Return one row per client and interval, with the number of its watches."""
+    groups: dict[tuple[str, bytes, bytes | None], list[Watcher]] = {}
+    watchers = (watcher for stream in hub.open_streams() for watcher in stream.watchers.values())
+    for watcher in islice(watchers, _WATCHES):
+        group = (watcher.stream.call.peer.address, watcher.low, watcher.high)
+        if group in groups or len(groups) < _LINES:
+            groups.setdefault(group, []).append(watcher)
+    return [
+        ClientWatches(
+            client,
+            user_of(together[0].stream.call),
+            low,
+            together[0].range_end,
+            len(together),
+            any(watcher.index is not hub.synced for watcher in together),
+        )
+        for (client, low, _), together in groups.items()
+    ]

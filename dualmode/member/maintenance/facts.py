@@ -1,4 +1,4 @@
-"""A member's implementation of `status.facts.ServerFacts`, which the health and status endpoints report."""
+"""A member's implementation of `status.health.ServerFacts`, which the health and status endpoints report."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from dualmode.api import etcdserverpb
 from dualmode.member.replica.replica import Replica
-from dualmode.status.facts import Versions
+from dualmode.status.health import Versions
 from dualmode.version import ETCD_VERSION, __version__
 
 _ALARM_NAMES: Final = {1: "NOSPACE", 2: "CORRUPT"}

@@ -25,7 +25,7 @@ from dualmode.rpc.calls import Reply
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.changes import Commit
 from dualmode.storage.mvcc.store import Store
-from dualmode.throttling.refusal_log import RefusalLog
+from dualmode.throttling.guard import RefusalLog
 
 #: Added keys and bytes, by prefix.
 Growth = dict[Usage, tuple[int, int]]

@@ -6,8 +6,8 @@ from dualmode.api import dualmodepb
 from dualmode.member.quotas.guard import PrefixQuotas
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.rpc.calls import Kind, Method, UnaryCall
+from dualmode.status.metrics import Bindings
 from dualmode.status.prometheus_text import Labels
-from dualmode.status.rpc_metrics import Bindings
 from dualmode.storage.mvcc.store import Store
 
 

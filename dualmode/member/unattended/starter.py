@@ -45,7 +45,7 @@ from dualmode.peer.client import PeerClient
 from dualmode.runtime import log
 from dualmode.runtime.backoff import Backoff
 from dualmode.runtime.directories import make_private_directory
-from dualmode.status.rpc_metrics import Bindings
+from dualmode.status.metrics import Bindings
 from dualmode.storage.directory_lock import lock_if_exists
 from dualmode.storage.failures import classify
 from dualmode.storage.wal.files import list_segments

@@ -10,10 +10,9 @@ import trio
 from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.http.routing import Mux
 from dualmode.runtime import log
-from dualmode.status.metrics import process_page
+from dualmode.status.metrics import Bindings, process_page
 from dualmode.status.responses import HttpResponse, http_error
 from dualmode.status.routes import AwaitedPageRoute, PageRoute
-from dualmode.status.rpc_metrics import Bindings
 
 #: How often an unchanged reason is logged again.
 REPEAT_SECONDS: Final = 60.0

@@ -18,8 +18,7 @@ from dualmode.edge.mux import is_grpc, plain
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import BodylessRoute, Link, PeerIdentity, Route, Sink
-from dualmode.proxy.forwarding.buffered_body import parsed_body, pass_on
-from dualmode.proxy.forwarding.operation_limit import check_operations, most_operations
+from dualmode.proxy.forwarding.buffered_body import check_operations, most_operations, parsed_body, pass_on
 from dualmode.rpc.gateway.json_decode import check_value_count, decode
 from dualmode.rpc.gateway.json_encode import encode
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES, is_reading_post

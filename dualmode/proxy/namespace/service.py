@@ -1,8 +1,8 @@
-"""The handlers of a namespaced proxy, which rewrite a request, call a member and rewrite the response."""
+"""The routes and handlers of a namespaced proxy, which rewrite a request, call a member and rewrite the response."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -16,11 +16,16 @@ from dualmode.api import etcdserverpb, v3electionpb
 from dualmode.api.descriptors import POOL
 from dualmode.client.calls import ClientStream
 from dualmode.client.status import CallError
+from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import Code, RpcError
+from dualmode.http.routing import Route
+from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.forwarding.buffered_body import check_operations, most_operations
 from dualmode.proxy.forwarding.departed_clients import DepartedClients, waits_for_lock
 from dualmode.proxy.forwarding.grpc_messages import MessageForward
 from dualmode.proxy.forwarding.large_response_turns import LargeResponseTurns
-from dualmode.proxy.forwarding.operation_limit import check_operations
+from dualmode.proxy.member_pages import WITHOUT_KEYS as PAGES_WITHOUT_KEYS
+from dualmode.proxy.member_pages import add_member_pages
 from dualmode.proxy.namespace import large_responses, rewriting
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.large_responses import LargeResponse, Shape
@@ -28,7 +33,11 @@ from dualmode.proxy.namespace.rewriting import REFUSED, REWRITTEN, WITHOUT_KEYS,
 from dualmode.proxy.sharing.observe_service import Pass
 from dualmode.rpc.calls import Kind, Method, ServerStream, StreamHandler, UnaryCall, UnaryHandler
 from dualmode.rpc.decode import decode
+from dualmode.rpc.gateway.json_paths import ALIASES, PREFIX
+from dualmode.rpc.gateway.routes import JsonNotFoundRoute, json_routes
+from dualmode.rpc.grpc.routes import UnknownMethodRoute, grpc_routes
 from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
+from dualmode.rpc.method_table import MethodTable, Shared
 
 _KINDS: Final = {
     (False, False): Kind.UNARY,
@@ -197,3 +206,37 @@ def _refusing(error: RpcError, kind: Kind) -> UnaryHandler | StreamHandler:
         raise error
 
     return refuse_call if kind is Kind.UNARY else refuse_stream
+
+
+class NamespaceRoutes:
+    """The routes of one namespace."""
+
+    def __init__(
+        self,
+        space: KeySpace,
+        upstreams: Upstreams,
+        own: Sequence[Method],
+        receive_limit_bytes: int,
+        departed_clients: DepartedClients,
+    ) -> None:
+        """`own` are methods that the proxy implements itself; they replace the forwarding handlers."""
+        service = NamespaceService(space, MessageForward(upstreams), departed_clients, receive_limit_bytes)
+        methods = {method.path: method for method in service.methods()}
+        methods |= {method.path: method for method in own}
+        self._own = {method.path for method in own}
+        shared = Shared(receive_limit_bytes=receive_limit_bytes, total_operations=most_operations(receive_limit_bytes))
+        self._table = MethodTable(methods.values(), shared)
+        self._grpc = grpc_routes(self._table)
+
+    def add_to(self, builder: MuxBuilder, forward_grpc: Route, forward_http: Route, has_json: bool) -> None:
+        """Add the routes to `builder`. Requests without keys go to `forward_grpc` and `forward_http`."""
+        for path, route in self._grpc.items():
+            is_free = path[1:].decode() in WITHOUT_KEYS and path not in self._own
+            builder.grpc(path, forward_grpc if is_free else route)
+        builder.grpc_fallback(UnknownMethodRoute(self._table))
+        add_member_pages(builder, PAGES_WITHOUT_KEYS, forward_http)
+        if has_json:
+            for path, route in json_routes(self._table).items():
+                builder.path(path, route)
+            for prefix in (PREFIX, *ALIASES):
+                builder.prefix(f"{prefix}/".encode(), JsonNotFoundRoute())

@@ -14,7 +14,7 @@ from dualmode.errors import Code
 from dualmode.proxy.observability.access_log import code_name
 from dualmode.proxy.observability.observed_calls import ObservedCall
 from dualmode.runtime.metrics import Histogram, exponential_buckets
-from dualmode.status.rpc_metrics import Bindings
+from dualmode.status.metrics import Bindings
 
 _OTHER: Final = "other"
 _NO_RESPONSE: Final = "none"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dualmode.client.public.environment import options_of
+from dualmode.client.core.endpoints import options_of
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,7 @@ import trio.testing
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.member.auth.password_queue import BCRYPT_THREADS, PasswordQueue
-from dualmode.member.auth.passwords import Passwords, hash_now
-from dualmode.member.auth.verified_passwords import VerifiedPasswords
+from dualmode.member.auth.passwords import Passwords, VerifiedPasswords, hash_now
 from tests.edge.peers import until
 
 COST = 4

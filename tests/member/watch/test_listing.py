@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dualmode.http.routing import PeerIdentity
-from dualmode.member.watch.listing import client_watches
+from dualmode.member.cluster.overview import client_watches
 from dualmode.peer.member_state import ClientWatches
 from tests.member.watch.fakes import FakeStream, WatchHarness
 

@@ -22,7 +22,7 @@ from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.namespace import service
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.large_responses import STEP_FIELDS
-from dualmode.proxy.namespace.routes import NamespaceRoutes
+from dualmode.proxy.namespace.service import NamespaceRoutes
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
 from tests.edge.peers import until

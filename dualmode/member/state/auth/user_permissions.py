@@ -2,16 +2,72 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
 from dualmode.api import authpb
 from dualmode.member.state.auth.caller import ROOT
-from dualmode.member.state.auth.key_set import Interval, KeySet
+from dualmode.member.state.auth.empty_ranges import PermissionTree
 from dualmode.storage.mvcc.interval import FROM_KEY, interval
 
 READ, WRITE, READWRITE = 0, 1, 2
+
+#: The keys in [low, high). A `high` of None is unbounded (see `storage.mvcc.interval`).
+Interval = tuple[bytes, bytes | None]
+
+
+class KeySet:
+    """An immutable union of intervals, which may overlap or be empty. Their order only matters for empty queries.
+
+    A request is allowed if the union of the user's permissions covers its whole interval, even if that takes several
+    adjacent permissions. They are merged once into disjoint intervals, so a check is one binary search.
+    """
+
+    __slots__ = ("_given", "_highs", "_lows")
+
+    def __init__(self, intervals: Iterable[Interval]) -> None:
+        self._given = intervals = tuple(intervals)
+        self._lows: list[bytes] = []
+        self._highs: list[bytes | None] = []
+        for low, high in sorted(intervals, key=lambda interval: interval[0]):
+            if high is None or low < high:
+                self._add(low, high)
+
+    def _add(self, low: bytes, high: bytes | None) -> None:
+        """Add an interval. Intervals arrive sorted by `low`, so it can only merge with the last one."""
+        if not self._highs:
+            self._lows.append(low)
+            self._highs.append(high)
+            return
+        last = self._highs[-1]
+        if last is None:
+            return
+        if low > last:
+            self._lows.append(low)
+            self._highs.append(high)
+        elif high is None or high > last:
+            self._highs[-1] = high
+
+    @property
+    def intervals(self) -> list[Interval]:
+        """The merged intervals in ascending order. They neither overlap nor touch."""
+        return list(zip(self._lows, self._highs, strict=True))
+
+    def covers(self, low: bytes, high: bytes | None) -> bool:
+        """Return whether every key of [low, high) is in the set.
+
+        An empty interval (high <= low) is covered if `low` is in the set and etcd's search would find it (see
+        `empty_ranges`).
+        """
+        at = bisect_right(self._lows, low) - 1
+        if at < 0:
+            return False
+        end = self._highs[at]
+        if high is not None and high <= low and len(self._given) > 1:
+            return (end is None or low < end) and PermissionTree(self._given).allows(low, high)
+        return end is None or (low < end and high is not None and high <= end)
 
 
 @dataclass(frozen=True, slots=True)

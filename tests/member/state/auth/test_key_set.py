@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from dualmode.member.state.auth.key_set import KeySet
+from dualmode.member.state.auth.user_permissions import KeySet
 from dualmode.storage.mvcc.interval import contains, interval
 
 #: The letters of the keys, which have up to two. "" is not a key, but is a valid range end.
