@@ -50,14 +50,6 @@ def newest_backup(location: Location) -> Backup:
     return backups[0]
 
 
-def find_backup(location: Location, name: str) -> Backup:
-    """Return the backup called `name`. Raises NoBackupsError."""
-    for backup in list_backups(location):
-        if backup.name == name:
-            return backup
-    raise NoBackupsError(f"{location} has no backup named {name}")
-
-
 def next_timestamp(location: Location, now: float) -> float:
     """Return the timestamp for a new backup: `now`, or just after the newest backup if the clock has gone back.
 

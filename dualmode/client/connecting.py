@@ -45,7 +45,7 @@ async def connect(
                 connection = UpstreamConnection(socket_stream, make_http(), target, flusher)
                 holder.append(connection)
                 start_task(connection.run, first)
-                start_task(connection.look_at_timers)
+                start_task(connection.check_timers)
                 await _first_of(connection.greeted, connection.ended)
             except BaseException:
                 socket_stream.abort()

@@ -454,7 +454,7 @@ class UpstreamConnection(FlusherMember):
             )
             self.abort()
 
-    async def look_at_timers(self) -> None:
+    async def check_timers(self) -> None:
         """Enforce the keepalive, SETTINGS and close timeouts. Runs as a task alongside `run`."""
         while not self.ended.is_set():
             with trio.move_on_after(limits.TICK_SECONDS):

@@ -27,7 +27,7 @@ class ReflectionService:
         async def info(stream: ServerStream) -> None:
             while (message := await stream.receive()) is not None:
                 request = decode(package.ServerReflectionRequest, message)
-                response = answer(package, request, self._services)
+                response = response_to(package, request, self._services)
                 await stream.send(bytes(response.SerializeToString()))
 
         request, response = package.ServerReflectionRequest, package.ServerReflectionResponse
@@ -37,7 +37,7 @@ class ReflectionService:
 _PACKAGES = {"grpc.reflection.v1": reflectionpb, "grpc.reflection.v1alpha": reflectionpb_v1alpha}
 
 
-def answer(package: Any, request: Any, services: list[str]) -> Any:
+def response_to(package: Any, request: Any, services: list[str]) -> Any:
     """Return the response to one request. A failed lookup is reported in the response and does not end the stream."""
     question = request.WhichOneof("message_request")
     content: dict[str, Any]

@@ -8,7 +8,7 @@ import time
 import pytest
 
 import dualmode
-from dualmode.backups.catalogue import find_backup, list_backups, newest_backup, prune
+from dualmode.backups.catalogue import list_backups, newest_backup, prune
 from dualmode.backups.errors import DamagedBackupError, LocationError, NoBackupsError, WrongKeyError
 from dualmode.backups.fetching import fetched
 from dualmode.backups.interface import no_progress
@@ -51,7 +51,8 @@ def test_errors_distinguish_no_backups_damage_and_an_unreachable_server(s3, memb
     (s3.files / newest.name).write_bytes(data[:-1] + bytes([data[-1] ^ 1]))
     with pytest.raises(DamagedBackupError, match=str(newest)), fetched(newest, scratch=tmp_path):
         pass
-    with fetched(find_backup(location, older.name), scratch=tmp_path) as snapshot:
+    (listed,) = (backup for backup in list_backups(location) if backup.name == older.name)
+    with fetched(listed, scratch=tmp_path) as snapshot:
         assert snapshot.read_bytes() == (s3.files / older.name).read_bytes()
     assert list(tmp_path.iterdir()) == []
     assert run_backup("restore", s3.url, "--data-dir", tmp_path / "restored") == 1

@@ -220,7 +220,7 @@ def test_check_fails_when_the_newest_backup_is_too_old(tmp_path, capsys):
 
 def test_a_backup_is_kept_even_if_its_result_cannot_be_written(member, tmp_path, capsys, monkeypatch):
     """A periodic run takes the next backup on schedule and does not report this one as failed."""
-    (tmp_path / ".backup.prom").mkdir()
+    (tmp_path / "backup.tmp").mkdir()
     assert run_backup("take", tmp_path, "--endpoints", member.url) == 6
     assert "the backup was taken, but its result could not be written: " in capsys.readouterr().err
     pauses = []

@@ -102,7 +102,7 @@ class Connection:
         if due is Due.PING:
             self._h2.ping(_KEEPALIVE_PING)
         elif due is Due.GIVE_UP:
-            raise Http2ConnectionError(ErrorCode.NO_ERROR, "the peer did not answer a keepalive ping")
+            raise Http2ConnectionError(ErrorCode.NO_ERROR, "the peer did not acknowledge a keepalive ping")
 
     def take_output(self) -> bytes:
         """Remove and return the bytes that are ready to be sent."""

@@ -391,7 +391,7 @@ class Connection:
         if due is Due.PING:
             self._outgoing.parts.append(build(PING, 0, 0, KEEPALIVE_PING))
         elif due is Due.GIVE_UP:
-            raise Http2ConnectionError(ErrorCode.NO_ERROR, "the peer did not answer a keepalive ping")
+            raise Http2ConnectionError(ErrorCode.NO_ERROR, "the peer did not acknowledge a keepalive ping")
 
     def _partial_since(self) -> float | None:
         """Return when the incomplete frame or header block began to arrive, or None if there is none."""

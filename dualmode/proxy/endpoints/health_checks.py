@@ -70,7 +70,7 @@ class HealthChecker:
             info = info._replace(is_silent=False)
         problem = info.problem
         if upstreams.balancer is not None:
-            upstreams.balancer.judge(connection, problem, info.is_leader)
+            upstreams.balancer.record_health(connection, problem, info.is_leader)
             if info.is_silent and connection is not upstreams.ready:
                 upstreams.leave(connection, is_silent=True)
         if connection is upstreams.ready:

@@ -126,7 +126,7 @@ class LoadBalancer:
         """Return the connections that the balancer maintains."""
         return list(self._connections.values())
 
-    def judge(self, connection: UpstreamConnection, problem: str, is_leader: bool) -> None:
+    def record_health(self, connection: UpstreamConnection, problem: str, is_leader: bool) -> None:
         """Record the result of a health check."""
         target = connection.target
         if problem:
@@ -163,7 +163,7 @@ class LoadBalancer:
                 else:
                     backoff.reset()
                     connection = opened.connection
-                    self.judge(connection, opened.info.problem, opened.info.is_leader)
+                    self.record_health(connection, opened.info.problem, opened.info.is_leader)
                     self._connections[target] = connection
                     await connection.leaving.wait()
                     if self._connections.get(target) is connection:

@@ -120,7 +120,7 @@ class Exchange:
 
     # --- The response -----------------------------------------------------------------------------------------
 
-    async def answer(self, response: httpx.Response) -> None:
+    async def relay_response(self, response: httpx.Response) -> None:
         """Stream the member's response to the client, as fast as the client reads it."""
         try:
             fields = tuple((name.lower(), value) for name, value in response.headers.raw)

@@ -157,7 +157,7 @@ class HttpForwardRoute(BodylessRoute):
                     elif response.status_code == SWITCHED:
                         await exchange.tunnel(response, self._transports.write_timeout_seconds)
                     else:
-                        await exchange.answer(response)
+                        await exchange.relay_response(response)
             except (httpx.TransportError, httpx.StreamError, PeerError) as error:
                 problem = error
             nursery.cancel_scope.cancel()

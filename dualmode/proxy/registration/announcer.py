@@ -35,7 +35,7 @@ class LeaseTimer:
         self._ends_at = now + ttl_seconds
         self._is_refused = False
 
-    def answered(self, ttl_seconds: float, now: float) -> None:
+    def record_renewal(self, ttl_seconds: float, now: float) -> None:
         """Record the response to a renewal. A TTL of 0 means that the lease no longer exists.
 
         `now` is when the request was sent, because the member started counting no earlier than that.
@@ -132,7 +132,7 @@ class Announcer:
             try:
                 with trio.move_on_after(CALL_TIMEOUT_SECONDS):
                     response = await self._client.keep_alive(self._lease_id)
-                    life.answered(response.TTL, begun)
+                    life.record_renewal(response.TTL, begun)
                     has_response = True
             except CallError as error:
                 _log.debug("cannot renew the lease of this proxy's registration", error=str(error))

@@ -57,12 +57,12 @@ class SharedWatches:
         self, send: Callable[[bytes], None], on_message: Callable[[etcdserverpb.WatchResponse], None] | None = None
     ) -> None:
         self._subscriptions = Subscriptions(send)
-        self.answers = UpstreamResponses(self._subscriptions, on_message)
+        self.responses = UpstreamResponses(self._subscriptions, on_message)
         #: These operations are delegated unchanged.
         self.open, self.close = self._subscriptions.open, self._subscriptions.close
         self.interrupt, self.resend = self._subscriptions.interrupt, self._subscriptions.resend
         self.note_progress = self._subscriptions.note_progress
-        self.on_response = self.answers.on_response
+        self.on_response = self.responses.on_response
 
     @property
     def upstream_watches(self) -> int:
@@ -102,10 +102,10 @@ class SharedWatches:
     def create(self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest) -> None:
         """Handle a WatchCreateRequest."""
         if request.watch_id and request.watch_id in stream.watches:
-            self._subscriptions.answer(stream, request, lambda head: refused(head, _DUPLICATE_ID))
+            self._subscriptions.respond(stream, request, lambda head: refused(head, _DUPLICATE_ID))
             return
         if len(stream.watches) >= limits.WATCHERS_PER_STREAM:
-            self._subscriptions.answer(stream, request, lambda head: refused(head, _TOO_MANY))
+            self._subscriptions.respond(stream, request, lambda head: refused(head, _TOO_MANY))
             return
         watch_id = request.watch_id or stream.free_id()
         watch = ClientWatch(stream, watch_id, kind_of(request), request)
@@ -114,7 +114,7 @@ class SharedWatches:
 
     def refuse(self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest, error: RpcError) -> None:
         """Refuse a WatchCreateRequest with `error`, in the form that a member uses."""
-        self._subscriptions.answer(stream, request, lambda head: refused(head, str(error)))
+        self._subscriptions.respond(stream, request, lambda head: refused(head, str(error)))
 
     def cancel(self, stream: ClientStream, watch_id: int) -> None:
         """Handle a WatchCancelRequest. An unknown ID gets no response."""

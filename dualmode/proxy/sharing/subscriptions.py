@@ -107,7 +107,7 @@ class Subscriptions:
         self.leave(watch)
         watch.stream.paused[watch] = None
 
-    def answer(
+    def respond(
         self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest, make: Callable[[bytes], bytes]
     ) -> None:
         """Send the client `make(header)`, where the header has the current revision.
@@ -131,7 +131,7 @@ class Subscriptions:
 
     def send_canceled(self, stream: ClientStream, watch_id: int, request: etcdserverpb.WatchCreateRequest) -> None:
         """Confirm to a client a cancellation that the member did not perform."""
-        self.answer(stream, request, lambda head: head + id_field(watch_id) + CANCELED)
+        self.respond(stream, request, lambda head: head + id_field(watch_id) + CANCELED)
 
     def interrupt(self, error: RpcError) -> None:
         """Handle the loss of the member: end the streams of clients that must know about any gap in delivery."""

@@ -251,7 +251,7 @@ class SharedWatchService:
     def _open(self, key: Identity, identity: Identity, connection: UpstreamConnection) -> SharedStream:
         assert self._nursery is not None, "run() has started"
         shared = self._stream(connection, identity)
-        shared.watches.answers.on_future = self._isolate
+        shared.watches.responses.on_future = self._isolate
         shared.key = key
         self._shared[key] = shared
         self._nursery.start_soon(shared.call.run)

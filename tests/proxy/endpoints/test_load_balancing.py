@@ -82,11 +82,11 @@ async def test_possible_writes_go_to_the_leader() -> None:
         leader = upstreams.connections()[-1]
         name = next(member.name for member in members if parse_address(member.url) == leader.target)
         first = next(member.name for member in members if parse_address(member.url) == upstreams.order()[0])
-        upstreams.balancer.judge(leader, "", True)
+        upstreams.balancer.record_health(leader, "", True)
         assert [await responder_name(channel, PUT), await responder_name(channel, RANGE)] == [name, first]
         assert upstreams.for_call(b"/v3/kv/put") is leader
         assert upstreams.for_call(b"/v3/kv/range") is upstreams.ready
-        upstreams.balancer.judge(leader, "", False)
+        upstreams.balancer.record_health(leader, "", False)
         assert await responder_name(channel, PUT) == first
 
 
@@ -94,9 +94,9 @@ async def test_an_unhealthy_member_is_skipped_until_it_recovers() -> None:
     async with balancing_proxy(2, "round-robin") as (channel, _, upstreams):
         assert upstreams.balancer is not None
         other = upstreams.connections()[-1]
-        upstreams.balancer.judge(other, "no leader", False)
+        upstreams.balancer.record_health(other, "no leader", False)
         assert len({await responder_name(channel, PUT) for _ in range(4)}) == 1
-        upstreams.balancer.judge(other, "", False)
+        upstreams.balancer.record_health(other, "", False)
         assert len({await responder_name(channel, PUT) for _ in range(4)}) == 2
 
 

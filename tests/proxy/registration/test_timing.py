@@ -15,14 +15,14 @@ def test_each_renewal_extends_the_lease() -> None:
     assert timer.pause_seconds(True) == 3
     assert not timer.is_lost(108.9)
     assert timer.is_lost(109.0)
-    timer.answered(9, 103.0)
+    timer.record_renewal(9, 103.0)
     assert not timer.is_lost(111.9)
     assert timer.is_lost(112.0)
 
 
 def test_a_lease_unknown_to_the_member_is_lost_immediately() -> None:
     timer = LeaseTimer(9, 100.0)
-    timer.answered(0, 101.0)
+    timer.record_renewal(0, 101.0)
     assert timer.is_lost(101.0)
 
 

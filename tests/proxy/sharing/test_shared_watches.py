@@ -522,7 +522,7 @@ def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None
     first_client, first = sim.client()
     second_client, second = sim.client()
     moved: list[ClientStream] = []
-    sim.shared.answers.on_future = moved.append
+    sim.shared.responses.on_future = moved.append
     sim.shared.create(first, create(b"a", watch_id=1))
     sim.shared.create(second, create(b"a", watch_id=1))
     sim.deliver()
@@ -570,7 +570,7 @@ def test_a_client_moved_to_a_private_stream_gets_pending_cancel_responses() -> N
         def move(moved: ClientStream, sim: Simulation = sim, private: SharedWatches = private) -> None:
             private.take_over(sim.shared, moved)
 
-        sim.shared.answers.on_future = move
+        sim.shared.responses.on_future = move
         sim.shared.create(stream, create(watch_id=1))
         if not is_unconfirmed:
             sim.deliver()
