@@ -421,7 +421,7 @@ GROUPS: Final = (
     Group(
         "Proxy",
         (
-            Option("endpoints", ENDPOINTS, "", "Client URLs of the members to forward to.", PROXY, DUALMODE,
+            Option("endpoints", ENDPOINTS, "", "Client URLs of the members to forward to.", PROXY,
                    proxy_default="http://127.0.0.1:2379"),
             Option("mode", choice("http", "tcp"), "http",
                    "Proxy mode: http parses and forwards each request; tcp relays bytes without inspecting them, "
