@@ -84,7 +84,7 @@ GROUPS: Final = (
             Option("backend-bbolt-freelist-type", TEXT, "map", "Type of bbolt's freelist.", since="3.5",
                    aliases=("experimental-backend-bbolt-freelist-type",), ignored="the store is RocksDB, not bbolt"),
             Option("backend-batch-interval", DURATION, "0", "Maximum time between commits.", ignored=_NO_TUNING),
-            Option("backend-batch-limit", COUNT, "0", "Maximum number of operations between backend commits.",
+            Option("backend-batch-limit", NUMBER, "0", "Maximum number of operations between backend commits.",
                    ignored=_NO_TUNING),
             Option("memory-mlock", BOOL, "false", "Lock the database file in memory.", since="3.5",
                    aliases=("experimental-memory-mlock",), ignored="the store is not memory-mapped"),

@@ -83,6 +83,10 @@ def test_choices_accept_alternative_spellings() -> None:
     assert _member("--auto-compaction-mode= --metrics=").core.auto_compaction_mode == "periodic"
 
 
+def test_a_negative_batch_limit_is_accepted_as_in_etcd() -> None:
+    assert _member("--backend-batch-limit=-1") == _member("")
+
+
 def test_the_name_determines_the_default_data_dir_and_initial_cluster() -> None:
     settings = _member("--name m1 --initial-advertise-peer-urls http://10.0.0.1:2380")
     assert settings.data_dir == Path("m1.etcd")
