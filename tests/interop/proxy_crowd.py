@@ -15,7 +15,7 @@ from __future__ import annotations
 import time
 from bisect import bisect
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -28,6 +28,7 @@ from dualmode.client.status import CallError
 from dualmode.proxy.start import PROXY_DEADLINE_TICK_SECONDS
 from tests.client.channel import Channel, open_channel
 from tests.interop.clusters.cluster import Cluster, eventually
+from tests.interop.ledger import Ledger
 from tests.interop.servers import Server
 from tests.soak.measure import growth
 
@@ -53,8 +54,7 @@ class Crowd:
     watches: int
     leases: int
     writers: int
-    #: For each writer: the acknowledged keys, and all keys that it sent.
-    acknowledged: dict[bytes, set[bytes]] = field(default_factory=dict)
+    ledger: Ledger = field(default_factory=Ledger)
     sent: int = 0
     errors: Counter[str] = field(default_factory=Counter)
     longest_seconds: float = 0.0
@@ -96,20 +96,19 @@ class Crowd:
         """Put a new key about once a second."""
         client = EtcdClient(channel, (("grpc-timeout", f"{DEADLINE_SECONDS:.0f}S"),))
         prefix = self.prefix(number)
-        acknowledged = self.acknowledged[prefix] = set()
         count = 0
         while not self.is_stopping:
             key = prefix + b"%06d" % count
             count += 1
             self.sent += 1
-            begun = time.monotonic()
+            begun, write = time.monotonic(), self.ledger.begin({key: b"v"})
             try:
                 with trio.fail_after(HUNG_SECONDS):
-                    await client.put(key, b"v")
+                    response = await client.put(key, b"v")
             except CallError as error:
                 self.errors[f"{error.code.name}: {error.message[:60]}"] += 1
             else:
-                acknowledged.add(key)
+                self.ledger.acknowledge(write, response.header.revision)
             self.note_time(begun)
             await trio.sleep(1)  # paces the load
 
@@ -166,7 +165,7 @@ async def run(cluster: Cluster, proxy: Server, seconds: float, crowd: Crowd) -> 
                 writing.start_soon(crowd.write, channels[number % clients], number)
             rounds = await _suffer(cluster, crowd, time.monotonic() + seconds)
             crowd.is_stopping = True
-        history = await _history(etcd, crowd)
+        history = await _check_keys(etcd, crowd)
         with trio.move_on_after(30):
             while any(len(revisions) < len(history[prefix]) for prefix, revisions in crowd.heard):  # noqa: ASYNC110
                 await trio.sleep(0.1)
@@ -174,14 +173,14 @@ async def run(cluster: Cluster, proxy: Server, seconds: float, crowd: Crowd) -> 
         nursery.cancel_scope.cancel()
     assert not crowd.ended, (len(crowd.ended), crowd.ended[:3])
     for prefix, revisions in crowd.heard:
-        assert revisions == history[prefix], _first_difference(prefix, revisions, history[prefix])
+        assert revisions == history[prefix], (prefix, first_difference(revisions, history[prefix]))
     assert len(alive) == crowd.leases, f"{crowd.leases - len(alive)} leases are lost"
     grown = growth(crowd.memory_mib)
     is_long_enough = len(crowd.memory_mib) >= FEWEST_FIGURES
     counted = {
         "rounds of faults": rounds,
         "sent": crowd.sent,
-        "acknowledged": sum(map(len, crowd.acknowledged.values())),
+        "acknowledged": crowd.ledger.acknowledged,
         "errors": dict(crowd.errors),
         "events": sum(len(revisions) for _, revisions in crowd.heard),
         "keep-alives": crowd.kept.total(),
@@ -237,23 +236,23 @@ def _cut_off(cluster: Cluster, name: str) -> None:
 
 
 def _without(cluster: Cluster, name: str, how: Callable[[str], Any]) -> None:
-    others = set(cluster.members) - {name}
     with how(name):
-        eventually(lambda: cluster.leader(others) not in (None, name), "a leader", LEADER_SECONDS)
+        cluster.wait_for_leader_without(name, LEADER_SECONDS)
         time.sleep(5.0)  # the fault must last until the proxy has noticed it
     _wait_for_leader(cluster)
 
 
-async def _history(etcd: EtcdClient, crowd: Crowd) -> dict[bytes, list[int]]:
-    history = {}
-    for prefix, acknowledged in crowd.acknowledged.items():
-        found = (await etcd.range(prefix, prefix[:-1] + b"0")).kvs
-        assert all(kv.version == 1 for kv in found), "a write was applied twice"
-        assert acknowledged <= {bytes(kv.key) for kv in found}, "an acknowledged write is lost"
-        history[prefix] = sorted(kv.mod_revision for kv in found)
-    return history
+async def _check_keys(etcd: EtcdClient, crowd: Crowd) -> dict[bytes, list[int]]:
+    """Check the keys against the ledger, and return the revisions of the writes under each prefix."""
+    kvs = (await etcd.range(b"crowd/", b"crowd0")).kvs
+    crowd.ledger.check(kvs)
+    prefixes = map(crowd.prefix, range(crowd.writers))
+    return {prefix: sorted(kv.mod_revision for kv in kvs if kv.key.startswith(prefix)) for prefix in prefixes}
 
 
-def _first_difference(prefix: bytes, heard: list[int], history: list[int]) -> str:
-    at = next((number for number, (one, other) in enumerate(zip(heard, history, strict=False)) if one != other), -1)
-    return f"{prefix!r}: {len(heard)} of {len(history)} events, first difference at {at}: {heard[at - 1 : at + 2]}"
+def first_difference(received: Sequence[object], history: Sequence[object]) -> str:
+    """Describe where the events that a watch received depart from the history."""
+    for number, (event, expected) in enumerate(zip(received, history, strict=False)):
+        if event != expected:
+            return f"event {number}: received {event}, but the history has {expected}"
+    return f"received {len(received)} events, but the history has {len(history)}"

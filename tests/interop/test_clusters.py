@@ -21,4 +21,4 @@ def test_scenario(name: str, tmp_path: Path) -> None:
 @pytest.mark.skipif(not DEBIAN_ETCD.exists(), reason="needs Debian's etcd-server (3.4)")
 @pytest.mark.slow
 def test_scenario_with_an_older_etcd(name: str, tmp_path: Path) -> None:
-    SCENARIOS[name](tmp_path, SCALE / 3, print, theirs="etcd-3.4")
+    SCENARIOS[name](tmp_path, SCALE / 3, print, etcd="etcd-3.4")

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.interop.crash import Ledger, check_log, check_pair, crash_rounds
-from tests.interop.grpc_client import connect
+from tests.interop.crash import crash_rounds
 from tests.interop.server_under_test import start_server_under_test
-from tests.interop.servers import Server
+from tests.interop.servers import Server, start_dualmode
 
 pytestmark = pytest.mark.interop
 
@@ -26,14 +26,17 @@ def test_nothing_acknowledged_is_lost_in_a_crash(server: Server) -> None:
     assert crash_rounds(server, rounds=4, seed=1) > 50
 
 
-def test_the_check_detects_lost_and_partial_writes(tested: Server) -> None:
-    with connect(tested) as client:
-        lost = Ledger("lost", log={1: 5})
-        with pytest.raises(AssertionError, match="acknowledged puts are lost"):
-            check_log(client, lost)
-        client.Put(key=b"torn/left", value=b"1")
-        with pytest.raises(AssertionError, match="the right key of the pair is lost"):
-            check_pair(client, Ledger("torn", sent=1))
-        client.Put(key=b"torn/right", value=b"1")
-        with pytest.raises(AssertionError, match="half a transaction"):  # equal values, but two revisions
-            check_pair(client, Ledger("torn", sent=1))
+def test_a_server_that_restarts_with_older_data_is_caught(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with start_dualmode(tmp_path) as server:
+        server.stop()
+        shutil.copytree(server.data_directory, tmp_path / "older")
+        server.start()
+
+        def restart_with_older_data() -> None:
+            shutil.rmtree(server.data_directory)
+            shutil.copytree(tmp_path / "older", server.data_directory)
+            server.start()
+
+        monkeypatch.setattr(server, "restart_after_kill", restart_with_older_data)
+        with pytest.raises(AssertionError, match="has lost the write"):
+            crash_rounds(server, rounds=20, seed=1)

@@ -23,12 +23,12 @@ from pyrage import x25519
 
 import dualmode
 from tests.backups.s3_server import S3Server
+from tests.interop.ledger import Ledger
 from tests.interop.servers import DUALMODE
 from tests.kubernetes.chart import RELEASE
 from tests.kubernetes.network import DOMAIN, GATEWAY, PodNetwork
 from tests.kubernetes.pods import Node
 from tests.kubernetes.release import Release
-from tests.week.ledger import Ledger
 
 PEERS = f"{RELEASE}-peers.{DOMAIN}"
 MEMBERS = [f"{RELEASE}-{ordinal}" for ordinal in range(3)]
@@ -65,7 +65,8 @@ class Clients:
             self.writes.wait()
             with suppress(dualmode.EtcdError):
                 key = f"written/{number}"
-                self.ledger.acknowledged(key, self.client.put(key, "value", timeout=3).revision)
+                write = self.ledger.begin({key.encode(): b"value"})
+                self.ledger.acknowledge(write, self.client.put(key, "value", timeout=3).revision)
             time.sleep(0.05)
 
     def _renew(self) -> None:
@@ -77,11 +78,10 @@ class Clients:
 
     def check(self, names: list[str]) -> None:
         """Check that each named member has all acknowledged writes and all leases, and renews them."""
-        written = self.ledger.written()
+        read_at = self.ledger.now()
         for name in names:
             with connect(f"{name}.{PEERS}", timeout=30) as client:
-                present = {one.key.decode() for one in client.get_prefix("written/", keys_only=True)}
-                self.ledger.check(written, present)
+                self.ledger.check(client.get_prefix("written/"), as_of=read_at)
                 assert len(client.get_prefix("leased/")) == LEASES, f"{name} has lost a lease"
                 assert client.refresh_lease(self._leases[0]) == LEASE_TTL_SECONDS
 
@@ -198,8 +198,8 @@ class Scenarios:
         return next(one.id for one in self._clients.client.members() if one.name == name)
 
     def _wait_for_writes(self, more: int) -> None:
-        wanted = len(self._clients.ledger) + more
-        self._release.wait_until(lambda: len(self._clients.ledger) >= wanted)
+        wanted = self._clients.ledger.acknowledged + more
+        self._release.wait_until(lambda: self._clients.ledger.acknowledged >= wanted)
 
     def _pause_writes(self) -> None:
         """Stop writing, and wait until every member has all acknowledged writes."""
@@ -249,7 +249,7 @@ def main() -> None:
         getattr(scenarios, name)()
         seconds = scenarios.recover(former_id)
         print(
-            f"{name}: recovered in {seconds:.0f} s, with all {len(clients.ledger)} writes and {LEASES} leases",
+            f"{name}: recovered in {seconds:.0f} s, with all {clients.ledger.acknowledged} writes and {LEASES} leases",
             flush=True,
         )
 

@@ -8,10 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import dualmode
+from tests.interop.ledger import Ledger
 from tests.judge.threads import Threads
-from tests.week.ledger import Ledger
 
 PREFIX = "written/"
+VALUE = b"x" * 100
 USER, PASSWORD = "app", "secret"
 #: The pause between a client's writes, and before it reconnects after a failure.
 PAUSE_SECONDS = 0.1
@@ -52,30 +53,31 @@ class Clients:
                 with self._client(number % 2 == 1, 5.0) as etcd:
                     while not self._threads.is_over.is_set():
                         key = next(keys)
-                        self._note(key, etcd.put(key, "x" * 100).revision)
+                        write = self._ledger.begin({key.encode(): VALUE})
+                        self._ledger.acknowledge(write, etcd.put(key, VALUE).revision)
+                        self._record_pause()
                         time.sleep(PAUSE_SECONDS)
             except (dualmode.EtcdError, OSError, ValueError):
                 self.failed += 1
                 time.sleep(PAUSE_SECONDS)
 
-    def _note(self, key: str, revision: int) -> None:
+    def _record_pause(self) -> None:
         now = time.monotonic()
         self._longest_pause_seconds = max(self._longest_pause_seconds, now - self._acknowledged_at)
         self._acknowledged_at = now
-        self._ledger.acknowledged(key, revision)
 
     def take_longest_pause(self) -> float:
         """Return the longest time in seconds without an acknowledged write since the previous call."""
         taken, self._longest_pause_seconds = self._longest_pause_seconds, 0.0
         return taken
 
-    def present(self) -> set[str]:
+    def read_keys(self) -> list[dualmode.KeyValue]:
         """Return the writers' keys that the cluster has, waiting until it responds."""
         until = time.monotonic() + 120
         while True:
             try:
                 with self._client(False, 30.0) as etcd:
-                    return {one.key.decode() for one in etcd.get_prefix(PREFIX, keys_only=True)}
+                    return list(etcd.get_prefix(PREFIX))
             except (dualmode.EtcdError, OSError):
                 if time.monotonic() > until:
                     raise

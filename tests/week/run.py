@@ -9,10 +9,10 @@ from datetime import UTC, datetime
 from itertools import cycle
 from pathlib import Path
 
+from tests.interop.ledger import Ledger
 from tests.judge.threads import Threads
 from tests.week.clients import PASSWORD, PREFIX, USER, Clients
 from tests.week.incidents import INCIDENTS, Incident
-from tests.week.ledger import Ledger
 from tests.week.operator import Operator
 from tests.week.page import blocks, moved, operators_environment, own_address
 from tests.week.story import story
@@ -52,7 +52,7 @@ class Week:
         return self._operator.types(moved(commands, self._address))
 
     def run(self, seconds: float, clients: int = 6) -> dict[str, object]:
-        """Inject incidents for `seconds` and return a summary. Raises LostWriteError or StuckError."""
+        """Inject incidents for `seconds` and return a summary. Raises AssertionError or StuckError."""
         until = time.monotonic() + seconds
         self._note("== the cluster is set up")
         self._type(self._blocks[SET_UP].replace("--every 1h", "--every 1m") + _PROXY)
@@ -71,11 +71,10 @@ class Week:
             self._threads.is_over.set()
             self._write_story()
         self._threads.join()
-        before = self.ledger.written()
-        self.ledger.check(before, self._clients.present())
+        self.ledger.check(self._clients.read_keys())
         return {
             "incidents": met,
-            "acknowledged writes, all present": len(before),
+            "acknowledged writes, all present": self.ledger.acknowledged - self.ledger.lost,
             "writes lost by restores and quorum recoveries": self.ledger.lost,
             "failed writes": self._clients.failed,
             "longest gap between acknowledged writes, s": round(self._longest_pause_seconds, 1),
@@ -88,31 +87,30 @@ class Week:
 
     def _run_incident(self, incident: Incident) -> None:
         self._note(f"== {incident.name}")
-        began, before = time.monotonic(), self.ledger.written()
+        began = time.monotonic()
         if incident.cause:
             self._type(incident.cause)
         commands = self._blocks[incident.heading] if incident.heading else ""
-        backup_revision = 0
+        ended_at = backup_revision = 0
         if incident.ends_history:
             # The runbook's first line causes the loss. Writes acknowledged after it belong to the new history.
             last_words, _, commands = commands.partition("\n")
             self._type(last_words + "\nsleep 1")
-            before = self.ledger.written()
+            ended_at = self.ledger.now()
             if "backup restore" in commands:
                 backup_revision = max(int(one) for one in re.findall(r"-r(\d+)\.db", " ".join(self._backups())))
         self._type(commands + incident.more + "\nhealthy")
-        present = self._clients.present()
+        read_at, keys = self.ledger.now(), self._clients.read_keys()
         if incident.ends_history:
-            lost = self.ledger.check_end_of_history(before, present, backup_revision)
+            lost = self.ledger.check_new_history(keys, ended_at, backup_revision)
             self._note(f"-- {lost} writes were lost with the old history")
-        else:
-            self.ledger.check(before, present)
+        self.ledger.check(keys, as_of=read_at)
         self._threads.check()
         pause_seconds = self._clients.take_longest_pause()
         self._longest_pause_seconds = max(self._longest_pause_seconds, pause_seconds)
         self._note(
             f"-- resolved after {time.monotonic() - began:.0f} s; longest write gap {pause_seconds:.0f} s; "
-            f"all {len(self.ledger)} acknowledged writes are present"
+            f"all {self.ledger.acknowledged - self.ledger.lost} acknowledged writes are present"
         )
 
     def _backups(self) -> list[str]:

@@ -415,6 +415,11 @@ class Cluster:
         """Wait until all responding members, or those `among` them, agree on a leader, and return its name."""
         return str(eventually(lambda: self.leader(among), "the members agree on a leader"))
 
+    def wait_for_leader_without(self, name: str, timeout_seconds: float = TIMEOUT_SECONDS) -> None:
+        """Wait until the members other than `name` agree on a leader among themselves."""
+        others = self.members.keys() - {name}
+        eventually(lambda: self.leader(others) not in (None, name), f"a leader other than {name}", timeout_seconds)
+
     def move_leader(self, name: str) -> None:
         """Transfer the leadership to the member `name`."""
 
