@@ -63,7 +63,7 @@ class Output:
 
 
 @dataclass
-class Side:
+class CtlRunner:
     """One server and the etcdctl that calls it. `leases` collects the IDs of granted leases, in order."""
 
     program: Path
@@ -75,19 +75,18 @@ class Side:
     ids: tuple[int, int] = (0, 0)
 
     def command(self, step: str) -> list[str]:
-        flags = [f"--endpoints={self.server.url}"]
-        if self.server.tls is not None:
-            tls = self.server.tls
-            flags += [f"--cacert={tls.authority}", f"--cert={tls.client_certificate}", f"--key={tls.client_key}"]
-        return [str(self.program), *flags, *shlex.split(self.filled(step))]
+        """Return the command line for the etcdctl arguments in `step`."""
+        flags = [f"--endpoints={self.server.url}", *(self.server.tls.client_flags() if self.server.tls else ())]
+        return [str(self.program), *flags, *shlex.split(self.expand(step))]
 
-    def filled(self, text: str) -> str:
+    def expand(self, text: str) -> str:
         """Replace `{rN}` with the test's initial revision plus N, and `{leaseN}` with the ID of the Nth lease."""
         names = {f"r{number}": str(self.base_revision + number) for number in range(30)}
         names |= {f"lease{number}": lease for number, lease in enumerate(self.leases)}
         return re.sub(r"\{(\w+)\}", lambda match: names.get(match[1], "<none>"), text)
 
     def start(self, step: str) -> subprocess.Popen[str]:
+        """Start a command with pipes for its standard streams."""
         return subprocess.Popen(
             self.command(step),
             stdin=subprocess.PIPE,
@@ -104,15 +103,17 @@ class Side:
         return lambda: self.finish(child, stdin)
 
     def finish(self, child: subprocess.Popen[str], stdin: str | None) -> Output:
+        """Send `stdin` to a started command and wait for its output."""
         try:
-            out, error = child.communicate(None if stdin is None else self.filled(stdin), COMMAND_TIMEOUT_SECONDS)
+            out, error = child.communicate(None if stdin is None else self.expand(stdin), COMMAND_TIMEOUT_SECONDS)
         except subprocess.TimeoutExpired:
             child.kill()
             out, error = child.communicate()
-            error += "\nthe command did not end in time"
+            error += "\nthe command did not exit in time"
         return Output(child.returncode, self.normalised(out), self.normalised(_CLIENT_LOG.sub("", error)))
 
     def normalised(self, text: str) -> str:
+        """Replace IDs, sizes, times and addresses with placeholders."""
         self.leases.extend(lease for lease in _GRANTED.findall(text) if lease not in self.leases)
         for number, lease in enumerate(self.leases):
             text = text.replace(lease, f"<lease{number}>").replace(str(int(lease, 16)), f"<lease{number}>")
@@ -123,7 +124,7 @@ class Side:
         return _KEYS_OF_LEASE.sub(lambda match: f"{match[1]}{sorted(re.split('[ ,]', match[2]))}]", text)
 
 
-class InProcess(Side):
+class InProcessRunner(CtlRunner):
     """`dualmode ctl` run inside the test process, because starting Python for each command would take minutes.
 
     Commands that run until they are interrupted still start `program`.
@@ -134,9 +135,9 @@ class InProcess(Side):
         return lambda: self.run(step, stdin)
 
     def run(self, step: str, stdin: str | None = None) -> Output:
-        typed = io.TextIOWrapper(io.BytesIO(self.filled(stdin or "").encode()))
+        input_stream = io.TextIOWrapper(io.BytesIO(self.expand(stdin or "").encode()))
         out, error = io.TextIOWrapper(io.BytesIO()), io.TextIOWrapper(io.BytesIO())
-        with mock.patch.multiple(sys, stdin=typed, stdout=out, stderr=error):
+        with mock.patch.multiple(sys, stdin=input_stream, stdout=out, stderr=error):
             code = main(["ctl", "--print-as=3.5", *self.command(step)[1:]], {})
         return Output(code, self.normalised(_text(out)), self.normalised(_text(error)))
 
@@ -155,25 +156,25 @@ def _text(stream: io.TextIOWrapper) -> str:
 class ServerGroup:
     """The servers whose outputs are compared, etcd first. `reset` empties them and aligns their revisions."""
 
-    def __init__(self, *sides: Side) -> None:
-        self.sides = sides
+    def __init__(self, *runners: CtlRunner) -> None:
+        self.runners = runners
 
     def reset(self) -> None:
-        revision = reset_servers(*(side.client for side in self.sides))
-        for side in self.sides:
-            side.base_revision = revision
-            side.leases.clear()
-            header = side.client.Range(key=b"x").header
-            side.ids = header.member_id, header.cluster_id
+        revision = reset_servers(*(runner.client for runner in self.runners))
+        for runner in self.runners:
+            runner.base_revision = revision
+            runner.leases.clear()
+            header = runner.client.Range(key=b"x").header
+            runner.ids = header.member_id, header.cluster_id
 
     def close(self) -> None:
-        for side in self.sides:
-            side.client.close()
+        for runner in self.runners:
+            runner.client.close()
 
     @property
-    def is_older(self) -> bool:
+    def is_etcdctl_3_4(self) -> bool:
         """Whether the etcdctl in use is version 3.4."""
-        return self.sides[0].program == DEBIAN_ETCDCTL
+        return self.runners[0].program == DEBIAN_ETCDCTL
 
     def run(self, step: str, stdin: str | None = None) -> tuple[Output, ...]:
         """Run a command against all servers concurrently and return the outputs, etcd's first.
@@ -181,8 +182,8 @@ class ServerGroup:
         etcd 3.5.1 occasionally fails to respond to a membership change that it refuses. The command is then repeated.
         """
         for _ in range(3):
-            ends = [side.begin(step, stdin) for side in self.sides]
-            outputs = tuple(end() for end in ends)
+            waiters = [runner.begin(step, stdin) for runner in self.runners]
+            outputs = tuple(wait() for wait in waiters)
             if not (step.startswith("member") and "context deadline exceeded" in outputs[0].error):
                 break
         return outputs
@@ -192,31 +193,31 @@ class ServerGroup:
 
         There is no way to tell when the command starts to listen, so watches must name a revision ("--rev={r1}").
         """
-        children = [(side, side.start(step)) for side in self.sides]
-        for side, child in children:
+        children = [(runner, runner.start(step)) for runner in self.runners]
+        for runner, child in children:
             assert child.stdin is not None
-            child.stdin.write(side.filled(stdin))
+            child.stdin.write(runner.expand(stdin))
             child.stdin.flush()
-        for each in steps:
-            self.run(each)
-        return tuple(self._take_lines(side, child, lines) for side, child in children)
+        for command in steps:
+            self.run(command)
+        return tuple(self._take_lines(runner, child, lines) for runner, child in children)
 
     @staticmethod
-    def _take_lines(side: Side, child: subprocess.Popen[str], lines: int) -> str:
-        taken: list[str] = []
+    def _take_lines(runner: CtlRunner, child: subprocess.Popen[str], lines: int) -> str:
+        received: list[str] = []
         timer = threading.Timer(WATCH_TIMEOUT_SECONDS, child.kill)
         timer.start()
         assert child.stdout is not None
         for line in child.stdout:
-            taken.append(line)
-            if len(taken) == lines:
+            received.append(line)
+            if len(received) == lines:
                 break
         timer.cancel()
         child.send_signal(signal.SIGINT)
         child.communicate(timeout=COMMAND_TIMEOUT_SECONDS)
-        return side.normalised("".join(taken))
+        return runner.normalised("".join(received))
 
 
 def server_group_of(program: Path, **servers: Server) -> ServerGroup:
     """Return a group of the named servers, all called through `program`."""
-    return ServerGroup(*(Side(program, server, connect(server), name) for name, server in servers.items()))
+    return ServerGroup(*(CtlRunner(program, server, connect(server), name) for name, server in servers.items()))

@@ -14,7 +14,7 @@ from tests.interop.servers import Server
 PROGRAM: Final = shutil.which("curl")
 TIMEOUT_SECONDS: Final = 10.0
 #: curl's flags for each protocol. "h2c" is HTTP/2 without TLS, with prior knowledge.
-WAYS: Final = {
+PROTOCOLS: Final = {
     "http/1.1": ("--http1.1",),
     "h2c": ("--http2-prior-knowledge",),
     "https/1.1": ("--http1.1",),
@@ -23,7 +23,7 @@ WAYS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class Response:
     """An HTTP response. `version` is "1.1" or "2", and header names are in lower case."""
 
     status: int
@@ -35,7 +35,8 @@ class Answer:
         return json.loads(self.body)
 
 
-def command(server: Server, way: str, path: str, body: str | None, *flags: str) -> list[str]:
+def command(server: Server, protocol: str, path: str, body: str | None, *flags: str) -> list[str]:
+    """Return curl's command line for one request."""
     assert PROGRAM is not None
     tls = server.tls
     certificates = (
@@ -49,7 +50,7 @@ def command(server: Server, way: str, path: str, body: str | None, *flags: str) 
         "--silent",
         "--show-error",
         "--no-buffer",
-        *WAYS[way],
+        *PROTOCOLS[protocol],
         *certificates,
         *data,
         *flags,
@@ -57,25 +58,25 @@ def command(server: Server, way: str, path: str, body: str | None, *flags: str) 
     ]
 
 
-def curl(server: Server, way: str, path: str, body: Any = None, *flags: str) -> Answer:
+def curl(server: Server, protocol: str, path: str, body: Any = None, *flags: str) -> Response:
     """Send one request: a GET if `body` is None, otherwise a POST of the string or of `body` encoded as JSON."""
     text = body if body is None or isinstance(body, str) else json.dumps(body)
     limits = ("--max-time", str(TIMEOUT_SECONDS), "--include", "--write-out", "\n%{http_code} %{http_version}")
-    run = subprocess.run(command(server, way, path, text, *limits, *flags), capture_output=True, check=False)
-    assert run.returncode == 0, run.stderr.decode()
-    output, _, summary = run.stdout.rpartition(b"\n")
+    result = subprocess.run(command(server, protocol, path, text, *limits, *flags), capture_output=True, check=False)
+    assert result.returncode == 0, result.stderr.decode()
+    output, _, summary = result.stdout.rpartition(b"\n")
     head, _, content = output.partition(b"\r\n\r\n")
     status, version = summary.decode().split()
     headers = {}
     for line in head.decode().split("\r\n")[1:]:
         name, _, value = line.partition(":")
         headers[name.lower()] = value.strip()
-    return Answer(int(status), version, headers, content)
+    return Response(int(status), version, headers, content)
 
 
-def curl_lines(server: Server, way: str, path: str, body: Any, count: int) -> list[Any]:
+def curl_lines(server: Server, protocol: str, path: str, body: Any, count: int) -> list[Any]:
     """Return the first `count` lines of a streamed response as parsed JSON, or fewer after a timeout."""
-    child = subprocess.Popen(command(server, way, path, json.dumps(body)), stdout=subprocess.PIPE)
+    child = subprocess.Popen(command(server, protocol, path, json.dumps(body)), stdout=subprocess.PIPE)
     assert child.stdout is not None
     timer = threading.Timer(TIMEOUT_SECONDS, child.kill)
     timer.start()

@@ -18,10 +18,10 @@ _COMMANDS = re.compile(r"(?:Available Commands|COMMANDS):\n((?:[ \t]+\S.*\n)+)")
 
 def commands_and_flags(program: Path, words: Words = ()) -> Iterator[tuple[Words, set[str]]]:
     """Yield the program and then each of its commands, with its own flags and the global ones."""
-    asked = [program, *words, "--help"]
-    told = subprocess.run(asked, capture_output=True, text=True, env=environment() | {"ETCDCTL_API": "3"}).stdout
-    yield words, set(_FLAG.findall(told)) - {"help"}
-    listed = _COMMANDS.search(told)
+    command = [program, *words, "--help"]
+    help_text = subprocess.run(command, capture_output=True, text=True, env=environment() | {"ETCDCTL_API": "3"}).stdout
+    yield words, set(_FLAG.findall(help_text)) - {"help"}
+    listed = _COMMANDS.search(help_text)
     for line in listed[1].splitlines() if listed else ():
         name = re.split(r"\t| {2,}", line.strip())[0]  # etcdctl's top-level help lists names such as "lease grant"
         if name != "help":
@@ -29,13 +29,13 @@ def commands_and_flags(program: Path, words: Words = ()) -> Iterator[tuple[Words
 
 
 def missing_commands_and_flags(
-    root: Command, program: Path, later: Mapping[Words, set[str]] | None = None
+    root: Command, program: Path, newer_flags: Mapping[Words, set[str]] | None = None
 ) -> list[str]:
-    """Return the commands and flags that `program` has and `root` lacks. `later` adds those of newer releases."""
+    """Return the commands and flags that `program` has and `root` lacks. `newer_flags` adds those of newer releases."""
     offered = {words: set(flags) for words, flags in commands_and_flags(program)}
-    for words, flags in (later or {}).items():
+    for words, flags in (newer_flags or {}).items():
         offered.setdefault(words, set()).update(flags)
-    found = []
+    missing = []
     for words, flags in offered.items():
         command: Command | None = root
         known = {flag.name for flag in root.shared_flags}
@@ -43,7 +43,7 @@ def missing_commands_and_flags(
             command = command.commands.get(word) if command else None
             known |= {flag.name for flag in (*command.shared_flags, *command.flags)} if command else set()
         if command is None:
-            found.append(" ".join(words))
+            missing.append(" ".join(words))
             continue
-        found += [f"{' '.join(words)} --{flag}" for flag in sorted(flags - known)]
-    return found
+        missing += [f"{' '.join(words)} --{flag}" for flag in sorted(flags - known)]
+    return missing

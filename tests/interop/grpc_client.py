@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 import queue
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, Final
 
@@ -170,6 +170,20 @@ class Client:
 def connect(server: Server) -> Client:
     """Open a connection to `server`, with its client certificate if it uses TLS."""
     return Client(server.target, server.tls)
+
+
+def error_of(method: Callable[..., Any], /, **fields: Any) -> tuple[grpc.StatusCode, str] | None:
+    """Call `method` and return the code and message of its error, or None if it succeeds."""
+    try:
+        method(**fields)
+    except grpc.RpcError as error:
+        return error.code(), error.details()
+    return None
+
+
+def try_put(client: Client, key: str) -> bool:
+    """Put `key`, and return whether that succeeded."""
+    return error_of(client.Put, key=key.encode(), value=b"v") is None
 
 
 @contextlib.contextmanager

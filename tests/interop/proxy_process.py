@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Self
 
 from tests.interop.processes import ServerProcess, free_port, is_http_ok
+from tests.interop.servers import DUALMODE
 
 
 class ProxyProcess:
@@ -28,3 +29,17 @@ class ProxyProcess:
 
     def __exit__(self, *_: object) -> None:
         self.process.stop()
+
+
+class DualmodeProxy(ProxyProcess):
+    """A `dualmode proxy` process, configured with flags."""
+
+    def __init__(self, directory: Path, *flags: str) -> None:
+        listen_flag = "--listen-client-urls=http://OWN"
+        super().__init__(
+            [*DUALMODE, "proxy", listen_flag, f"--data-dir={directory / 'p.proxy'}", *flags], directory, "/version"
+        )
+
+    def has_logged(self, text: str) -> bool:
+        """Return whether the log contains `text`."""
+        return text in self.process.log_path.read_text(errors="replace")

@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.api import authpb
-from tests.differential.reset import call_method
 from tests.interop.grpc_client import connect
 from tests.interop.server_under_test import start_server_under_test
 from tests.interop.servers import Server, make_certificates
@@ -60,11 +59,11 @@ def make_environment(client: PythonClient, directory: Path) -> Path:
     pip = [sys.executable, "-m", "pip", "--python", python, "--disable-pip-version-check"]
     command = [*pip, "install", "--quiet", *client.packages]
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_SECONDS)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_SECONDS)
     except subprocess.TimeoutExpired as error:
         raise CannotInstallError(f"pip took more than {error.timeout} s") from None
-    if done.returncode:
-        raise CannotInstallError(done.stderr.strip())
+    if result.returncode:
+        raise CannotInstallError(result.stderr.strip())
     return python
 
 
@@ -83,24 +82,26 @@ def add_user(server: Server) -> tuple[str, str]:
     with connect(server) as client:
         own = authpb.Permission(permType=authpb.Permission.READWRITE, key=b"own/", range_end=b"own0")
         for name in ("root", "alice"):
-            call_method(client, "UserAdd", name=name, password="secret")
-        call_method(client, "UserGrantRole", user="root", role="root")
-        call_method(client, "RoleAdd", name="owner")
-        call_method(client, "RoleGrantPermission", name="owner", perm=own)
-        call_method(client, "UserGrantRole", user="alice", role="owner")
-        call_method(client, "AuthEnable")
+            client.UserAdd(name=name, password="secret")
+        client.UserGrantRole(user="root", role="root")
+        client.RoleAdd(name="owner")
+        client.RoleGrantPermission(name="owner", perm=own)
+        client.UserGrantRole(user="alice", role="owner")
+        client.AuthEnable()
     return "alice", "secret"
 
 
-def try_all(client: PythonClient, python: Path, directory: Path) -> list[subprocess.CompletedProcess[str]]:
+def run_with_and_without_authentication(
+    client: PythonClient, python: Path, directory: Path
+) -> list[subprocess.CompletedProcess[str]]:
     """Run the client's script without and with authentication, each time on a new member."""
     directory.mkdir(exist_ok=True)
     with start_server_under_test(directory, name="open") as server:
-        done = run_script(client, python, server)
+        result = run_script(client, python, server)
     tls = make_certificates(directory / "certificates") if client.logs_in_over_tls else None
     with start_server_under_test(directory, tls, flags=("--bcrypt-cost=4",), name="closed") as server:
         files = () if tls is None else (str(tls.authority), str(tls.client_certificate), str(tls.client_key))
-        return [done, run_script(client, python, server, *add_user(server), *files)]
+        return [result, run_script(client, python, server, *add_user(server), *files)]
 
 
 def main() -> int:
@@ -115,9 +116,9 @@ def main() -> int:
                 print(f"cannot be installed here: {error}")
                 code = 1
                 continue
-            for done in try_all(client, python, directory / f"{client.name}-servers"):
-                print(done.stdout + done.stderr)
-                code = code or done.returncode
+            for result in run_with_and_without_authentication(client, python, directory / f"{client.name}-servers"):
+                print(result.stdout + result.stderr)
+                code = code or result.returncode
     return code
 
 

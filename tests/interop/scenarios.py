@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-_FEW: Final = ("put a 1", "put b 2", "put b1 3", "put b2 4", "put c 0")
+_SAMPLE_PUTS: Final = ("put a 1", "put b 2", "put b1 3", "put b2 4", "put c 0")
 _SINCE_3_5: Final = " [etcdctl 3.5]"
 
 
@@ -23,6 +23,8 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
+    """A named sequence of commands that starts on an empty store."""
+
     name: str
     steps: tuple[Step, ...]
     needs_3_5: bool
@@ -40,7 +42,7 @@ def parse(text: str) -> list[Scenario]:
 
 def _steps(line: str) -> list[Step]:
     if line == "few":
-        return [Step(command) for command in _FEW]
+        return [Step(command) for command in _SAMPLE_PUTS]
     command, arrow, stdin = line.partition(" <<")
     if not arrow:
         return [Step(line)]
@@ -48,4 +50,5 @@ def _steps(line: str) -> list[Step]:
 
 
 def load() -> list[Scenario]:
+    """Return the scenarios of scenarios.txt."""
     return parse(Path(__file__).with_suffix(".txt").read_text())

@@ -82,14 +82,16 @@ def start_server_under_test(
     if not IS_PROXY:
         return (start_etcd if TARGET == "etcd" else start_dualmode)(directory, tls, flags, name)
     with ExitStack() as stack:
-        behind = _start_backends(directory, tls, flags, name, stack)
-        more: tuple[str, ...] = ()
+        backends = _start_backends(directory, tls, flags, name, stack)
+        upstream_flags: tuple[str, ...] = ()
         if tls is not None:
-            more = f"--cacert={tls.authority}", f"--cert={tls.nameless}", f"--key={tls.nameless_key}"
-        proxy = stack.enter_context(start_proxy(directory, behind.endpoints, tls, flags=more, probe="/version"))
-        if behind.cluster is not None:
-            _make_endpoint_leader(proxy, behind.cluster)
-        return Proxied(proxy, behind.members, behind.data_directory, stack.pop_all())
+            upstream_flags = (*tls.without_user().client_flags(),)
+        proxy = stack.enter_context(
+            start_proxy(directory, backends.endpoints, tls, flags=upstream_flags, probe="/version")
+        )
+        if backends.cluster is not None:
+            _make_endpoint_leader(proxy, backends.cluster)
+        return Proxied(proxy, backends.members, backends.data_directory, stack.pop_all())
     raise AssertionError("unreachable")
 
 

@@ -18,10 +18,10 @@ SCRIPT_TIMEOUT_SECONDS = 60.0
 class Shell:
     """bash with an etcdctl that connects to one member. As a context manager, it kills remaining scripts on exit."""
 
-    def __init__(self, folder: Path, url: str) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, url: str) -> None:
+        self.directory = directory
         self._started: list[subprocess.Popen[str]] = []
-        programs = folder / "bin"
+        programs = directory / "bin"
         programs.mkdir(parents=True)
         for name in ("etcdctl", "etcdutl"):
             program = programs / name
@@ -40,7 +40,7 @@ class Shell:
         child = subprocess.Popen(
             ["bash", "-euo", "pipefail", "-c", script],
             env=self.environment,
-            cwd=self.folder,
+            cwd=self.directory,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

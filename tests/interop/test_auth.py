@@ -1,19 +1,15 @@
 """Users, roles and permissions compared with etcd 3.5.1, including error messages.
 
-Where a later etcd has changed its behaviour, the case states the current result (`now`) and skips 3.5.1.
+Where a later etcd has changed its behaviour, the case states the current result and skips 3.5.1.
 """
 
 from __future__ import annotations
 
-import http.client
-import json
-import ssl
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 import grpc
 import pytest
@@ -23,116 +19,100 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
 from tests.interop.ctl import server_group_of
-from tests.interop.grpc_client import RequestFeed, open_channel
+from tests.interop.grpc_client import Client
+from tests.interop.json_client import post
 from tests.interop.server_under_test import IS_DUALMODE, IS_PROXY, start_server_under_test
 from tests.interop.servers import ETCDCTL, Certificates, Server, make_certificates, start_etcd
 
 pytestmark = pytest.mark.interop
 
 #: Cases where dualmode follows later etcd releases; the tests note each one.
-LATER_THAN_3_5_1 = pytest.mark.skipif(not IS_DUALMODE, reason="etcd 3.5.1 does not have it yet")
+needs_newer_than_3_5_1 = pytest.mark.skipif(not IS_DUALMODE, reason="etcd 3.5.1 predates this behaviour")
 
 READ, WRITE, READWRITE = 0, 1, 2
-CHEAP = ("--bcrypt-cost=4",)
-SERVICES = {
-    "KV": ("Range", "Put", "DeleteRange", "Txn", "Compact"),
-    "Lease": ("LeaseGrant", "LeaseRevoke", "LeaseTimeToLive", "LeaseLeases"),
-    "Cluster": ("MemberList",),
-    "Maintenance": ("Status", "Alarm", "Hash", "HashKV", "Defragment", "MoveLeader"),
-}
+FAST_BCRYPT = ("--bcrypt-cost=4",)
 DENIED = "PERMISSION_DENIED etcdserver: permission denied"
 OLD_REVISION = "INVALID_ARGUMENT etcdserver: revision of auth store is old"
 OLD_REVISION_IN_3_5_1 = "UNKNOWN auth: revision in header is old"
-NO_NAME = "INVALID_ARGUMENT etcdserver: user name is empty"
+EMPTY_USER_NAME = "INVALID_ARGUMENT etcdserver: user name is empty"
 
 
-class Side:
-    """One server, called as any of its users."""
+class MultiUserClient:
+    """A connection to one server that makes each call as a given user. The user "" is anonymous."""
 
     def __init__(self, server: Server, tls: Certificates | None = None) -> None:
         self.server = server
-        self.channel = open_channel(server.target, tls)
-        self.tokens: dict[str, str] = {}
+        self.tokens = {"": ""}
+        self._client = Client(server.target, tls)
 
-    def metadata(self, user: str) -> list[tuple[str, str]]:
-        return [("token", self.tokens[user])] if user else []
-
-    def ask(self, user: str, method: str, /, **fields: Any) -> Any:
-        """Make a unary call and return its response; raise grpc.RpcError on failure."""
-        service = next((name for name, methods in SERVICES.items() if method in methods), "Auth")
-        name = f"Auth{method}" if method.startswith(("User", "Role")) else method.replace("Compact", "Compaction")
-        call = self.channel.unary_unary(
-            f"/etcdserverpb.{service}/{method}",
-            request_serializer=getattr(pb, name + "Request").SerializeToString,
-            response_deserializer=getattr(pb, name + "Response").FromString,
-        )
-        return call(getattr(pb, name + "Request")(**fields), timeout=10, metadata=self.metadata(user))
+    def call_as(self, user: str, method: str, /, **fields: Any) -> Any:
+        """Make a unary call and return its response. Raises grpc.RpcError."""
+        self._client.token = self.tokens[user]
+        return self._client(method, **fields)
 
     def outcome(self, user: str, method: str, /, **fields: Any) -> str:
         """Make a call and return its outcome as server-independent text."""
         try:
-            answer = self.ask(user, method, **fields)
+            response = self.call_as(user, method, **fields)
         except grpc.RpcError as error:
             text = f"{error.code().name} {error.details()}"
             return OLD_REVISION if text == OLD_REVISION_IN_3_5_1 else text
         if method in ("Status", "MemberList", "Hash", "HashKV", "LeaseTimeToLive"):
-            return "answered"
+            return "OK"
         for field in ("cluster_id", "member_id", "raft_term"):
-            answer.header.ClearField(field)
-        return str(answer)
+            response.header.ClearField(field)
+        return str(response)
 
     def log_in(self, name: str, password: str) -> None:
-        self.tokens[name] = self.ask("", "Authenticate", name=name, password=password).token
+        self.tokens[name] = self.call_as("", "Authenticate", name=name, password=password).token
 
     def watch(self, user: str, key: bytes, range_end: bytes) -> str:
         """Describe the first response to a watch request."""
-        feed = RequestFeed()
-        call = self.channel.stream_stream(
-            "/etcdserverpb.Watch/Watch",
-            request_serializer=pb.WatchRequest.SerializeToString,
-            response_deserializer=pb.WatchResponse.FromString,
-        )(feed, timeout=10, metadata=self.metadata(user))
-        feed.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key, range_end=range_end)))
-        first = next(call)
-        call.cancel()
-        feed.close()
+        self._client.token = self.tokens[user]
+        responses = self._client.stream(
+            "etcdserverpb.Watch/Watch", {"create_request": {"key": key, "range_end": range_end}}
+        )
+        first = next(responses)
+        responses.cancel()
         return f"{first.created} {first.canceled} {first.watch_id} {first.cancel_reason}"
 
     def close(self) -> None:
-        self.channel.close()
+        self._client.close()
 
 
 @dataclass(frozen=True)
-class Sides:
-    etcd: Side
-    ours: Side
+class ClientPair:
+    """Clients of etcd and of the server under test."""
 
-    def same(self, user: str, method: str, /, **fields: Any) -> str:
+    etcd: MultiUserClient
+    tested: MultiUserClient
+
+    def compare_call(self, user: str, method: str, /, **fields: Any) -> str:
         """Assert that both servers respond alike, and return the outcome."""
-        theirs, ours = (side.outcome(user, method, **fields) for side in (self.etcd, self.ours))
-        assert ours == theirs, f"{method} as {user or 'nobody'}: {fields}"
-        return ours
+        expected, actual = (client.outcome(user, method, **fields) for client in self.both())
+        assert actual == expected, f"{method} as {user or 'an anonymous user'}: {fields}"
+        return actual
 
-    def both(self) -> tuple[Side, Side]:
-        return self.etcd, self.ours
+    def both(self) -> tuple[MultiUserClient, MultiUserClient]:
+        return self.etcd, self.tested
 
 
 @pytest.fixture
-def sides(tmp_path: Path) -> Iterator[Sides]:
+def clients(tmp_path: Path) -> Iterator[ClientPair]:
     """Two servers without users."""
     with ExitStack() as stack:
-        servers = (start_etcd(tmp_path, flags=CHEAP), start_server_under_test(tmp_path, flags=CHEAP))
-        pair = Sides(*(Side(stack.enter_context(server)) for server in servers))
+        started = (start_etcd(tmp_path, flags=FAST_BCRYPT), start_server_under_test(tmp_path, flags=FAST_BCRYPT))
+        pair = ClientPair(*(MultiUserClient(stack.enter_context(server)) for server in started))
         yield pair
-        for side in pair.both():
-            side.close()
+        for client in pair.both():
+            client.close()
 
 
 def permission(kind: int, key: bytes, range_end: bytes = b"") -> Any:
     return authpb.Permission(permType=kind, key=key, range_end=range_end)
 
 
-def test_user_and_role_management_matches_etcd(sides: Sides) -> None:
+def test_user_and_role_management_matches_etcd(clients: ClientPair) -> None:
     """Run every user and role call, with and without a login, in an order that triggers each error."""
     no_password = authpb.UserAddOptions(no_password=True)
     steps: list[tuple[str, dict[str, Any]]] = [
@@ -164,8 +144,8 @@ def test_user_and_role_management_matches_etcd(sides: Sides) -> None:
         ("RoleGrantPermission", {"name": "r"}),
         ("RoleGrantPermission", {"name": "nothing", "perm": permission(READ, b"k")}),
         *(
-            ("RoleGrantPermission", {"name": "r", "perm": permission(*one)})
-            for one in (
+            ("RoleGrantPermission", {"name": "r", "perm": permission(*arguments)})
+            for arguments in (
                 (READ, b"k"),
                 (WRITE, b"k"),
                 (READWRITE, b"a", b"c"),
@@ -195,14 +175,14 @@ def test_user_and_role_management_matches_etcd(sides: Sides) -> None:
         ("AuthStatus", {}),
     ]
     for method, fields in steps:
-        sides.same("", method, **fields)
-    sides.same("", "AuthEnable")
+        clients.compare_call("", method, **fields)
+    clients.compare_call("", "AuthEnable")
     for name, password in (("root", ""), ("root", "R"), ("nobody", "x"), ("cert", "x"), ("empty", "x"), ("", "")):
-        sides.same("", "Authenticate", name=name, password=password)
-    for side in sides.both():
+        clients.compare_call("", "Authenticate", name=name, password=password)
+    for client in clients.both():
         for name, password in (("root", "r"), ("empty", ""), ("\u00e9\u20ac", "\u00e9")):
-            side.log_in(name, password)
-            assert len(side.tokens[name].partition(".")[0]) == 16
+            client.log_in(name, password)
+            assert len(client.tokens[name].partition(".")[0]) == 16
     for method, fields in (
         ("AuthStatus", {}),
         ("AuthEnable", {}),
@@ -217,9 +197,9 @@ def test_user_and_role_management_matches_etcd(sides: Sides) -> None:
         ("AuthStatus", {}),
         ("AuthDisable", {}),
     ):
-        sides.same("root", method, **fields)
-    sides.same("", "AuthStatus")
-    sides.same("", "UserDelete", name="root")
+        clients.compare_call("root", method, **fields)
+    clients.compare_call("", "AuthStatus")
+    clients.compare_call("", "UserDelete", name="root")
 
 
 #: Users with one role each; '' is the anonymous user.
@@ -250,22 +230,23 @@ RANGES = [
 ]
 
 
-def settle(sides: Sides) -> None:
-    for side in sides.both():
+def set_up_users(clients: ClientPair) -> None:
+    """Store a few keys, add root and `USERS`, enable authentication, and log everyone in."""
+    for client in clients.both():
         for key in (b"a", b"b", b"c", b"d", b"f"):
-            side.ask("", "Put", key=key, value=b"v")
-        side.ask("", "UserAdd", name="root", password="r")
-        side.ask("", "UserGrantRole", user="root", role="root")
+            client.call_as("", "Put", key=key, value=b"v")
+        client.call_as("", "UserAdd", name="root", password="r")
+        client.call_as("", "UserGrantRole", user="root", role="root")
         for name, permissions in USERS.items():
-            side.ask("", "UserAdd", name=name, password=name)
-            side.ask("", "RoleAdd", name=name + "s")
-            side.ask("", "UserGrantRole", user=name, role=name + "s")
-            for one in permissions:
-                side.ask("", "RoleGrantPermission", name=name + "s", perm=one)
-        side.ask("", "AuthEnable")
-        side.log_in("root", "r")
+            client.call_as("", "UserAdd", name=name, password=name)
+            client.call_as("", "RoleAdd", name=name + "s")
+            client.call_as("", "UserGrantRole", user=name, role=name + "s")
+            for granted in permissions:
+                client.call_as("", "RoleGrantPermission", name=name + "s", perm=granted)
+        client.call_as("", "AuthEnable")
+        client.log_in("root", "r")
         for name in USERS:
-            side.log_in(name, name)
+            client.log_in(name, name)
 
 
 def operations(key: bytes, range_end: bytes) -> Iterator[tuple[str, dict[str, Any]]]:
@@ -290,35 +271,35 @@ def operations(key: bytes, range_end: bytes) -> Iterator[tuple[str, dict[str, An
         yield "Txn", {"failure": [pb.RequestOp(request_put=pb.PutRequest(key=key))]}
 
 
-@LATER_THAN_3_5_1
-def test_permission_checks_match_etcd(sides: Sides) -> None:
+@needs_newer_than_3_5_1
+def test_permission_checks_match_etcd(clients: ClientPair) -> None:
     """Compare every operation, and a watch, for every user and range."""
-    settle(sides)
+    set_up_users(clients)
     for user in ("", "root", *USERS):
         for key, range_end in RANGES:
             for method, fields in operations(key, range_end):
                 if method == "Txn" and not user and not any(fields.values()):
                     continue
-                sides.same(user, method, **fields)
+                clients.compare_call(user, method, **fields)
             if range_end != b"\0":
-                theirs, ours = (side.watch(user, key, range_end) for side in sides.both())
+                expected, actual = (client.watch(user, key, range_end) for client in clients.both())
                 # etcd 3.5.1 cancels with the first free ID and always reports permission denied.
-                assert ours[: len("True True")] == theirs[: len("True True")], (user, key, range_end)
-                assert ours.startswith(("True False 0", "True True -1 rpc error: code = "))
+                assert actual[: len("True True")] == expected[: len("True True")], (user, key, range_end)
+                assert actual.startswith(("True False 0", "True True -1 rpc error: code = "))
 
 
 def nested(operation: Any) -> dict[str, Any]:
     return {"success": [pb.RequestOp(request_txn=pb.TxnRequest(failure=[operation]))]}
 
 
-@LATER_THAN_3_5_1
-def test_authorization_gaps_of_etcd_3_5_1_are_closed(sides: Sides) -> None:
+@needs_newer_than_3_5_1
+def test_authorization_gaps_of_etcd_3_5_1_are_closed(clients: ClientPair) -> None:
     """dualmode includes the fixes for etcd's 2026 advisories and earlier ones; 3.5.1 allows most of these calls."""
-    settle(sides)
-    for side in sides.both():
-        side.ask("root", "LeaseGrant", ID=7, TTL=1000)
-        side.ask("root", "Put", key=b"a", value=b"v", lease=7)
-    ours = sides.ours
+    set_up_users(clients)
+    for client in clients.both():
+        client.call_as("root", "LeaseGrant", ID=7, TTL=1000)
+        client.call_as("root", "Put", key=b"a", value=b"v", lease=7)
+    tested = clients.tested
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
     read = pb.RequestOp(request_range=pb.RangeRequest(key=b"a"))
     previous = pb.RequestOp(request_put=pb.PutRequest(key=b"b", prev_kv=True))
@@ -342,47 +323,47 @@ def test_authorization_gaps_of_etcd_3_5_1_are_closed(sides: Sides) -> None:
         ("both", "HashKV", {}),
         ("both", "Defragment", {}),
     ):
-        assert ours.outcome(user, method, **fields) == DENIED, (method, fields)
+        assert tested.outcome(user, method, **fields) == DENIED, (method, fields)
     # CVE-2026-33413
     for method in ("LeaseGrant", "LeaseRevoke", "LeaseTimeToLive", "LeaseLeases", "MemberList", "Status", "Alarm"):
-        assert ours.outcome("", method) == NO_NAME, method
+        assert tested.outcome("", method) == EMPTY_USER_NAME, method
     for method in ("Compact", "Hash", "HashKV", "Defragment", "MoveLeader"):
-        assert ours.outcome("", method) == NO_NAME, method
+        assert tested.outcome("", method) == EMPTY_USER_NAME, method
     # GHSA-xg4h-6gfc-h4m8
     for key in (b"b", b"c", b"", b"\0"):
-        assert DENIED.split(" ", 1)[1] in ours.watch("both", key, b"\0")
-    assert ours.watch("tail", b"c", b"\0").startswith("True False")
-    assert ours.watch("all", b"", b"\0").startswith("True False")
+        assert DENIED.split(" ", 1)[1] in tested.watch("both", key, b"\0")
+    assert tested.watch("tail", b"c", b"\0").startswith("True False")
+    assert tested.watch("all", b"", b"\0").startswith("True False")
     # etcd 3.7: the authentication status is available without a login
-    assert ours.ask("", "AuthStatus").enabled
+    assert tested.call_as("", "AuthStatus").enabled
 
 
-@LATER_THAN_3_5_1
-def test_meaningless_permissions_are_refused(sides: Sides) -> None:
-    for one in (permission(READ, b""), permission(READ, b"", b"\0"), permission(READ, b"b", b"a")):
-        outcome = sides.ours.outcome("", "RoleGrantPermission", name="r", perm=one)
+@needs_newer_than_3_5_1
+def test_meaningless_permissions_are_refused(clients: ClientPair) -> None:
+    for invalid in (permission(READ, b""), permission(READ, b"", b"\0"), permission(READ, b"b", b"a")):
+        outcome = clients.tested.outcome("", "RoleGrantPermission", name="r", perm=invalid)
         assert outcome == "INVALID_ARGUMENT etcdserver: invalid auth management"
 
 
-def test_token_invalidation_matches_etcd(sides: Sides) -> None:
-    settle(sides)
-    sides.same("both", "Range", key=b"b")
-    for side in sides.both():
-        side.ask("root", "UserChangePassword", name="both", password="new")
-        side.ask("root", "UserDelete", name="all")
-    assert sides.same("both", "Range", key=b"b") == "UNAUTHENTICATED etcdserver: invalid auth token"
-    sides.same("both", "Put", key=b"b")
-    sides.same("all", "Range", key=b"b")
-    for side in sides.both():
-        side.log_in("both", "new")
-        side.ask("root", "RoleRevokePermission", role="boths", key=b"b", range_end=b"c")
-    assert sides.same("both", "Range", key=b"b") == DENIED
-    assert sides.same("both", "Range", key=b"c").startswith("header")
+def test_token_invalidation_matches_etcd(clients: ClientPair) -> None:
+    set_up_users(clients)
+    clients.compare_call("both", "Range", key=b"b")
+    for client in clients.both():
+        client.call_as("root", "UserChangePassword", name="both", password="new")
+        client.call_as("root", "UserDelete", name="all")
+    assert clients.compare_call("both", "Range", key=b"b") == "UNAUTHENTICATED etcdserver: invalid auth token"
+    clients.compare_call("both", "Put", key=b"b")
+    clients.compare_call("all", "Range", key=b"b")
+    for client in clients.both():
+        client.log_in("both", "new")
+        client.call_as("root", "RoleRevokePermission", role="boths", key=b"b", range_end=b"c")
+    assert clients.compare_call("both", "Range", key=b"b") == DENIED
+    assert clients.compare_call("both", "Range", key=b"c").startswith("header")
 
 
-def test_etcdctl_output_matches_etcd_with_authentication(sides: Sides) -> None:
+def test_etcdctl_output_matches_etcd_with_authentication(clients: ClientPair) -> None:
     """Compare etcdctl's output for common commands."""
-    etcd, tested = (side.server for side in sides.both())
+    etcd, tested = (client.server for client in clients.both())
     pair = server_group_of(ETCDCTL, etcd=etcd, tested=tested)
     pair.reset()
     for step, stdin in (
@@ -434,8 +415,8 @@ def test_etcdctl_output_matches_etcd_with_authentication(sides: Sides) -> None:
         ("auth disable", None),
         ("get a", None),
     ):
-        etcd, ours = pair.run(step, stdin)
-        assert ours == etcd, step
+        expected, actual = pair.run(step, stdin)
+        assert actual == expected, step
     pair.close()
 
 
@@ -454,32 +435,32 @@ def test_etcd_and_dualmode_accept_each_others_jwt_tokens(tmp_path: Path) -> None
     public.write_bytes(
         key.public_key().public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
     )
-    flags = (*CHEAP, f"--auth-token=jwt,pub-key={public},priv-key={pem},sign-method=PS256,ttl=10m")
+    flags = (*FAST_BCRYPT, f"--auth-token=jwt,pub-key={public},priv-key={pem},sign-method=PS256,ttl=10m")
     with ExitStack() as stack:
-        servers = (start_etcd(tmp_path, flags=flags), start_server_under_test(tmp_path, flags=flags))
-        sides = Sides(*(Side(stack.enter_context(server)) for server in servers))
-        settle(sides)
-        sides.etcd.tokens, sides.ours.tokens = sides.ours.tokens, sides.etcd.tokens
+        started = (start_etcd(tmp_path, flags=flags), start_server_under_test(tmp_path, flags=flags))
+        clients = ClientPair(*(MultiUserClient(stack.enter_context(server)) for server in started))
+        set_up_users(clients)
+        clients.etcd.tokens, clients.tested.tokens = clients.tested.tokens, clients.etcd.tokens
         for user in ("root", "reader", "both"):
             for fields in ({"key": b"b"}, {"key": b"a"}):
-                sides.same(user, "Range", **fields)
-                sides.same(user, "Put", **fields)
-        for side in sides.both():
-            side.tokens["wrong"] = side.tokens["root"][:-8] + "AAAAAAAA"
-        sides.same("wrong", "Range", key=b"b")
-        assert sides.same("root", "RoleAdd", name="another").startswith("header")
-        assert sides.same("both", "Range", key=b"b") == OLD_REVISION
-        assert sides.same("both", "Put", key=b"b") == OLD_REVISION
-        assert sides.same("root", "Put", key=b"b") == OLD_REVISION
-        for side in sides.both():
-            side.close()
+                clients.compare_call(user, "Range", **fields)
+                clients.compare_call(user, "Put", **fields)
+        for client in clients.both():
+            client.tokens["wrong"] = client.tokens["root"][:-8] + "AAAAAAAA"
+        clients.compare_call("wrong", "Range", key=b"b")
+        assert clients.compare_call("root", "RoleAdd", name="another").startswith("header")
+        assert clients.compare_call("both", "Range", key=b"b") == OLD_REVISION
+        assert clients.compare_call("both", "Put", key=b"b") == OLD_REVISION
+        assert clients.compare_call("root", "Put", key=b"b") == OLD_REVISION
+        for client in clients.both():
+            client.close()
 
 
 # --- Certificates --------------------------------------------------------------------------------------------------
 
 
-@LATER_THAN_3_5_1
-@pytest.mark.skipif(IS_PROXY, reason="a certificate ends at a proxy; test_proxy_identity.py has what becomes of it")
+@needs_newer_than_3_5_1
+@pytest.mark.skipif(IS_PROXY, reason="a proxy terminates TLS; see test_proxy_identity.py")
 def test_a_client_certificate_authenticates_a_user(tmp_path: Path) -> None:
     """This works over gRPC, as in etcd, and also over JSON.
 
@@ -487,62 +468,47 @@ def test_a_client_certificate_authenticates_a_user(tmp_path: Path) -> None:
     """
     tls = make_certificates(tmp_path / "tls")
     with ExitStack() as stack:
-        servers = (start_etcd(tmp_path, tls, CHEAP), start_server_under_test(tmp_path, tls, CHEAP))
-        sides = Sides(*(Side(stack.enter_context(server), tls) for server in servers))
-        for side in sides.both():
-            side.ask("", "Put", key=b"k", value=b"v")
-            side.ask("", "UserAdd", name="root", password="r")
-            side.ask("", "UserGrantRole", user="root", role="root")
-            side.ask("", "UserAdd", name="interop-client", options=authpb.UserAddOptions(no_password=True))
-            side.ask("", "RoleAdd", name="r")
-            side.ask("", "RoleGrantPermission", name="r", perm=permission(READ, b"k"))
-            side.ask("", "UserGrantRole", user="interop-client", role="r")
-            side.ask("", "AuthEnable")
-            side.log_in("root", "r")
-        assert "value" in sides.same("", "Range", key=b"k")
+        started = (start_etcd(tmp_path, tls, FAST_BCRYPT), start_server_under_test(tmp_path, tls, FAST_BCRYPT))
+        clients = ClientPair(*(MultiUserClient(stack.enter_context(server), tls) for server in started))
+        for client in clients.both():
+            client.call_as("", "Put", key=b"k", value=b"v")
+            client.call_as("", "UserAdd", name="root", password="r")
+            client.call_as("", "UserGrantRole", user="root", role="root")
+            client.call_as("", "UserAdd", name="interop-client", options=authpb.UserAddOptions(no_password=True))
+            client.call_as("", "RoleAdd", name="r")
+            client.call_as("", "RoleGrantPermission", name="r", perm=permission(READ, b"k"))
+            client.call_as("", "UserGrantRole", user="interop-client", role="r")
+            client.call_as("", "AuthEnable")
+            client.log_in("root", "r")
+        assert "value" in clients.compare_call("", "Range", key=b"k")
         for method, fields in (("Range", {"key": b"j"}), ("Put", {"key": b"k"}), ("UserList", {})):
-            assert sides.same("", method, **fields) == DENIED
-        sides.same("", "UserGet", name="interop-client")
-        assert "root" in sides.same("root", "UserList")
-        for side in sides.both():
-            side.ask("root", "UserDelete", name="interop-client")
+            assert clients.compare_call("", method, **fields) == DENIED
+        clients.compare_call("", "UserGet", name="interop-client")
+        assert "root" in clients.compare_call("root", "UserList")
+        for client in clients.both():
+            client.call_as("root", "UserDelete", name="interop-client")
         for method, fields in (("Range", {"key": b"k"}), ("Put", {"key": b"k"}), ("UserList", {})):
-            sides.same("", method, **fields)
-        sides.ours.ask("root", "UserAdd", name="interop-client", options=authpb.UserAddOptions(no_password=True))
-        sides.ours.ask("root", "UserGrantRole", user="interop-client", role="r")
-        context = tls.client_context()
-        status, answer = post(sides.ours.server, "/v3/kv/range", {"key": "aw=="}, context)
-        assert (status, answer["kvs"][0]["value"]) == (200, "dg==")
-        status, answer = post(sides.ours.server, "/v3/kv/put", {"key": "aw=="}, context)
-        assert (status, answer["message"]) == (403, "etcdserver: permission denied")
-        for side in sides.both():
-            side.close()
+            clients.compare_call("", method, **fields)
+        clients.tested.call_as(
+            "root", "UserAdd", name="interop-client", options=authpb.UserAddOptions(no_password=True)
+        )
+        clients.tested.call_as("root", "UserGrantRole", user="interop-client", role="r")
+        status, response = post(clients.tested.server, "/v3/kv/range", {"key": "aw=="})
+        assert (status, response["kvs"][0]["value"]) == (200, "dg==")
+        status, response = post(clients.tested.server, "/v3/kv/put", {"key": "aw=="})
+        assert (status, response["message"]) == (403, "etcdserver: permission denied")
+        for client in clients.both():
+            client.close()
 
 
-def post(
-    server: Server, path: str, body: Any, context: ssl.SSLContext | None = None, **headers: str
-) -> tuple[int, Any]:
-    split = urlsplit(server.url)
-    assert split.hostname is not None
-    if context is None:
-        connection = http.client.HTTPConnection(split.hostname, split.port, timeout=10)
-    else:
-        connection = http.client.HTTPSConnection(split.hostname, split.port, timeout=10, context=context)
-    connection.request("POST", path, json.dumps(body), headers)
-    response = connection.getresponse()
-    answer = json.loads(response.read())
-    connection.close()
-    return response.status, answer
-
-
-@LATER_THAN_3_5_1
-def test_authentication_over_json(sides: Sides) -> None:
+@needs_newer_than_3_5_1
+def test_authentication_over_json(clients: ClientPair) -> None:
     """The Authorization header takes a bare token, as in etcd 3.5.1, or a Bearer token, as in later releases."""
-    settle(sides)
-    server = sides.ours.server
-    status, answer = post(server, "/v3/auth/authenticate", {"name": "reader", "password": "reader"})
+    set_up_users(clients)
+    server = clients.tested.server
+    status, response = post(server, "/v3/auth/authenticate", {"name": "reader", "password": "reader"})
     assert status == 200
-    for text in (answer["token"], "Bearer " + answer["token"]):
+    for text in (response["token"], "Bearer " + response["token"]):
         status, found = post(server, "/v3/kv/range", {"key": "Yg=="}, Authorization=text)
         assert (status, found["kvs"][0]["key"]) == (200, "Yg==")
         status, found = post(server, "/v3/kv/put", {"key": "Yg=="}, Authorization=text)
@@ -555,14 +521,14 @@ def test_authentication_over_json(sides: Sides) -> None:
     assert (status, found["enabled"]) == (200, True)
 
 
-def test_users_survive_a_restart_and_tokens_do_not(sides: Sides) -> None:
-    settle(sides)
-    for side in sides.both():
-        side.server.stop()
-        side.server.start()
-    assert sides.same("root", "UserList") == "UNAUTHENTICATED etcdserver: invalid auth token"
-    for side in sides.both():
-        side.log_in("root", "r")
-    assert sides.same("root", "UserList").count("users:") == len(USERS) + 1
-    sides.same("root", "RoleGet", role="boths")
-    assert sides.same("root", "RoleAdd", name="another").startswith("header")
+def test_users_survive_a_restart_and_tokens_do_not(clients: ClientPair) -> None:
+    set_up_users(clients)
+    for client in clients.both():
+        client.server.stop()
+        client.server.start()
+    assert clients.compare_call("root", "UserList") == "UNAUTHENTICATED etcdserver: invalid auth token"
+    for client in clients.both():
+        client.log_in("root", "r")
+    assert clients.compare_call("root", "UserList").count("users:") == len(USERS) + 1
+    clients.compare_call("root", "RoleGet", role="boths")
+    assert clients.compare_call("root", "RoleAdd", name="another").startswith("header")

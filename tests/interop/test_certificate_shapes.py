@@ -17,11 +17,10 @@ def test_the_programs_differ_only_in_the_listed_shapes(program: str, tmp_path: P
     with tls.authority.open("ab") as bundle:
         bundle.writelines(ca.pem for shape in shapes().values() for ca in shape.trusted)
     with (start_etcd if program == "etcd" else start_dualmode)(tmp_path, tls) as server:
-        port = int(server.target.rpartition(":")[2])
         accepted = {
             name
             for name, shape in shapes().items()
-            if is_http_ok("127.0.0.1", port, "/version", shape.client_context(tmp_path / "client"))
+            if is_http_ok("127.0.0.1", server.port, "/version", shape.client_context(tmp_path / "client"))
         }
     assert accepted == {
         name for name, shape in shapes().items() if shape.is_valid and (program == "etcd" or not shape.difference)

@@ -32,32 +32,32 @@ def test_further_connections_are_closed_and_counted(tmp_path: Path, mode: str) -
     log = tmp_path / "log"
     flags = ("--max-connections=3", f"--listen-metrics-urls={metrics_url}", f"--log-outputs={log}")
     if mode == "proxy":
-        started, page = (
+        started, metrics_path = (
             start_proxy(tmp_path, "http://127.0.0.1:1", flags=flags, probe="/proxy/metrics"),
             "/proxy/metrics",
         )
     else:
-        started, page = start_dualmode(tmp_path, flags=flags), "/metrics"
+        started, metrics_path = start_dualmode(tmp_path, flags=flags), "/metrics"
 
-    def number(name: str) -> int:
-        text = httpx.get(metrics_url + page).text  # the metrics listener has its own limit
+    def metric(name: str) -> int:
+        text = httpx.get(metrics_url + metrics_path).text  # the metrics listener has its own limit
         return int(next(line for line in text.splitlines() if line.startswith(f"{name} ")).split()[1])
 
     with started as server, ExitStack() as stack:
         host, _, port = server.target.rpartition(":")
-        eventually(lambda: number("dualmode_connections") == 0, "the end of the connections of the start")
+        eventually(lambda: metric("dualmode_connections") == 0, "the start-up probes have disconnected")
         sockets = [stack.enter_context(socket.socket()) for _ in range(5)]
-        before = number("dualmode_connections_refused_total")
+        before = metric("dualmode_connections_refused_total")
         closed = [is_closed(host, int(port), sock) for sock in sockets]
         assert closed == [False] * 3 + [True] * 2
-        assert number("dualmode_connections") == 3
-        assert number("dualmode_connections_refused_total") - before == 2
+        assert metric("dualmode_connections") == 3
+        assert metric("dualmode_connections_refused_total") - before == 2
         assert log.read_text().count("too many connections") == 1
         sockets[0].close()
-        eventually(lambda: httpx_answers(server.url), "a place")
+        eventually(lambda: accepts_connections(server.url), "a new connection is accepted")
 
 
-def httpx_answers(url: str) -> bool:
+def accepts_connections(url: str) -> bool:
     """Return whether the server accepts a connection again."""
     try:
         return httpx.get(f"{url}/version").status_code in (200, 503)

@@ -11,50 +11,50 @@ from pathlib import Path
 import pytest
 
 from dualmode.ctl.etcdctl import CTL
-from tests.interop.conftest import ServerPool
-from tests.interop.ctl import InProcess, Output, ServerGroup, Side, server_group_of
+from tests.interop.clusters.cluster import eventually
+from tests.interop.ctl import CtlRunner, InProcessRunner, Output, ServerGroup, server_group_of
 from tests.interop.etcd_help import missing_commands_and_flags
+from tests.interop.server_pool import ServerPool
 from tests.interop.servers import DEBIAN_ETCDCTL, ETCDCTL
-from tests.interop.test_etcdctl_every_command import until
 
 pytestmark = pytest.mark.interop
 
 #: Additions in etcdctl 3.5.30 compared with 3.5.1.
-LATER = {
+NEWER_FLAGS = {
     ("completion", "bash"): {"no-descriptions"},
     ("completion", "fish"): {"no-descriptions"},
     ("completion", "zsh"): {"no-descriptions"},
     ("del",): {"range"},
     ("snapshot", "restore"): {"bump-revision", "initial-memory-map-size", "mark-compacted"},
 }
-NOT_OURS = {
-    "completion powershell": "Linux has other shells",
-    "migrate": "of 3.4: makes v3 data of v2 data, which no member of ours has",
+UNSUPPORTED = {
+    "completion powershell": "PowerShell is not supported",
+    "migrate": "etcdctl 3.4 converts v2 data, which dualmode does not store",
 }
 
 
 @pytest.mark.parametrize("program", [ETCDCTL, DEBIAN_ETCDCTL], ids=["3.5", "3.4"])
-def test_every_command_and_flag_is_known(program: Path) -> None:
+def test_every_command_and_flag_of_etcdctl_is_supported(program: Path) -> None:
     if not program.exists():
         pytest.skip(f"no {program}: Debian's etcd-client is not installed")
-    assert [one for one in missing_commands_and_flags(CTL, program, LATER) if one not in NOT_OURS] == []
+    assert [name for name in missing_commands_and_flags(CTL, program, NEWER_FLAGS) if name not in UNSUPPORTED] == []
 
 
 @pytest.fixture(scope="module")
-def shared(server_pool: ServerPool, ours: Side) -> Iterator[ServerGroup]:
-    theirs = server_group_of(ETCDCTL, etcd=server_pool.etcd())
-    yield ServerGroup(*theirs.sides, ours)
-    theirs.close()
+def shared_pair(server_pool: ServerPool, dualmode_ctl: CtlRunner) -> Iterator[ServerGroup]:
+    group = server_group_of(ETCDCTL, etcd=server_pool.etcd())
+    yield ServerGroup(*group.runners, dualmode_ctl)
+    group.close()
 
 
 @pytest.fixture
-def both(shared: ServerGroup) -> ServerGroup:
-    shared.reset()
-    return shared
+def pair(shared_pair: ServerGroup) -> ServerGroup:
+    shared_pair.reset()
+    return shared_pair
 
 
 #: One command for each response type.
-ANSWERS = {
+COMMANDS_BY_TOPIC = {
     "keys": (
         "put a 1",
         "put a 2 --prev-kv",
@@ -103,19 +103,19 @@ ANSWERS = {
 }
 
 
-@pytest.mark.parametrize("form", ["simple", "json", "fields", "table"])
-@pytest.mark.parametrize("kind", ANSWERS)
-def test_output_matches_etcdctl_in_each_format(both: ServerGroup, kind: str, form: str) -> None:
-    for command in ANSWERS[kind]:
-        expected, tested = both.run(f"{command} -w {form}", "q\n")
+@pytest.mark.parametrize("output_format", ["simple", "json", "fields", "table"])
+@pytest.mark.parametrize("kind", COMMANDS_BY_TOPIC)
+def test_output_matches_etcdctl_in_each_format(pair: ServerGroup, kind: str, output_format: str) -> None:
+    for command in COMMANDS_BY_TOPIC[kind]:
+        expected, tested = pair.run(f"{command} -w {output_format}", "q\n")
         assert tested == expected, command
 
 
-def test_protobuf_output_matches_etcdctl(both: ServerGroup, ours: InProcess) -> None:
+def test_protobuf_output_matches_etcdctl(pair: ServerGroup, dualmode_ctl: InProcessRunner) -> None:
     """Both programs query the same server, because the output contains its IDs."""
-    theirs = Side(ETCDCTL, ours.server, ours.client, ids=ours.ids)
+    etcdctl = CtlRunner(ETCDCTL, dualmode_ctl.server, dualmode_ctl.client, ids=dualmode_ctl.ids)
     for command in ("put a 1", "role add r", "role grant-permission r read a", "lease grant 100", "user add u:p"):
-        assert ours.run(command).code == 0
+        assert dualmode_ctl.run(command).code == 0
     reads = (
         "get a",
         "get --prefix a --keys-only",
@@ -126,77 +126,83 @@ def test_protobuf_output_matches_etcdctl(both: ServerGroup, ours: InProcess) -> 
         "lease list",
     )
     for command in reads:
-        assert ours.run(f"{command} -w protobuf") == theirs.begin(f"{command} -w protobuf")(), command
+        assert dualmode_ctl.run(f"{command} -w protobuf") == etcdctl.begin(f"{command} -w protobuf")(), command
 
 
-def test_lock_runs_a_command_and_releases_the_lock(both: ServerGroup) -> None:
+def test_lock_runs_a_command_and_releases_the_lock(pair: ServerGroup) -> None:
     command = "lock l -- sh -c 'test $ETCD_LOCK_REV -gt 1 && echo held && exit 3'"
-    expected, tested = (side.finish(side.start(command), None) for side in both.sides)
+    expected, tested = (runner.finish(runner.start(command), None) for runner in pair.runners)
     assert tested == expected
     assert (tested.code, tested.out) == (3, "held\n")
-    for side in both.sides:
-        assert not side.client.Range(key=b"l/", range_end=b"l0").kvs
+    for runner in pair.runners:
+        assert not runner.client.Range(key=b"l/", range_end=b"l0").kvs
 
 
-def test_elect_resigns_on_exit(both: ServerGroup) -> None:
-    told = []
-    for side in both.sides:
-        leader = side.start("elect e me")
+def test_elect_resigns_on_exit(pair: ServerGroup) -> None:
+    outputs = []
+    for runner in pair.runners:
+        leader = runner.start("elect e me")
         assert leader.stdout is not None
-        told.append([re.sub("[0-9a-f]{10,}", "<lease>", leader.stdout.readline()), leader.stdout.readline()])
+        outputs.append([re.sub("[0-9a-f]{10,}", "<lease>", leader.stdout.readline()), leader.stdout.readline()])
         leader.send_signal(signal.SIGINT)
         leader.communicate(timeout=20)
-        assert not side.client.Range(key=b"e/", range_end=b"e0").kvs
-    assert told[0] == told[1] == ["e/<lease>\n", "me\n"]
+        assert not runner.client.Range(key=b"e/", range_end=b"e0").kvs
+    assert outputs[0] == outputs[1] == ["e/<lease>\n", "me\n"]
 
 
 def test_edit_writes_the_value_or_keeps_the_draft_on_conflict(
-    both: ServerGroup, ours: InProcess, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    pair: ServerGroup, dualmode_ctl: InProcessRunner, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """If the key changes during editing, the edited text is kept in a file."""
-    ours.client.Put(key=b"a.txt", value=b"old")
+    dualmode_ctl.client.Put(key=b"a.txt", value=b"old")
     monkeypatch.setenv("EDITOR", "sh -c 'printf new > $0'")
     monkeypatch.delenv("VISUAL", raising=False)
-    assert ours.run("edit a.txt") == Output(0, "OK\n", "")
-    assert ours.client.Range(key=b"a.txt").kvs[0].value == b"new"
-    theirs = Side(ETCDCTL, ours.server, ours.client)
-    slow = tmp_path / "editor"  # another client writes during editing
-    slow.write_text(f"#!/bin/sh\n{shlex.join(theirs.command('put a.txt theirs'))}\nprintf mine > $1\n")
-    slow.chmod(0o755)
-    monkeypatch.setenv("EDITOR", str(slow))
-    refused = ours.run("edit a.txt")
+    assert dualmode_ctl.run("edit a.txt") == Output(0, "OK\n", "")
+    assert dualmode_ctl.client.Range(key=b"a.txt").kvs[0].value == b"new"
+    etcdctl = CtlRunner(ETCDCTL, dualmode_ctl.server, dualmode_ctl.client)
+    editor = tmp_path / "editor"  # another client writes during editing
+    editor.write_text(f"#!/bin/sh\n{shlex.join(etcdctl.command('put a.txt concurrent'))}\nprintf mine > $1\n")
+    editor.chmod(0o755)
+    monkeypatch.setenv("EDITOR", str(editor))
+    refused = dualmode_ctl.run("edit a.txt")
     assert refused.code == 1
-    assert ours.client.Range(key=b"a.txt").kvs[0].value == b"theirs"
-    kept = Path(refused.error.split("Your text is in ")[1].strip())
-    assert kept.read_text() == "mine"
-    kept.unlink()
+    assert dualmode_ctl.client.Range(key=b"a.txt").kvs[0].value == b"concurrent"
+    draft = Path(refused.error.split("Your text is in ")[1].strip())
+    assert draft.read_text() == "mine"
+    draft.unlink()
 
 
-def test_make_mirror_copies_existing_and_new_keys(both: ServerGroup) -> None:
+def test_make_mirror_copies_existing_and_new_keys(pair: ServerGroup) -> None:
     """The mirror runs from one server to the other."""
-    source, target = both.sides[1], both.sides[0]
+    source, target = pair.runners[1], pair.runners[0]
     source.client.Put(key=b"k1", value=b"1")
     mirror = source.start(f"make-mirror --prefix k --dest-prefix m {target.server.target}")
     try:
-        until(lambda: target.client.Range(key=b"m1").count == 1)
+        eventually(lambda: target.client.Range(key=b"m1").count == 1, "the existing key is copied")
         source.client.Put(key=b"k2", value=b"2")
         source.client.DeleteRange(key=b"k1")
-        until(lambda: [kv.key for kv in target.client.Range(key=b"m", range_end=b"n").kvs] == [b"m2"])
+        eventually(
+            lambda: [kv.key for kv in target.client.Range(key=b"m", range_end=b"n").kvs] == [b"m2"],
+            "the changes are copied",
+        )
     finally:
         mirror.kill()
         mirror.communicate()
 
 
-def test_make_mirror_copies_more_than_fits_in_one_request(both: ServerGroup) -> None:
+def test_make_mirror_copies_more_than_fits_in_one_request(pair: ServerGroup) -> None:
     """This also works from revision 1, which is no longer in the history."""
-    source, target = both.sides[1], both.sides[0]
+    source, target = pair.runners[1], pair.runners[0]
     values = {b"large/%02d" % number: bytes([number]) * 200_000 for number in range(16)}
     for key, value in values.items():
         revision = source.client.Put(key=key, value=value).header.revision
     source.client.Compact(revision=revision)
     mirror = source.start(f"make-mirror --rev 1 --prefix large/ {target.server.target}")
     try:
-        until(lambda: target.client.Range(key=b"large/", range_end=b"large0", count_only=True).count == len(values))
+        eventually(
+            lambda: target.client.Range(key=b"large/", range_end=b"large0", count_only=True).count == len(values),
+            "all keys are copied",
+        )
         found = target.client.Range(key=b"large/", range_end=b"large0").kvs
         assert {kv.key: kv.value for kv in found} == values
     finally:

@@ -19,10 +19,10 @@ from typing import Any
 import pytest
 
 import dualmode
-from tests.interop.conftest import ServerPool
+from tests.interop.clusters.cluster import eventually
 from tests.interop.processes import free_port
+from tests.interop.server_pool import ServerPool
 from tests.interop.shell import SCRIPT_TIMEOUT_SECONDS, Shell
-from tests.interop.test_etcdctl_every_command import until
 
 pytestmark = pytest.mark.interop
 
@@ -33,7 +33,7 @@ def test_an_interrupt_stops_the_enclosing_shell_loop(member: dualmode.Member, sh
     with member.client() as etcd:
         etcd.put("a", "1")
         assert loop.stdout is not None
-        until(lambda: etcd.put("a", "1") and bool(select.select([loop.stdout], [], [], 0)[0]))
+        eventually(lambda: etcd.put("a", "1") and bool(select.select([loop.stdout], [], [], 0)[0]), "the watch prints")
     os.killpg(loop.pid, signal.SIGINT)
     out, _ = loop.communicate(timeout=SCRIPT_TIMEOUT_SECONDS)
     assert loop.returncode == -signal.SIGINT
@@ -44,10 +44,10 @@ def test_a_closed_pipe_terminates_a_command_with_sigpipe(member: dualmode.Member
     with member.client() as etcd:
         etcd.put("large", "x" * 1_000_000)
     for buffered in ("", "1"):
-        told = shell.run(
+        output = shell.run(
             f"set +o pipefail; PYTHONUNBUFFERED={buffered} etcdctl get large | head -c 7; echo ${{PIPESTATUS[0]}}"
         )
-        assert told == f"large\nx{128 + signal.SIGPIPE}\n"
+        assert output == f"large\nx{128 + signal.SIGPIPE}\n"
 
 
 def test_standard_streams_may_be_closed(member: dualmode.Member, shell: Shell) -> None:
@@ -115,7 +115,7 @@ def test_a_refused_interactive_watch_does_not_cancel_the_others(member: dualmode
     watch = interactive_watch(shell, "watch b a\nwatch a\n")
     assert watch.stdout.readline().startswith("watch was canceled (")
     with member.client() as etcd:
-        until(lambda: etcd.put("a", "1") and bool(select.select([watch.stdout], [], [], 0)[0]))
+        eventually(lambda: etcd.put("a", "1") and bool(select.select([watch.stdout], [], [], 0)[0]), "the watch prints")
     assert watch.stdout.readline() == "PUT\n"
     watch.stdin.close()
     assert watch.wait(SCRIPT_TIMEOUT_SECONDS) == 3
@@ -135,14 +135,14 @@ def test_a_compacted_watch_prints_the_compact_revision(member: dualmode.Member, 
         etcd.put("a", "1")
         revision = etcd.put("a", "2").revision
         etcd.compact(revision)
-    told = shell.run("etcdctl watch a --rev=1 -w json 2>/dev/null || echo $?")
-    assert f'"CompactRevision":{revision},"Canceled":true,' in told
-    assert told.endswith("}\n5\n")
+    output = shell.run("etcdctl watch a --rev=1 -w json 2>/dev/null || echo $?")
+    assert f'"CompactRevision":{revision},"Canceled":true,' in output
+    assert output.endswith("}\n5\n")
 
 
 def test_unsupported_settings_are_refused(member: dualmode.Member, shell: Shell) -> None:
-    for given in ("etcdctl --cacert /none get a", "etcdctl --cert /none get a", "ETCDCTL_KEY=/none etcdctl get a"):
-        assert shell.run(f"{given} 2>/dev/null || echo $?") == "128\n", given
+    for command in ("etcdctl --cacert /none get a", "etcdctl --cert /none get a", "ETCDCTL_KEY=/none etcdctl get a"):
+        assert shell.run(f"{command} 2>/dev/null || echo $?") == "128\n", command
     assert shell.run("ETCDCTL_API=2 etcdctl get a 2>&1 || echo $?").startswith("Error: unsupported API version: 2")
 
 
@@ -150,7 +150,7 @@ def test_a_user_name_may_contain_a_colon(shell: Shell) -> None:
     """This requires the password to be passed separately."""
     with dualmode.Member() as other:
         shell.environment["ETCDCTL_ENDPOINTS"] = other.url
-        told = shell.run(
+        output = shell.run(
             """
             etcdctl user add root --new-user-password=r; etcdctl user grant-role root root
             etcdctl user add a:b --new-user-password=x; etcdctl user grant-role a:b root
@@ -159,19 +159,19 @@ def test_a_user_name_may_contain_a_colon(shell: Shell) -> None:
             etcdctl --user a:b --password x user list
             """
         )
-        assert told.splitlines()[-3:] == ["a:b", "c:d", "root"]
+        assert output.splitlines()[-3:] == ["a:b", "c:d", "root"]
 
 
 def test_a_lock_is_held_as_long_as_its_command_runs(member: dualmode.Member, shell: Shell) -> None:
     """The lock stays held even if the holder is signalled to stop."""
-    first = shell.start("exec etcdctl lock door -- sh -c 'echo begun; read line; echo $line; exit 7'")
+    first = shell.start("exec etcdctl lock mutex -- sh -c 'echo begun; read line; echo $line; exit 7'")
     assert first.stdin is not None
     assert first.stdout is not None
     assert first.stdout.readline() == "begun\n"
     first.terminate()
-    second = shell.start("exec etcdctl lock door -- echo second")
+    second = shell.start("exec etcdctl lock mutex -- echo second")
     with member.client() as etcd:
-        until(lambda: len(etcd.get_prefix("door/")) == 2)
+        eventually(lambda: len(etcd.get_prefix("mutex/")) == 2, "the second client waits")
     assert second.poll() is None
     first.stdin.write("ends\n")
     first.stdin.close()
@@ -182,11 +182,13 @@ def test_a_lock_is_held_as_long_as_its_command_runs(member: dualmode.Member, she
 
 def test_killing_a_lock_holder_terminates_its_command(shell: Shell) -> None:
     """No process would be left to renew the lock."""
-    holder = shell.start("exec etcdctl lock door -- sh -c 'trap \"echo told; exit\" TERM; echo begun; sleep 60 & wait'")
+    holder = shell.start(
+        "exec etcdctl lock mutex -- sh -c 'trap \"echo terminated; exit\" TERM; echo begun; sleep 60 & wait'"
+    )
     assert holder.stdout is not None
     assert holder.stdout.readline() == "begun\n"
     holder.kill()
-    assert holder.stdout.readline() == "told\n"
+    assert holder.stdout.readline() == "terminated\n"
     holder.wait()
 
 
@@ -201,29 +203,34 @@ def test_edit_ignores_a_trailing_newline_added_by_the_editor(member: dualmode.Me
 
 
 @contextmanager
-def terminal_of(
+def run_in_terminal(
     command: list[str], environment: dict[str, str], columns: int
 ) -> Iterator[tuple[int, subprocess.Popen[bytes]]]:
     """Run a command in a terminal of the given width."""
-    ours, theirs = pty.openpty()
-    fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
+    terminal, child_terminal = pty.openpty()
+    fcntl.ioctl(child_terminal, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
     child = subprocess.Popen(
-        command, stdin=theirs, stdout=theirs, stderr=theirs, env=environment, start_new_session=True
+        command,
+        stdin=child_terminal,
+        stdout=child_terminal,
+        stderr=child_terminal,
+        env=environment,
+        start_new_session=True,
     )
-    os.close(theirs)
+    os.close(child_terminal)
     try:
-        yield ours, child
+        yield terminal, child
     finally:
         child.kill()
         child.wait()
-        os.close(ours)
+        os.close(terminal)
 
 
 def read_until(terminal: int, wanted: str) -> str:
     """Read terminal output up to the given text, without cursor and colour codes."""
-    seen, end = b"", time.monotonic() + SCRIPT_TIMEOUT_SECONDS
+    seen, deadline = b"", time.monotonic() + SCRIPT_TIMEOUT_SECONDS
     while wanted not in (text := re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", seen.decode())):
-        assert time.monotonic() < end, text
+        assert time.monotonic() < deadline, text
         if select.select([terminal], [], [], 0.1)[0]:
             seen += os.read(terminal, 65536)
     return text
@@ -231,11 +238,11 @@ def read_until(terminal: int, wanted: str) -> str:
 
 def test_top_in_a_narrow_terminal(member: dualmode.Member, shell: Shell) -> None:
     """`top` names the unreachable member and exits on `q`."""
-    away = f"http://127.0.0.1:{free_port()}"
-    command = ["etcdctl", "--endpoints", f"{member.url},{away}", "top", "--interval=0.1"]
-    with terminal_of(command, shell.environment, 80) as (terminal, child):
-        shown = read_until(terminal, f"{away}: ")
-        table = shown.split(f"{away}: ")[0].splitlines()
+    unreachable = f"http://127.0.0.1:{free_port()}"
+    command = ["etcdctl", "--endpoints", f"{member.url},{unreachable}", "top", "--interval=0.1"]
+    with run_in_terminal(command, shell.environment, 80) as (terminal, child):
+        shown = read_until(terminal, f"{unreachable}: ")
+        table = shown.split(f"{unreachable}: ")[0].splitlines()
         assert member.url in table[1]
         assert max(map(len, table)) <= 80
         os.write(terminal, b"q")

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.interop
 Start = Callable[[str], subprocess.Popen[str]]
 
 
-def line(child: subprocess.Popen[str]) -> str:
+def read_line(child: subprocess.Popen[str]) -> str:
     assert child.stdout is not None
     return child.stdout.readline().rstrip("\n")
 
@@ -29,12 +29,12 @@ class Watch:
     def __init__(self, start: Start, etcd: dualmode.Client) -> None:
         revision = etcd.put("watched", "0").revision
         self.command = start(f"exec etcdctl watch watched --rev={revision}")
-        assert [line(self.command) for _ in range(3)] == ["PUT", "watched", "0"]
+        assert [read_line(self.command) for _ in range(3)] == ["PUT", "watched", "0"]
 
-    def goes_on(self, etcd: dualmode.Client) -> None:
+    def assert_still_works(self, etcd: dualmode.Client) -> None:
         for value in ("1", "2"):
             etcd.put("watched", value)
-            assert [line(self.command) for _ in range(3)] == ["PUT", "watched", value]
+            assert [read_line(self.command) for _ in range(3)] == ["PUT", "watched", value]
 
 
 class KeepAlive:
@@ -42,31 +42,31 @@ class KeepAlive:
 
     def __init__(self, start: Start, etcd: dualmode.Client) -> None:
         self.command = start("exec etcdctl lease keep-alive $(etcdctl lease grant 6 | cut -d ' ' -f 2)")
-        self.said = line(self.command)
-        assert "keepalived with TTL(6)" in self.said
+        self.renewal_line = read_line(self.command)
+        assert "keepalived with TTL(6)" in self.renewal_line
 
-    def goes_on(self, etcd: dualmode.Client) -> None:
+    def assert_still_works(self, etcd: dualmode.Client) -> None:
         for _ in range(4):  # longer than the lease's TTL
-            assert line(self.command) == self.said
+            assert read_line(self.command) == self.renewal_line
 
 
 class Lock:
     """A lock, which must be held until its command exits."""
 
     def __init__(self, start: Start, etcd: dualmode.Client) -> None:
-        self.command = start("exec etcdctl lock --ttl=10 door -- sh -c 'echo mine; read word; echo $word'")
-        assert line(self.command) == "mine"
-        self.next = start("exec etcdctl lock door -- echo next")
-        eventually(lambda: len(etcd.get_prefix("door/")) == 2, "another one waits")
+        self.command = start("exec etcdctl lock --ttl=10 mutex -- sh -c 'echo mine; read word; echo $word'")
+        assert read_line(self.command) == "mine"
+        self.waiter = start("exec etcdctl lock mutex -- echo next")
+        eventually(lambda: len(etcd.get_prefix("mutex/")) == 2, "the second client waits")
 
-    def goes_on(self, etcd: dualmode.Client) -> None:
+    def assert_still_works(self, etcd: dualmode.Client) -> None:
         assert self.command.stdin is not None
-        assert self.next.poll() is None
+        assert self.waiter.poll() is None
         self.command.stdin.write("still mine\n")
         self.command.stdin.close()
-        assert line(self.command) == "still mine"
+        assert read_line(self.command) == "still mine"
         assert self.command.wait(SCRIPT_TIMEOUT_SECONDS) == 0
-        assert line(self.next) == "next"
+        assert read_line(self.waiter) == "next"
 
 
 class Election:
@@ -74,18 +74,18 @@ class Election:
 
     def __init__(self, start: Start, etcd: dualmode.Client) -> None:
         self.command = start("exec etcdctl elect head first")
-        assert line(self.command).startswith("head/")
-        assert line(self.command) == "first"
-        self.listener = start("exec etcdctl elect -l head")
-        assert [line(self.listener) for _ in range(2)][1] == "first"
+        assert read_line(self.command).startswith("head/")
+        assert read_line(self.command) == "first"
+        self.observer = start("exec etcdctl elect -l head")
+        assert [read_line(self.observer) for _ in range(2)][1] == "first"
 
-    def goes_on(self, etcd: dualmode.Client) -> None:
+    def assert_still_works(self, etcd: dualmode.Client) -> None:
         assert self.command.poll() is None
         assert [kv.value for kv in etcd.get_prefix("head/")] == [b"first"]
         self.command.send_signal(signal.SIGINT)
         self.command.wait(SCRIPT_TIMEOUT_SECONDS)
         with etcd.campaign("head", "second"):
-            assert [line(self.listener) for _ in range(2)][1] == "second"
+            assert [read_line(self.observer) for _ in range(2)][1] == "second"
 
 
 class Mirror:
@@ -94,15 +94,15 @@ class Mirror:
     def __init__(self, start: Start, etcd: dualmode.Client) -> None:
         etcd.put("from/a", "1")
         self.command = start("exec etcdctl make-mirror --prefix from/ --dest-prefix to/ $ETCDCTL_ENDPOINTS")
-        eventually(lambda: etcd.get("to/a") is not None, "the first copy")
+        eventually(lambda: etcd.get("to/a") is not None, "the existing key is copied")
 
-    def goes_on(self, etcd: dualmode.Client) -> None:
+    def assert_still_works(self, etcd: dualmode.Client) -> None:
         etcd.put("from/b", "2")
         etcd.delete("from/a")
-        eventually(lambda: [kv.key for kv in etcd.get_prefix("to/")] == [b"to/b"], "the copies of what came")
+        eventually(lambda: [kv.key for kv in etcd.get_prefix("to/")] == [b"to/b"], "the changes are copied")
 
 
-def takes_writes(etcd: dualmode.Client) -> bool:
+def accepts_writes(etcd: dualmode.Client) -> bool:
     """Return whether writes succeed. A write sent to a lost leader fails with an unknown outcome."""
     try:
         etcd.put("ready", "")
@@ -111,7 +111,7 @@ def takes_writes(etcd: dualmode.Client) -> bool:
     return True
 
 
-@pytest.mark.parametrize("others", [(), ("b", "c")], ids=["it starts again", "two others go on"])
+@pytest.mark.parametrize("others", [(), ("b", "c")], ids=["restart", "failover"])
 def test_commands_survive_a_killed_member(others: tuple[str, ...], tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new(dict.fromkeys(("a", *others), "dualmode"))
@@ -121,6 +121,6 @@ def test_commands_survive_a_killed_member(others: tuple[str, ...], tmp_path: Pat
             cluster.kill("a")
             if not others:
                 cluster.restart("a")
-            eventually(lambda: takes_writes(etcd), "there is a leader again")
-            for one in running:
-                one.goes_on(etcd)
+            eventually(lambda: accepts_writes(etcd), "there is a leader again")
+            for command in running:
+                command.assert_still_works(etcd)

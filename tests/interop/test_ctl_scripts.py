@@ -24,8 +24,8 @@ def test_a_script_compacts_to_the_current_revision(member: dualmode.Member, run:
     with member.client() as etcd:
         for number in range(5):
             etcd.put("counter", str(number))
-        now = etcd.status().revision
-    told = run(
+        revision = etcd.status().revision
+    output = run(
         """
         newest=$(etcdctl endpoint status --write-out=json | grep -oE '"revision":[0-9]+' | head -n 1 | cut -d: -f2)
         etcdctl compact "$newest"
@@ -33,7 +33,7 @@ def test_a_script_compacts_to_the_current_revision(member: dualmode.Member, run:
         etcdctl alarm disarm
         """
     )
-    assert told.startswith(f"compacted revision {now}\nFinished defragmenting etcd member[")
+    assert output.startswith(f"compacted revision {revision}\nFinished defragmenting etcd member[")
 
 
 def test_a_script_deletes_leftover_keys(member: dualmode.Member, run: Callable[[str], str]) -> None:
@@ -47,7 +47,7 @@ def test_a_script_deletes_leftover_keys(member: dualmode.Member, run: Callable[[
 
 def test_a_script_replaces_a_member(run: Callable[[str], str]) -> None:
     """The shell that starts the new member reads the output of `member add`; IDs come from the first column."""
-    told = run(
+    output = run(
         """
         eval "$(etcdctl member add spare --learner --peer-urls=http://127.0.0.1:9 | grep '^ETCD_')"
         echo "$ETCD_NAME $ETCD_INITIAL_CLUSTER_STATE $ETCD_INITIAL_CLUSTER"
@@ -56,7 +56,7 @@ def test_a_script_replaces_a_member(run: Callable[[str], str]) -> None:
         etcdctl member list -w json
         """
     )
-    first, listing = told.splitlines()
+    first, listing = output.splitlines()
     assert first.startswith("spare existing ")
     assert "spare=http://127.0.0.1:9" in first
     assert len(json.loads(listing)["members"]) == 1
@@ -64,7 +64,7 @@ def test_a_script_replaces_a_member(run: Callable[[str], str]) -> None:
 
 def test_a_backup_script_with_an_environment_file(member: dualmode.Member, run: Callable[[str], str]) -> None:
     """The script sources its variables from a file and deletes old backups by age."""
-    told = run(
+    output = run(
         f"""
         printf 'export ETCDCTL_ENDPOINTS="%s"\\n' {member.url} > etcdctl.env
         unset ETCDCTL_ENDPOINTS; source etcdctl.env
@@ -75,14 +75,14 @@ def test_a_backup_script_with_an_environment_file(member: dualmode.Member, run: 
         find backups -name '*.db' -mtime +30 -delete; ls backups | wc -l
         """
     )
-    assert told.splitlines()[-1].strip() == "1"
+    assert output.splitlines()[-1].strip() == "1"
 
 
 def test_commands_added_in_etcdctl_3_6(member: dualmode.Member, capsys: pytest.CaptureFixture[str]) -> None:
     def ctl(*words: str) -> tuple[int, str]:
         code = main(["ctl", "--endpoints", member.url, *words], {})
-        told = capsys.readouterr()
-        return code, told.out + told.err
+        output = capsys.readouterr()
+        return code, output.out + output.err
 
     assert ctl("downgrade", "validate", "3.5") == (0, "Downgrade validate success, cluster version 3.6\n")
     assert ctl("downgrade", "enable", "3.5") == (0, "Downgrade enable success, cluster version 3.6\n")
@@ -97,7 +97,7 @@ def test_commands_added_in_etcdctl_3_6(member: dualmode.Member, capsys: pytest.C
 
 def test_commands_added_in_etcdutl_3_6(member: dualmode.Member, run: Callable[[str], str]) -> None:
     """A backup has the same hash as its member, and a dualmode data directory suits every target release."""
-    told = run(
+    output = run(
         """
         etcdctl put a 1 >/dev/null; etcdctl put b 2 >/dev/null; etcdctl del a >/dev/null
         etcdctl snapshot save backup.db >/dev/null
@@ -108,6 +108,6 @@ def test_commands_added_in_etcdutl_3_6(member: dualmode.Member, run: Callable[[s
         etcdutl migrate --data-dir new --target-version 3.4 2>&1 || echo $?
         """
     )
-    served, kept, *refused = told.splitlines()
-    assert kept.rpartition(", ")[0] == served
+    member_hash, backup_hash, *refused = output.splitlines()
+    assert backup_hash.rpartition(", ")[0] == member_hash
     assert refused == ['Error: target version "3.4" not supported. Minimal "3.5"', "128"]

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import base64
 from typing import Any
 
 import pytest
 
-from tests.interop.conftest import ServerPool
-from tests.interop.curl import PROGRAM, WAYS, curl, curl_lines
+from tests.interop.curl import PROGRAM, PROTOCOLS, curl, curl_lines
 from tests.interop.grpc_client import connect, reset_servers
+from tests.interop.json_client import b64
+from tests.interop.server_pool import ServerPool
 from tests.interop.server_under_test import IS_DUALMODE, TARGET
 from tests.interop.servers import Server
 
@@ -19,25 +19,17 @@ pytestmark = [
 ]
 
 
-def b64(text: str) -> str:
-    return base64.b64encode(text.encode()).decode()
-
-
-def only_ours(way: str = "h2c") -> None:
-    if TARGET == "etcd" and way == "h2c":
-        pytest.skip("etcd answers gRPC only on HTTP/2 without TLS")
-
-
-@pytest.fixture(params=list(WAYS))
-def way(request: pytest.FixtureRequest) -> str:
-    only_ours(request.param)
+@pytest.fixture(params=list(PROTOCOLS))
+def protocol(request: pytest.FixtureRequest) -> str:
+    if TARGET == "etcd" and request.param == "h2c":
+        pytest.skip("without TLS, etcd serves only gRPC over HTTP/2")
     return str(request.param)
 
 
 @pytest.fixture
-def servers(server_pool: ServerPool, way: str) -> tuple[Server, Server]:
+def servers(server_pool: ServerPool, protocol: str) -> tuple[Server, Server]:
     """(etcd without TLS, the tested server), both empty and at one revision."""
-    pair = server_pool.etcd(), server_pool.tested(tls=way in ("https/1.1", "h2"))
+    pair = server_pool.etcd(), server_pool.tested(tls=protocol in ("https/1.1", "h2"))
     with connect(pair[0]) as etcd, connect(pair[1]) as tested:
         reset_servers(etcd, tested)
     return pair
@@ -94,39 +86,39 @@ def comparable(body: Any) -> Any:
     }
 
 
-def test_responses_match_etcd(servers: tuple[Server, Server], way: str) -> None:
+def test_responses_match_etcd(servers: tuple[Server, Server], protocol: str) -> None:
     etcd, tested = servers
-    faults = []
+    differences = []
     for path, body in CALLS:
-        expected, answer = curl(etcd, "http/1.1", path, body), curl(tested, way, path, body)
-        assert answer.version == ("2" if way in ("h2c", "h2") else "1.1")
-        assert answer.headers["content-type"] == "application/json"
-        left, right = ((it.status, comparable(it.json())) for it in (expected, answer))
+        expected, response = curl(etcd, "http/1.1", path, body), curl(tested, protocol, path, body)
+        assert response.version == ("2" if protocol in ("h2c", "h2") else "1.1")
+        assert response.headers["content-type"] == "application/json"
+        left, right = ((reply.status, comparable(reply.json())) for reply in (expected, response))
         if left != right:
-            faults.append(f"POST {path} {body}\n  etcd: {left}\n  tested: {right}")
-    if faults:
-        pytest.fail("\n".join(faults), pytrace=False)
+            differences.append(f"POST {path} {body}\n  etcd: {left}\n  tested: {right}")
+    if differences:
+        pytest.fail("\n".join(differences), pytrace=False)
 
 
-def test_url_safe_base64_is_accepted(servers: tuple[Server, Server], way: str) -> None:
+def test_url_safe_base64_is_accepted(servers: tuple[Server, Server], protocol: str) -> None:
     """etcd 3.6's gateway accepts it; the 3.5 gateway does not."""
     if not IS_DUALMODE:
-        pytest.skip("came with the gateway of etcd 3.6")
+        pytest.skip("needs the gateway of etcd 3.6")
     _, tested = servers
-    assert curl(tested, way, "/v3/kv/put", {"key": KEY, "value": "_-8="}).status == 200
-    assert curl(tested, way, "/v3/kv/range", {"key": KEY}).json()["kvs"][0]["value"] == "/+8="
+    assert curl(tested, protocol, "/v3/kv/put", {"key": KEY, "value": "_-8="}).status == 200
+    assert curl(tested, protocol, "/v3/kv/range", {"key": KEY}).json()["kvs"][0]["value"] == "/+8="
 
 
-def test_watch_streams_lines(servers: tuple[Server, Server], way: str) -> None:
+def test_watch_streams_lines(servers: tuple[Server, Server], protocol: str) -> None:
     etcd, tested = servers
     create = {"create_request": {"key": KEY, "range_end": END, "start_revision": "1", "prev_kv": True}}
-    for server, how in ((etcd, "http/1.1"), (tested, way)):
-        revision = int(curl(server, how, "/v3/kv/put", PUT).json()["header"]["revision"])
-        curl(server, how, "/v3/kv/deleterange", {"key": KEY})
+    for server, server_protocol in ((etcd, "http/1.1"), (tested, protocol)):
+        revision = int(curl(server, server_protocol, "/v3/kv/put", PUT).json()["header"]["revision"])
+        curl(server, server_protocol, "/v3/kv/deleterange", {"key": KEY})
         create["create_request"]["start_revision"] = str(revision)
     expected, lines = (
         curl_lines(etcd, "http/1.1", "/v3/watch", create, 2),
-        curl_lines(tested, way, "/v3/watch", create, 2),
+        curl_lines(tested, protocol, "/v3/watch", create, 2),
     )
     for created, events in (expected, lines):
         assert created["result"].pop("header")
@@ -134,53 +126,53 @@ def test_watch_streams_lines(servers: tuple[Server, Server], way: str) -> None:
     assert lines == expected
 
 
-def test_wrong_paths_and_methods(servers: tuple[Server, Server], way: str) -> None:
+def test_unknown_paths_and_wrong_methods_are_refused(servers: tuple[Server, Server], protocol: str) -> None:
     _, tested = servers
-    assert curl(tested, way, "/v3/kv/nothing", {}).status == 404
-    assert curl(tested, way, "/nothing").status == 404
-    assert curl(tested, way, "/v3/kv/range").status in (405, 501)  # GET: the 1.x and the 2.x gateway
+    assert curl(tested, protocol, "/v3/kv/nothing", {}).status == 404
+    assert curl(tested, protocol, "/nothing").status == 404
+    assert curl(tested, protocol, "/v3/kv/range").status in (405, 501)  # GET: the 1.x and the 2.x gateway
 
 
-def test_version(servers: tuple[Server, Server], way: str) -> None:
+def test_the_version_endpoint_matches_etcd(servers: tuple[Server, Server], protocol: str) -> None:
     etcd, tested = servers
-    expected, answer = curl(etcd, "http/1.1", "/version"), curl(tested, way, "/version")
-    assert answer.status == 200
-    assert answer.headers["content-type"] == expected.headers["content-type"]
-    assert answer.json().keys() >= expected.json().keys()
+    expected, response = curl(etcd, "http/1.1", "/version"), curl(tested, protocol, "/version")
+    assert response.status == 200
+    assert response.headers["content-type"] == expected.headers["content-type"]
+    assert response.json().keys() >= expected.json().keys()
 
 
-def test_health(servers: tuple[Server, Server], way: str) -> None:
+def test_the_health_endpoint_matches_etcd(servers: tuple[Server, Server], protocol: str) -> None:
     etcd, tested = servers
     for query in ("", "?serializable=true", "?exclude=NOSPACE"):
-        assert curl(tested, way, f"/health{query}").json() == curl(etcd, "http/1.1", f"/health{query}").json()
+        assert curl(tested, protocol, f"/health{query}").json() == curl(etcd, "http/1.1", f"/health{query}").json()
 
 
 @pytest.mark.parametrize("path", ["/livez", "/readyz"])
-def test_livez_and_readyz(servers: tuple[Server, Server], way: str, path: str) -> None:
+def test_livez_and_readyz_report_their_checks(servers: tuple[Server, Server], protocol: str, path: str) -> None:
     if not IS_DUALMODE:
-        pytest.skip("came with etcd 3.5.11; the wheel has 3.5.1")
+        pytest.skip("needs etcd 3.5.11; the wheel has 3.5.1")
     _, tested = servers
-    assert (curl(tested, way, path).status, curl(tested, way, path).body) == (200, b"ok\n")
-    verbose = curl(tested, way, f"{path}?verbose").body.decode().splitlines()
+    assert (curl(tested, protocol, path).status, curl(tested, protocol, path).body) == (200, b"ok\n")
+    verbose = curl(tested, protocol, f"{path}?verbose").body.decode().splitlines()
     assert "[+]serializable_read ok" in verbose
     assert verbose[-1] == "ok"
-    assert curl(tested, way, f"{path}/serializable_read").status == 200
-    assert curl(tested, way, f"{path}/nothing").status == 404
+    assert curl(tested, protocol, f"{path}/serializable_read").status == 200
+    assert curl(tested, protocol, f"{path}/nothing").status == 404
 
 
-def test_metrics(servers: tuple[Server, Server], way: str) -> None:
+def test_metrics_are_served_as_text(servers: tuple[Server, Server], protocol: str) -> None:
     _, tested = servers
-    answer = curl(tested, way, "/metrics")
-    assert answer.status == 200
-    assert answer.headers["content-type"].startswith("text/plain")
-    lines = answer.body.decode().splitlines()
+    response = curl(tested, protocol, "/metrics")
+    assert response.status == 200
+    assert response.headers["content-type"].startswith("text/plain")
+    lines = response.body.decode().splitlines()
     assert "etcd_server_has_leader 1" in lines or "etcd_server_has_leader 1.0" in lines
     assert any(line.startswith("etcd_mvcc_put_total ") for line in lines)
 
 
-def test_cross_origin_headers(servers: tuple[Server, Server], way: str) -> None:
+def test_cross_origin_headers_match_etcd(servers: tuple[Server, Server], protocol: str) -> None:
     etcd, tested = servers
     names = ("access-control-allow-origin", "access-control-allow-methods", "access-control-allow-headers")
     expected = curl(etcd, "http/1.1", "/version", None, "--header", "Origin: http://example.org").headers
-    answer = curl(tested, way, "/version", None, "--header", "Origin: http://example.org").headers
-    assert [answer.get(name) for name in names] == [expected.get(name) for name in names]
+    response = curl(tested, protocol, "/version", None, "--header", "Origin: http://example.org").headers
+    assert [response.get(name) for name in names] == [expected.get(name) for name in names]

@@ -13,25 +13,25 @@ from tests.interop.servers import DUALMODE, ETCDCTL, make_certificates
 
 pytestmark = pytest.mark.interop
 
-HEARD_SECONDS = 20.0
+TIMEOUT_SECONDS = 20.0
 #: The first byte of a ClientHello, and of HTTP/2's preface.
-SPEECHES = {b"\x16": "TLS", b"P": "plain"}
+PROTOCOLS = {b"\x16": "TLS", b"P": "plain"}
 FLAGS = {
     "none": (),
-    "authority": ("--cacert={tls.authority}",),
+    "ca": ("--cacert={tls.authority}",),
     "pair": ("--cert={tls.client_certificate}", "--key={tls.client_key}"),
     "secure": ("--insecure-transport=false",),
     "unverified": ("--insecure-skip-tls-verify=true",),
 }
 
 
-def first_speech(program: tuple[str, ...], words: list[str]) -> str:
-    """Return what a program first sends to an endpoint given as `host:port`."""
+def protocol_used(program: tuple[str, ...], arguments: list[str]) -> str:
+    """Return whether a program uses TLS or plaintext for an endpoint given as `host:port`."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        listener.settimeout(HEARD_SECONDS)
+        listener.settimeout(TIMEOUT_SECONDS)
         endpoint = f"--endpoints=127.0.0.1:{listener.getsockname()[1]}"
         child = subprocess.Popen(
-            [*program, *words, endpoint, f"--command-timeout={HEARD_SECONDS:g}s"],
+            [*program, *arguments, endpoint, f"--command-timeout={TIMEOUT_SECONDS:g}s"],
             env=environment(),
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -39,8 +39,8 @@ def first_speech(program: tuple[str, ...], words: list[str]) -> str:
         try:
             connection, _ = listener.accept()
             with connection:
-                connection.settimeout(HEARD_SECONDS)
-                return SPEECHES[connection.recv(1)]
+                connection.settimeout(TIMEOUT_SECONDS)
+                return PROTOCOLS[connection.recv(1)]
         finally:
             child.kill()
             child.wait()
@@ -50,5 +50,5 @@ def first_speech(program: tuple[str, ...], words: list[str]) -> str:
 @pytest.mark.parametrize("flags", FLAGS.values(), ids=FLAGS)
 def test_tls_selection_matches_etcdctl(flags: tuple[str, ...], command: str, tmp_path: Path) -> None:
     tls = make_certificates(tmp_path / "certificates")
-    words = [word.format(file=tmp_path / "saved.db", tls=tls) for word in (*command.split(), *flags)]
-    assert first_speech((*DUALMODE, "ctl"), words) == first_speech((str(ETCDCTL),), words)
+    arguments = [argument.format(file=tmp_path / "saved.db", tls=tls) for argument in (*command.split(), *flags)]
+    assert protocol_used((*DUALMODE, "ctl"), arguments) == protocol_used((str(ETCDCTL),), arguments)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.interop.ctl import InProcess, Output, ServerGroup
+from tests.interop.ctl import InProcessRunner, Output, ServerGroup
 from tests.interop.scenarios import Scenario, load
 from tests.interop.server_under_test import IS_MULTI_MEMBER
 
@@ -13,27 +13,27 @@ pytestmark = pytest.mark.interop
 
 @pytest.mark.parametrize("scenario", load(), ids=lambda scenario: scenario.name)
 def test_commands_print_the_same(server_group: ServerGroup, scenario: Scenario) -> None:
-    if scenario.needs_3_5 and server_group.is_older:
-        pytest.skip("these flags came with etcdctl 3.5")
+    if scenario.needs_3_5 and server_group.is_etcdctl_3_4:
+        pytest.skip("these flags need etcdctl 3.5")
     if IS_MULTI_MEMBER and scenario.name in ("health", "members", "status of the cluster"):
-        pytest.skip("it lists every member, and here are three")
-    faults = []
+        pytest.skip("the output lists all three members")
+    differences = []
     for step in scenario.steps:
         expected, *outputs = server_group.run(step.command, step.stdin)
-        for side, output in zip(server_group.sides[1:], outputs, strict=True):
-            if isinstance(side, InProcess) and scenario.name == "delete with --range":
+        for runner, output in zip(server_group.runners[1:], outputs, strict=True):
+            if isinstance(runner, InProcessRunner) and scenario.name == "delete with --range":
                 continue  # etcdctl 3.5.1 lacks this flag
-            if not is_same(output, expected, isinstance(side, InProcess)):
-                found = (("etcd", expected), (side.name, output))
-                texts = (f"--- {name}, exit code {it.code}\n{it.out}{it.error}" for name, it in found)
-                faults.append("\n".join([f"etcdctl {step}", *texts]))
-    if faults:
-        pytest.fail("\n\n".join(faults), pytrace=False)
+            if not is_same(output, expected, isinstance(runner, InProcessRunner)):
+                found = (("etcd", expected), (runner.name, output))
+                texts = (f"--- {name}, exit code {result.code}\n{result.out}{result.error}" for name, result in found)
+                differences.append("\n".join([f"etcdctl {step}", *texts]))
+    if differences:
+        pytest.fail("\n\n".join(differences), pytrace=False)
 
 
-def is_same(output: Output, expected: Output, is_of_ours: bool) -> bool:
+def is_same(output: Output, expected: Output, is_dualmode_ctl: bool) -> bool:
     """Compare outputs, allowing for dualmode's different help text."""
-    if is_of_ours and "USAGE:" in expected.out + expected.error:
+    if is_dualmode_ctl and "USAGE:" in expected.out + expected.error:
         return output.code == expected.code
     return output == expected
 
@@ -54,26 +54,26 @@ def is_same(output: Output, expected: Output, is_of_ours: bool) -> bool:
 def test_streaming_commands_print_the_same(
     server_group: ServerGroup, command: str, steps: tuple[str, ...], lines: int
 ) -> None:
-    if "progress-notify" in command and server_group.is_older:
-        pytest.skip("--progress-notify came with etcdctl 3.5")
+    if "progress-notify" in command and server_group.is_etcdctl_3_4:
+        pytest.skip("--progress-notify needs etcdctl 3.5")
     if "lease" in command:
         server_group.run("lease grant 1000")
     expected, *outputs = server_group.watch(command, steps, lines)
-    assert expected.count("\n") == lines, f"the test expects other output than etcd's:\n{expected}"
+    assert expected.count("\n") == lines, f"etcd printed an unexpected number of lines:\n{expected}"
     assert outputs == [expected] * len(outputs)
 
 
-def test_watch_interactive(server_group: ServerGroup) -> None:
+def test_an_interactive_watch_prints_the_same(server_group: ServerGroup) -> None:
     lines = "watch a --rev={r1}\nwatch --prefix b --rev={r1} --prev-kv\n"
     # The order of events from two watches on one stream is unspecified.
     expected, *outputs = (
-        sorted(it.splitlines()) for it in server_group.watch("watch -i", ("put a 1", "put b1 1"), 6, lines)
+        sorted(output.splitlines()) for output in server_group.watch("watch -i", ("put a 1", "put b1 1"), 6, lines)
     )
     assert len(expected) == 6
     assert outputs == [expected] * len(outputs)
 
 
-def test_watch_of_a_compacted_revision(server_group: ServerGroup) -> None:
+def test_a_watch_of_a_compacted_revision_fails_like_etcd(server_group: ServerGroup) -> None:
     for step in ("put a 1", "put a 2", "put a 3", "compaction {r3}"):
         server_group.run(step)
     expected, *outputs = server_group.run("watch a --rev={r1}")

@@ -11,51 +11,51 @@ import re
 import shlex
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.differential.reset import can_change_members
-from tests.interop.conftest import ServerPool, open_pair
-from tests.interop.ctl import ServerGroup, Side
+from tests.interop.clusters.cluster import eventually
+from tests.interop.ctl import CtlRunner, ServerGroup
 from tests.interop.grpc_client import connect
 from tests.interop.processes import environment
+from tests.interop.server_pool import ServerPool, open_pair
 from tests.interop.server_under_test import IS_MULTI_MEMBER
 from tests.interop.servers import DEBIAN_ETCDCTL, ETCDCTL
 
 pytestmark = pytest.mark.interop
 
 #: Commands that never contact a server.
-OF_THE_CLIENT = {
+OFFLINE_COMMANDS = {
     "completion bash": "prints a script",
     "completion fish": "prints a script",
     "completion powershell": "prints a script",
     "completion zsh": "prints a script",
-    "migrate": "turns v2 files of a stopped server into v3",
+    "migrate": "converts a stopped server's v2 data",
 }
 #: `check perf` takes a minute, regardless of its flags.
-HAS_TIME = bool(os.environ.get("INTEROP_SLOW"))
+RUNS_SLOW_CHECKS = bool(os.environ.get("INTEROP_SLOW"))
 _LEASE = re.compile(r"\b[0-9a-f]{10,16}\b")
 
 
 @pytest.fixture(scope="module", params=["plain", "etcdctl-3.4"])
-def shared(request: pytest.FixtureRequest, server_pool: ServerPool) -> Iterator[ServerGroup]:
+def shared_pair(request: pytest.FixtureRequest, server_pool: ServerPool) -> Iterator[ServerGroup]:
     with open_pair(server_pool, request.param) as pair:
         yield pair
 
 
 @pytest.fixture
-def both(shared: ServerGroup) -> ServerGroup:
-    shared.reset()
-    return shared
+def pair(shared_pair: ServerGroup) -> ServerGroup:
+    shared_pair.reset()
+    return shared_pair
 
 
 def commands_of(program: Path) -> list[str]:
     """Return the commands that `etcdctl help` lists."""
-    told = subprocess.run([program, "help"], capture_output=True, text=True, env=environment() | {"ETCDCTL_API": "3"})
-    block = told.stdout.split("COMMANDS:")[1].split("OPTIONS:")[0]
+    result = subprocess.run([program, "help"], capture_output=True, text=True, env=environment() | {"ETCDCTL_API": "3"})
+    block = result.stdout.split("COMMANDS:")[1].split("OPTIONS:")[0]
     return [re.split(r"\t|\s{2,}", line.strip())[0] for line in block.splitlines() if line.strip()]
 
 
@@ -67,12 +67,12 @@ def test_every_command_is_covered(program: Path) -> None:
     text = "\n".join((here / name).read_text() for name in ("scenarios.txt", "test_auth.py", "test_etcdctl.py"))
     text += Path(__file__).read_text()
 
-    def is_typed(command: str) -> bool:
+    def is_tested(command: str) -> bool:
         return re.search(rf"(?:^|[\"'])(?:--user \S+ )?{re.escape(command)}\b", text, re.MULTILINE) is not None
 
     commands = commands_of(program)
     assert len(commands) > 40
-    assert [command for command in commands if command not in OF_THE_CLIENT and not is_typed(command)] == []
+    assert [command for command in commands if command not in OFFLINE_COMMANDS and not is_tested(command)] == []
 
 
 @pytest.mark.parametrize(
@@ -97,10 +97,10 @@ def test_every_command_is_covered(program: Path) -> None:
         "snapshot status",
     ],
 )
-def test_one_shot_commands_match_etcd(both: ServerGroup, command: str) -> None:
+def test_one_shot_commands_match_etcd(pair: ServerGroup, command: str) -> None:
     if IS_MULTI_MEMBER and "--cluster" in command:
-        pytest.skip("it lists every member, and here are three")
-    etcd, tested = both.run(command)
+        pytest.skip("the output lists all three members")
+    etcd, tested = pair.run(command)
     assert tested.code == etcd.code
     assert _LEASE.sub("<lease>", tested.out) == _LEASE.sub("<lease>", etcd.out)
     assert tested.error == etcd.error
@@ -120,68 +120,68 @@ def test_one_shot_commands_match_etcd(both: ServerGroup, command: str) -> None:
         "member promote 1234",
     ],
 )
-def test_member_commands(both: ServerGroup, command: str) -> None:
-    if not all(can_change_members(side.client) for side in both.sides):
-        pytest.skip("the tested server has no calls that change members")
+def test_member_commands_match_etcd(pair: ServerGroup, command: str) -> None:
+    if not all(can_change_members(runner.client) for runner in pair.runners):
+        pytest.skip("the server under test does not support membership changes")
     if IS_MULTI_MEMBER and "--learner" in command:
-        pytest.skip("it lists every member, and here are three")
-    etcd, tested = both.run(command)
-    assert (tested.code, _ids_out(tested.out), tested.error) == (etcd.code, _ids_out(etcd.out), etcd.error)
+        pytest.skip("the output lists all three members")
+    etcd, tested = pair.run(command)
+    assert (tested.code, _without_ids(tested.out), tested.error) == (etcd.code, _without_ids(etcd.out), etcd.error)
     if "--learner" in command:
-        for side in both.sides:
-            (learner,) = (it for it in side.client.MemberList().members if it.isLearner)
-            taken = subprocess.run(side.command(f"member remove {learner.ID:x}"), capture_output=True, check=True)
-            assert b"removed" in taken.stdout
+        for runner in pair.runners:
+            (learner,) = (member for member in runner.client.MemberList().members if member.isLearner)
+            removal = subprocess.run(runner.command(f"member remove {learner.ID:x}"), capture_output=True, check=True)
+            assert b"removed" in removal.stdout
 
 
-def _ids_out(text: str) -> str:
+def _without_ids(text: str) -> str:
     """Normalize member output, whose IDs and order are server-specific."""
     parts = re.split(r"(ETCD_INITIAL_CLUSTER=)(\".*?\")", _LEASE.sub("<id>", text))
     return "".join(str(sorted(part.strip('"').split(","))) if part.startswith('"') else part for part in parts)
 
 
-def test_a_lock_is_held_until_the_command_is_signalled(both: ServerGroup) -> None:
+def test_a_lock_is_held_until_the_command_is_signalled(pair: ServerGroup) -> None:
     """The holder prints its key, and a second client waits for the lock."""
-    for side in both.sides:
-        first = side.start("lock l")
+    for runner in pair.runners:
+        first = runner.start("lock l")
         assert first.stdout is not None
         key = first.stdout.readline()
         assert _LEASE.sub("<lease>", key) == "l/<lease>\n"
-        second = side.start("lock l echo held")
-        until(lambda: len(side.client.Range(key=b"l/", range_end=b"l0").kvs) == 2)  # noqa: B023 - called at once
+        second = runner.start("lock l echo held")
+        eventually(lambda: len(runner.client.Range(key=b"l/", range_end=b"l0").kvs) == 2, "the second client waits")  # noqa: B023
         first.send_signal(signal.SIGINT)
         first.communicate(timeout=20)
         out, error = second.communicate(timeout=20)
         assert out == "held\n", error
-        assert not side.client.Range(key=b"l/", range_end=b"l0").kvs
+        assert not runner.client.Range(key=b"l/", range_end=b"l0").kvs
 
 
-def test_elect(both: ServerGroup) -> None:
+def test_an_observer_sees_the_elected_candidate(pair: ServerGroup) -> None:
     """One client campaigns and another observes."""
     outputs = []
-    for side in both.sides:
-        leader = side.start("elect e me")
+    for runner in pair.runners:
+        leader = runner.start("elect e me")
         assert leader.stdout is not None
-        told = [leader.stdout.readline(), leader.stdout.readline()]
-        listener = side.start("elect -l e")
-        assert listener.stdout is not None
-        told += [listener.stdout.readline(), listener.stdout.readline()]
-        for child in (listener, leader):
+        lines = [leader.stdout.readline(), leader.stdout.readline()]
+        observer = runner.start("elect -l e")
+        assert observer.stdout is not None
+        lines += [observer.stdout.readline(), observer.stdout.readline()]
+        for child in (observer, leader):
             child.send_signal(signal.SIGINT)
             child.communicate(timeout=20)
-        outputs.append([_LEASE.sub("<lease>", line) for line in told])
+        outputs.append([_LEASE.sub("<lease>", line) for line in lines])
     assert outputs[1] == outputs[0] == ["e/<lease>\n", "me\n"] * 2
 
 
-def test_make_mirror(both: ServerGroup, server_pool: ServerPool) -> None:
+def test_make_mirror_copies_keys_to_another_server(pair: ServerGroup, server_pool: ServerPool) -> None:
     """Existing and new keys appear on the other server under the destination prefix."""
     target = server_pool.etcd(purpose="mirrors")
-    few = {b"k1": b"1", b"k2": b"2"}
-    for number, side in enumerate(both.sides):
-        prefix = f"{side.program.parent.name}{number}/"
-        for key, value in few.items():
-            side.client.Put(key=key, value=value)
-        mirror = side.start(
+    initial = {b"k1": b"1", b"k2": b"2"}
+    for number, runner in enumerate(pair.runners):
+        prefix = f"{runner.program.parent.name}{number}/"
+        for key, value in initial.items():
+            runner.client.Put(key=key, value=value)
+        mirror = runner.start(
             f"make-mirror --prefix k --dest-prefix {prefix} --dest-insecure-transport=true {target.target}"
         )
         try:
@@ -189,64 +189,55 @@ def test_make_mirror(both: ServerGroup, server_pool: ServerPool) -> None:
                 end = prefix[:-1].encode() + b"0"
 
                 def mirrored() -> dict[bytes, bytes]:
-                    found = client.Range(key=prefix.encode(), range_end=end).kvs  # noqa: B023 - called at once
+                    found = client.Range(key=prefix.encode(), range_end=end).kvs  # noqa: B023
                     return {kv.key.removeprefix(prefix.encode()): kv.value for kv in found}  # noqa: B023
 
-                until(lambda: len(mirrored()) == 2)
-                side.client.Put(key=b"k3", value=b"3")
-                side.client.DeleteRange(key=b"k1")
-                until(lambda: mirrored() == {b"2": b"2", b"3": b"3"})
+                eventually(lambda: len(mirrored()) == 2, "the existing keys are copied")
+                runner.client.Put(key=b"k3", value=b"3")
+                runner.client.DeleteRange(key=b"k1")
+                eventually(lambda: mirrored() == {b"2": b"2", b"3": b"3"}, "the changes are copied")
         finally:
             mirror.kill()
             mirror.communicate()
 
 
-def test_snapshots(both: ServerGroup, tmp_path: Path) -> None:
+def test_a_snapshot_can_be_saved_inspected_and_restored(pair: ServerGroup, tmp_path: Path) -> None:
     """etcdctl saves, inspects and restores a snapshot."""
-    for number, side in enumerate(both.sides):
-        side.client.Put(key=b"a", value=b"1")
+    for number, runner in enumerate(pair.runners):
+        runner.client.Put(key=b"a", value=b"1")
         file = tmp_path / f"{number}.db"
         for command in (
             f"snapshot save {file}",
             f"snapshot status {file} -w json",
             f"snapshot restore {file} --data-dir={tmp_path / str(number)}",
         ):
-            done = subprocess.run(
-                side.command(command), capture_output=True, text=True, env=environment() | {"ETCDCTL_API": "3"}
+            result = subprocess.run(
+                runner.command(command), capture_output=True, text=True, env=environment() | {"ETCDCTL_API": "3"}
             )
-            assert done.returncode == 0, done.stderr
+            assert result.returncode == 0, result.stderr
         assert (tmp_path / str(number) / "member" / "snap" / "db").exists()
 
 
-def test_check_datascale(both: ServerGroup) -> None:
+def test_check_datascale_succeeds(pair: ServerGroup) -> None:
     """The check writes 10,000 keys; the reported memory use is server-specific."""
-    codes = [_check(side, "check datascale --load=s --auto-compact=true") for side in both.sides]
-    assert all("Approximate system memory used" in out for _, out in codes), codes
-    assert [code for code, _ in codes] == [0, 0]
+    results = [_check(runner, "check datascale --load=s --auto-compact=true") for runner in pair.runners]
+    assert all("Approximate system memory used" in out for _, out in results), results
+    assert [code for code, _ in results] == [0, 0]
 
 
-@pytest.mark.skipif(not HAS_TIME, reason="takes a minute for each server: INTEROP_SLOW=1 runs it")
-def test_check_perf(both: ServerGroup) -> None:
-    codes = [_check(side, "check perf --load=s --auto-compact=true") for side in both.sides]
-    assert all("PASS: Throughput" in out for _, out in codes), codes
+@pytest.mark.skipif(not RUNS_SLOW_CHECKS, reason="takes a minute for each server: INTEROP_SLOW=1 runs it")
+def test_check_perf_passes(pair: ServerGroup) -> None:
+    results = [_check(runner, "check perf --load=s --auto-compact=true") for runner in pair.runners]
+    assert all("PASS: Throughput" in out for _, out in results), results
 
 
-def _check(side: Side, command: str) -> tuple[int, str]:
+def _check(runner: CtlRunner, command: str) -> tuple[int, str]:
     # `check datascale` reads /metrics from the first endpoint, which some versions require without a scheme.
-    done = subprocess.run(
-        [str(side.program), f"--endpoints={side.server.url}", *shlex.split(command)],
+    result = subprocess.run(
+        [str(runner.program), f"--endpoints={runner.server.url}", *shlex.split(command)],
         capture_output=True,
         text=True,
         timeout=120,
         env=environment() | {"ETCDCTL_API": "3"},
     )
-    return done.returncode, done.stdout + done.stderr
-
-
-def until(condition: object, timeout_seconds: float = 15.0) -> None:
-    """Poll a condition, and fail the test on timeout."""
-    assert callable(condition)
-    deadline = time.monotonic() + timeout_seconds
-    while not condition():
-        assert time.monotonic() < deadline, "time is up"
-        time.sleep(0.02)  # polling interval
+    return result.returncode, result.stdout + result.stderr

@@ -22,11 +22,11 @@ from tests.interop.servers import ETCDUTL
 
 pytestmark = pytest.mark.interop
 
-FORMS = ("simple", "json", "fields", "protobuf", "table", "nonsense")
+FORMATS = ("simple", "json", "fields", "protobuf", "table", "nonsense")
 RESTORE = "snapshot restore copied.db --skip-hash-check"
 #: Run in order, in one directory per program, because a command may use the output of an earlier one.
 COMMANDS = (
-    *(f"snapshot status copied.db -w {form}" for form in FORMS),
+    *(f"snapshot status copied.db -w {output_format}" for output_format in FORMATS),
     "snapshot status",
     "snapshot status a b",
     "snapshot status none.db",
@@ -39,7 +39,7 @@ COMMANDS = (
     f"{RESTORE} --data-dir none --initial-advertise-peer-urls nonsense",
     "snapshot restore --data-dir none",
     "snapshot restore copied.db --data-dir none",
-    *(f"defrag --data-dir restored -w {form}" for form in FORMS),
+    *(f"defrag --data-dir restored -w {output_format}" for output_format in FORMATS),
     "def --data-dir restored",
     "defrag",
     "defrag --frob",
@@ -54,15 +54,15 @@ COMMANDS = (
     "help",
 )
 #: Commands with the same exit code but a different error message.
-IN_OTHER_WORDS = {
-    f"{RESTORE} --data-dir none --initial-advertise-peer-urls http://localhost:1": "it tells what names resolve to",
-    f"{RESTORE} --data-dir none --name other": "ours names those that there are, behind the same words",
-    "snapshot restore none.db --data-dir none": "open or stat: the same file is not there",
-    "backup --data-dir restored --backup-dir backup": "it is told in the log, with a stack trace",
-    "backup --data-dir none --backup-dir none-backup": "the same",
+DIFFERENT_MESSAGES = {
+    f"{RESTORE} --data-dir none --initial-advertise-peer-urls http://localhost:1": "etcdutl resolves the host",
+    f"{RESTORE} --data-dir none --name other": "dualmode also lists the known names",
+    "snapshot restore none.db --data-dir none": "one reports open, the other stat",
+    "backup --data-dir restored --backup-dir backup": "etcdutl logs it with a stack trace",
+    "backup --data-dir none --backup-dir none-backup": "etcdutl logs it with a stack trace",
 }
 #: Additions in 3.5.30 compared with 3.5.1.
-LATER = {
+NEWER_FLAGS = {
     ("check",): {"write-out"},
     ("check", "v2store"): {"data-dir", "wal-dir"},
     ("snapshot", "restore"): {"bump-revision", "initial-memory-map-size", "mark-compacted"},
@@ -70,7 +70,7 @@ LATER = {
 
 
 @pytest.fixture
-def folders(tmp_path: Path) -> tuple[Path, Path]:
+def directories(tmp_path: Path) -> tuple[Path, Path]:
     """One directory per program, with a data directory's database in `copied.db`, which has no trailing hash."""
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
@@ -81,37 +81,37 @@ def folders(tmp_path: Path) -> tuple[Path, Path]:
     file = io.BytesIO()
     dump(backend.view(), b'{"voters":[48879],"auto_leave":false}', Writer(file))
     backend.close()
-    both = tmp_path / "theirs", tmp_path / "ours"
-    for folder in both:
-        folder.mkdir()
-        (folder / "copied.db").write_bytes(file.getvalue())
-    return both
+    paths = tmp_path / "etcdutl", tmp_path / "dualmode"
+    for directory in paths:
+        directory.mkdir()
+        (directory / "copied.db").write_bytes(file.getvalue())
+    return paths
 
 
-def answer(code: int, out: str, error: str) -> tuple[int, str, list[str]]:
+def normalize(code: int, out: str, error: str) -> tuple[int, str, list[str]]:
     """Normalize a result by dropping log lines and help text, which differ between the programs."""
     out = re.sub(r"(?s)^Usage:.*", "<help>", re.sub(r"3\.\d(\.\d+)?", "<version>", out))
     return code, out, sorted({line for line in error.splitlines() if line.startswith("Error: ")})
 
 
 def test_every_command_matches_etcdutl(
-    folders: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    directories: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    found = []
-    theirs, ours = folders
-    for command in (*COMMANDS, *IN_OTHER_WORDS):
-        done = subprocess.run([ETCDUTL, *command.split()], cwd=theirs, capture_output=True, text=True)
-        monkeypatch.chdir(ours)
+    differences = []
+    etcdutl_directory, dualmode_directory = directories
+    for command in (*COMMANDS, *DIFFERENT_MESSAGES):
+        result = subprocess.run([ETCDUTL, *command.split()], cwd=etcdutl_directory, capture_output=True, text=True)
+        monkeypatch.chdir(dualmode_directory)
         with capture_logs():
             code = main(["--print-as=3.5", *command.split()], lambda: offline, "etcdutl")
-        tested = answer(code, *capsys.readouterr())
-        expected = answer(done.returncode, done.stdout, done.stderr)
-        if tested[:2] != expected[:2] or (command not in IN_OTHER_WORDS and tested != expected):
-            found.append(f"{command}\netcdutl: {expected}\nours:    {tested}")
-    assert not found, "\n\n".join(found)
-    made = {"restored", "other-log", "log", "backup", "other-backup", "backup-log"}
-    assert {path.name for path in ours.iterdir()} == {"copied.db", *made}
+        tested = normalize(code, *capsys.readouterr())
+        expected = normalize(result.returncode, result.stdout, result.stderr)
+        if tested[:2] != expected[:2] or (command not in DIFFERENT_MESSAGES and tested != expected):
+            differences.append(f"{command}\netcdutl: {expected}\ndualmode: {tested}")
+    assert not differences, "\n\n".join(differences)
+    created = {"restored", "other-log", "log", "backup", "other-backup", "backup-log"}
+    assert {path.name for path in dualmode_directory.iterdir()} == {"copied.db", *created}
 
 
-def test_every_command_and_flag_is_known() -> None:
-    assert missing_commands_and_flags(UTL, ETCDUTL, LATER) == []
+def test_every_command_and_flag_of_etcdutl_is_supported() -> None:
+    assert missing_commands_and_flags(UTL, ETCDUTL, NEWER_FLAGS) == []

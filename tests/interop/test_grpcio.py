@@ -9,13 +9,13 @@ import grpc
 import pytest
 
 from dualmode.api import etcdserverpb, healthpb, reflectionpb, reflectionpb_v1alpha
-from tests.interop.conftest import ServerPool
 from tests.interop.grpc_client import Client, RequestFeed, connect, open_channel, reset_servers
+from tests.interop.server_pool import ServerPool
 from tests.interop.server_under_test import IS_DUALMODE
 
 pytestmark = pytest.mark.interop
 
-ONLY_OURS = pytest.mark.skipif(not IS_DUALMODE, reason="etcd 3.5 does not have it")
+dualmode_only = pytest.mark.skipif(not IS_DUALMODE, reason="etcd 3.5 lacks this feature")
 
 
 @pytest.fixture(params=["plain", "tls", "proxy"])
@@ -36,26 +36,26 @@ def member(server_pool: ServerPool) -> Iterator[Client]:
         yield client
 
 
-def status_of(call: Any) -> tuple[grpc.StatusCode, str]:
+def expect_error(call: Any) -> tuple[grpc.StatusCode, str]:
     """Return the code and message of a call that must fail."""
     with pytest.raises(grpc.RpcError) as caught:
         call()
     return caught.value.code(), caught.value.details()
 
 
-def raw(client: Client, path: str, body: bytes, **options: Any) -> bytes:
+def call_raw(client: Client, path: str, body: bytes, **options: Any) -> bytes:
     return bytes(client.channel.unary_unary(path)(body, timeout=20.0, **options))
 
 
-def test_health_service(clients: tuple[Client, Client]) -> None:
+def test_the_health_service_matches_etcd(clients: tuple[Client, Client]) -> None:
     def check(client: Client, service: str) -> Any:
         request = healthpb.HealthCheckRequest(service=service).SerializeToString()
-        return healthpb.HealthCheckResponse.FromString(raw(client, "/grpc.health.v1.Health/Check", request)).status
+        return healthpb.HealthCheckResponse.FromString(call_raw(client, "/grpc.health.v1.Health/Check", request)).status
 
     etcd, tested = clients
     assert check(tested, "") == check(etcd, "") == 1
-    expected = status_of(lambda: check(etcd, "nothing"))
-    assert status_of(lambda: check(tested, "nothing")) == expected
+    expected = expect_error(lambda: check(etcd, "nothing"))
+    assert expect_error(lambda: check(tested, "nothing")) == expected
 
 
 def test_health_watch_sends_the_state_immediately(clients: tuple[Client, Client]) -> None:
@@ -66,7 +66,7 @@ def test_health_watch_sends_the_state_immediately(clients: tuple[Client, Client]
     call.cancel()
 
 
-@ONLY_OURS
+@dualmode_only
 @pytest.mark.parametrize("version", ["v1", "v1alpha"])
 def test_reflection_lists_services(member: Client, version: str) -> None:
     messages = reflectionpb if version == "v1" else reflectionpb_v1alpha
@@ -76,44 +76,44 @@ def test_reflection_lists_services(member: Client, version: str) -> None:
         messages.ServerReflectionRequest(file_containing_symbol="etcdserverpb.KV"),
         messages.ServerReflectionRequest(file_containing_symbol="no.such.thing"),
     ]
-    answers = method(iter([it.SerializeToString() for it in requests]), timeout=20.0)
-    services, file, nothing = map(messages.ServerReflectionResponse.FromString, answers)
+    responses = method(iter([request.SerializeToString() for request in requests]), timeout=20.0)
+    services, file, unknown = map(messages.ServerReflectionResponse.FromString, responses)
     names = {service.name for service in services.list_services_response.service}
     assert {"etcdserverpb.KV", "etcdserverpb.Watch", "etcdserverpb.Lease", "grpc.health.v1.Health"} <= names
     assert file.file_descriptor_response.file_descriptor_proto
-    assert nothing.error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
+    assert unknown.error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
 
 
 @pytest.mark.parametrize(
     "path", ["/etcdserverpb.KV/Nothing", "/no.such.Service/Method", "/etcdserverpb.KV/range", "/a/b/c"]
 )
-def test_unknown_methods(clients: tuple[Client, Client], path: str) -> None:
+def test_an_unknown_method_fails_like_etcd(clients: tuple[Client, Client], path: str) -> None:
     etcd, tested = clients
-    expected = status_of(lambda: raw(etcd, path, b""))
-    assert status_of(lambda: raw(tested, path, b"")) == expected
+    expected = expect_error(lambda: call_raw(etcd, path, b""))
+    assert expect_error(lambda: call_raw(tested, path, b"")) == expected
 
 
-def test_a_malformed_path(clients: tuple[Client, Client]) -> None:
+def test_a_malformed_path_fails_like_etcd(clients: tuple[Client, Client]) -> None:
     etcd, tested = clients
-    code, text = status_of(lambda: raw(etcd, "/etcdserverpb.KV", b""))
+    code, text = expect_error(lambda: call_raw(etcd, "/etcdserverpb.KV", b""))
     # grpc-go returns Unimplemented since the version in etcd 3.6; etcd 3.5 (also through the proxy) returns another
     # code.
-    wanted = {(code, text), (grpc.StatusCode.UNIMPLEMENTED, text)}
-    assert status_of(lambda: raw(tested, "/etcdserverpb.KV", b"")) in wanted
+    allowed = {(code, text), (grpc.StatusCode.UNIMPLEMENTED, text)}
+    assert expect_error(lambda: call_raw(tested, "/etcdserverpb.KV", b"")) in allowed
 
 
 # A wrong wire type is not tested: gogo refuses it, while Google's decoders (etcd 3.7 and dualmode) skip it.
-@pytest.mark.parametrize("body", [b"\xff", b"\x0a\x05ab"], ids=["tag", "cut"])
-def test_malformed_messages(clients: tuple[Client, Client], body: bytes) -> None:
+@pytest.mark.parametrize("body", [b"\xff", b"\x0a\x05ab"], ids=["tag", "truncated"])
+def test_a_malformed_message_fails_like_etcd(clients: tuple[Client, Client], body: bytes) -> None:
     etcd, tested = clients
-    expected, _ = status_of(lambda: raw(etcd, "/etcdserverpb.KV/Range", body))
-    code, _ = status_of(lambda: raw(tested, "/etcdserverpb.KV/Range", body))  # the text is decoder-specific
+    expected, _ = expect_error(lambda: call_raw(etcd, "/etcdserverpb.KV/Range", body))
+    code, _ = expect_error(lambda: call_raw(tested, "/etcdserverpb.KV/Range", body))  # the text is decoder-specific
     assert code == expected
 
 
 # --max-request-bytes is 1.5 MiB; the message around it may be 512 KiB larger before gRPC itself refuses it.
 @pytest.mark.parametrize("size", [1_572_000, 1_573_000, 2_097_000, 2_097_200, 5_000_000])
-def test_large_messages(clients: tuple[Client, Client], size: int) -> None:
+def test_the_message_size_limit_matches_etcd(clients: tuple[Client, Client], size: int) -> None:
     def put(client: Client) -> Any:
         try:
             return client.Put(key=b"large", value=b"x" * size).header.revision
@@ -124,13 +124,13 @@ def test_large_messages(clients: tuple[Client, Client], size: int) -> None:
     assert put(tested) == put(etcd)
 
 
-@ONLY_OURS
-def test_a_deadline_ends_a_stream(member: Client) -> None:
+@dualmode_only
+def test_a_stream_fails_at_its_deadline(member: Client) -> None:
     """etcd 3.5 also closes it, but with code Unknown: its grpc-go does not convert context errors to a status."""
     feed = RequestFeed()
     feed.send(etcdserverpb.WatchRequest(create_request=etcdserverpb.WatchCreateRequest(key=b"a")))
     call = member.watch(feed, timeout=0.3)
-    code, _ = status_of(lambda: list(call))  # includes "created", unless the deadline passed first
+    code, _ = expect_error(lambda: list(call))  # includes "created", unless the deadline passed first
     assert code == grpc.StatusCode.DEADLINE_EXCEEDED
     feed.close()
 
@@ -191,13 +191,13 @@ def test_etcd_client_metadata_is_accepted(clients: tuple[Client, Client]) -> Non
     _, tested = clients
     metadata = (("hasleader", "true"), ("client-api-version", "3.5"), ("x-own", "1"), ("bytes-bin", b"\0\xff"))
     request = etcdserverpb.RangeRequest(key=b"a").SerializeToString()
-    assert raw(tested, "/etcdserverpb.KV/Range", request, metadata=metadata)
+    assert call_raw(tested, "/etcdserverpb.KV/Range", request, metadata=metadata)
 
 
-@ONLY_OURS
+@dualmode_only
 def test_compressed_requests_are_accepted(member: Client) -> None:
     request = etcdserverpb.PutRequest(key=b"zip", value=b"x" * 10_000).SerializeToString()
-    raw(member, "/etcdserverpb.KV/Put", request, compression=grpc.Compression.Gzip)
+    call_raw(member, "/etcdserverpb.KV/Put", request, compression=grpc.Compression.Gzip)
     assert member.Range(key=b"zip").kvs[0].value == b"x" * 10_000
 
 
@@ -205,8 +205,8 @@ def test_keep_alive_responds_to_every_request_in_order(clients: tuple[Client, Cl
     for client in clients:
         client.LeaseGrant(ID=5, TTL=500)
         requests = [etcdserverpb.LeaseKeepAliveRequest(ID=lease) for lease in (5, 6, 5)]
-        answers = [(it.ID, it.TTL) for it in client.keep_alive(iter(requests), timeout=20.0)]
-        assert answers == [(5, 500), (6, 0), (5, 500)]
+        responses = [(response.ID, response.TTL) for response in client.keep_alive(iter(requests), timeout=20.0)]
+        assert responses == [(5, 500), (6, 0), (5, 500)]
 
 
 def test_many_short_lived_connections(server_pool: ServerPool) -> None:

@@ -18,7 +18,9 @@ from tests.interop.servers import ETCDUTL
 
 pytestmark = pytest.mark.interop
 
-REPLACE = "move the data directory aside and start with --initial-cluster-state existing --replace-lost-member"
+REPLACEMENT_ADVICE = (
+    "move the data directory aside and start with --initial-cluster-state existing --replace-lost-member"
+)
 
 
 @pytest.fixture
@@ -29,7 +31,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
-def save(cluster: Cluster, name: str = "backup") -> Path:
+def save_snapshot(cluster: Cluster, name: str = "backup") -> Path:
     path = cluster.directory / f"{name}.db"
     cluster.ctl("snapshot", "save", str(path), via="m1")
     return path
@@ -37,27 +39,19 @@ def save(cluster: Cluster, name: str = "backup") -> Path:
 
 def restore(cluster: Cluster, backup: Path, *names: str) -> None:
     """Restore these members into new data directories, with the cluster's original names, URLs and token."""
-    initial = {one.name: [one.peer_url] for one in cluster.members.values()}
+    initial = {member.name: [member.peer_url] for member in cluster.members.values()}
     for name in names:
         member = cluster.members[name]
         shutil.rmtree(member.directory)
         restore_snapshot(backup, RestorePlan(member.directory, name, initial, "etcd-cluster", [member.peer_url]))
 
 
-def start(cluster: Cluster, *names: str) -> None:
-    """Start these members, which must be enough for a quorum."""
-    for name in names:
-        cluster.launch(cluster.members[name])
-    for name in names:
-        cluster.members[name].running.wait_ready()
-
-
-def says(member: ClusterMember, text: str) -> None:
+def wait_for_log(member: ClusterMember, text: str) -> None:
     log = member.directory.with_name(f"{member.name}.log")
-    eventually(lambda: text in log.read_text(errors="replace"), f"{member.name} says: {text}")
+    eventually(lambda: text in log.read_text(errors="replace"), f"{member.name} logs: {text}")
 
 
-def ends_saying(member: ClusterMember, text: str) -> str:
+def expect_fatal_error(member: ClusterMember, text: str) -> str:
     """Wait for the member to exit, and return the log line that gives the cause and the remedy."""
     assert member.running.wait_for_exit() == 1
     member.process = None
@@ -67,84 +61,87 @@ def ends_saying(member: ClusterMember, text: str) -> str:
 
 
 def keys(cluster: Cluster, name: str) -> list[str]:
+    """Return all keys that a member serves."""
     return cluster.ctl("get", "", "--prefix", "--keys-only", via=name, check=False).stdout.split()
 
 
 def test_a_member_of_the_old_cluster_is_refused_after_a_restore(cluster: Cluster) -> None:
     cluster.ctl("put", "kept", "1")
-    backup = save(cluster)
+    backup = save_snapshot(cluster)
     for number in range(20):  # its log is the longer one
         cluster.ctl("put", f"lost{number}", "1")
     for name in cluster.members:
         cluster.kill(name)
     restore(cluster, backup, "m1", "m2")
-    start(cluster, "m1", "m2")
+    cluster.restart("m1", "m2")
     cluster.ctl("put", "since", "1")
     old = cluster.members["m3"]
     cluster.launch(old)
-    assert REPLACE in ends_saying(old, "the cluster of this data directory no longer exists")
-    says(cluster.members["m1"], "belongs to the cluster as it was before this member was restored")
+    assert REPLACEMENT_ADVICE in expect_fatal_error(old, "the cluster of this data directory no longer exists")
+    wait_for_log(cluster.members["m1"], "belongs to the cluster as it was before this member was restored")
     assert keys(cluster, "m1") == keys(cluster, "m2") == ["kept", "since"]
     shutil.rmtree(old.directory)
-    initial = ",".join(f"{one.name}={one.peer_url}" for one in cluster.members.values())
+    initial = cluster.initial_cluster()
     cluster.members["m3"] = old = replace(old, flags=("--replace-lost-member",))
     cluster.launch(old, initial)
     old.running.wait_ready()
-    eventually(lambda: keys(cluster, "m3") == ["kept", "since"], "m3 has what the others have")
+    eventually(lambda: keys(cluster, "m3") == ["kept", "since"], "m3 catches up")
 
 
 def test_a_removal_in_the_old_cluster_does_not_stop_a_restored_member(cluster: Cluster) -> None:
     """The old cluster had replaced m2, so the restored m2 has an ID that was removed there."""
     cluster.kill("m2")
     shutil.rmtree(cluster.members["m2"].directory)
-    initial = ",".join(f"{one.name}={one.peer_url}" for one in cluster.members.values())
+    initial = cluster.initial_cluster()
     cluster.members["m2"] = replaced = replace(cluster.members["m2"], flags=("--replace-lost-member",))
     cluster.launch(replaced, initial)
     replaced.running.wait_ready()
-    eventually(lambda: not any(one["isLearner"] for one in cluster.list("m1")), "the new m2 votes")
-    backup = save(cluster)
+    eventually(lambda: not any(entry["isLearner"] for entry in cluster.list("m1")), "the new m2 is promoted")
+    backup = save_snapshot(cluster)
     for name in cluster.members:
         cluster.kill(name)
     restore(cluster, backup, "m1", "m2")
     old = cluster.members["m3"]
     cluster.launch(old)  # start it before the restored members
-    start(cluster, "m1", "m2")
-    ends_saying(old, "the cluster of this data directory no longer exists")
+    cluster.restart("m1", "m2")
+    expect_fatal_error(old, "the cluster of this data directory no longer exists")
     cluster.ctl("put", "since", "1", via="m2")
 
 
 def test_a_member_restored_alone_does_not_affect_the_running_cluster(cluster: Cluster) -> None:
-    backup = save(cluster)
+    backup = save_snapshot(cluster)
     cluster.ctl("put", "since", "1")
     cluster.kill("m3")
     restore(cluster, backup, "m3")
-    alone = cluster.members["m3"]
-    cluster.launch(alone)
-    ends_saying(alone, "other members are still running the cluster from before")
+    restored = cluster.members["m3"]
+    cluster.launch(restored)
+    expect_fatal_error(restored, "other members are still running the cluster from before")
     # The restored member starts without peers; the conflict is detected when they return.
     cluster.kill("m1")
     cluster.kill("m2")
-    cluster.launch(alone)
-    eventually(lambda: (alone.directory / "member" / "identity.json").read_text().endswith("false}\n"), "m3 has begun")
-    start(cluster, "m1", "m2")
-    says(cluster.members["m1"], "If only the peer was, do that on the peer")
+    cluster.launch(restored)
+    eventually(
+        lambda: (restored.directory / "member" / "identity.json").read_text().endswith("false}\n"), "m3 has started"
+    )
+    cluster.restart("m1", "m2")
+    wait_for_log(cluster.members["m1"], "If only the peer was, do that on the peer")
     assert keys(cluster, "m1") == keys(cluster, "m2") == ["since"]
 
 
 def test_members_restored_from_different_backups_do_not_mix(cluster: Cluster) -> None:
-    older = save(cluster, "older")
+    older = save_snapshot(cluster, "older")
     cluster.ctl("put", "newer", "1")
-    newer = save(cluster, "newer")
+    newer = save_snapshot(cluster, "newer")
     for name in cluster.members:
         cluster.kill(name)
     restore(cluster, older, "m1")
     restore(cluster, newer, "m2")
     for name in ("m1", "m2"):
         cluster.launch(cluster.members[name])
-    says(cluster.members["m1"], "restored from a different backup than this member")
+    wait_for_log(cluster.members["m1"], "restored from a different backup than this member")
     cluster.kill("m1")
     restore(cluster, newer, "m1")
-    start(cluster, "m1")
+    cluster.restart("m1")
     assert keys(cluster, "m1") == ["newer"]
 
 
@@ -154,14 +151,14 @@ def test_a_cloned_data_dir_is_detected_while_the_original_runs(cluster: Cluster)
     cluster.stop("m3")
     copied = cluster.directory / "copy"
     shutil.copytree(original.directory, copied)
-    start(cluster, "m3")
+    cluster.restart("m3")
     cluster.ctl("put", "since", "1")
     copy = replace(
         original, name="copy", directory=copied, client_port=free_port(), listen_port=free_port(), process=None
     )
     cluster.launch(copy)
     try:
-        says(cluster.members["m1"], "another process runs with a copy of the peer's data directory")
+        wait_for_log(cluster.members["m1"], "another process runs with a copy of the peer's data directory")
         cluster.ctl("put", "and", "1", via="m3")
     finally:
         copy.running.kill()
@@ -169,18 +166,18 @@ def test_a_cloned_data_dir_is_detected_while_the_original_runs(cluster: Cluster)
 
 def test_a_rolled_back_data_dir_is_refused(cluster: Cluster) -> None:
     """This happens when a virtual machine is reverted to an earlier snapshot."""
-    name = next(one for one in cluster.members if one != cluster.wait_for_leader())
+    name = next(candidate for candidate in cluster.members if candidate != cluster.wait_for_leader())
     member, copied = cluster.members[name], cluster.directory / "copy"
     cluster.stop(name)
     shutil.copytree(member.directory, copied)
-    start(cluster, name)
+    cluster.restart(name)
     cluster.ctl("put", "since", "1")
     cluster.wait_until_equal()
     cluster.stop(name)
     shutil.rmtree(member.directory)
     copied.rename(member.directory)
     cluster.launch(member)
-    assert REPLACE in ends_saying(member, "this member has lost log entries that it had acknowledged")
+    assert REPLACEMENT_ADVICE in expect_fatal_error(member, "this member has lost log entries that it had acknowledged")
 
 
 def test_a_removed_member_cannot_rejoin(cluster: Cluster) -> None:
@@ -189,18 +186,18 @@ def test_a_removed_member_cannot_rejoin(cluster: Cluster) -> None:
     cluster.remove("m3")
     cluster.launch(removed)
     try:
-        says(removed, "the member has been permanently removed from the cluster")
+        wait_for_log(removed, "the member has been permanently removed from the cluster")
     finally:
         removed.running.kill()
 
 
 def test_an_old_member_returns_to_a_cluster_restored_by_etcd(cluster: Cluster) -> None:
     """The restored etcd members do not report a data directory identity, unlike the peers that the member knew."""
-    backup = save(cluster)
+    backup = save_snapshot(cluster)
     cluster.ctl("put", "lost", "1")
     for name in cluster.members:
         cluster.kill(name)
-    initial = ",".join(f"{one.name}={one.peer_url}" for one in cluster.members.values())
+    initial = cluster.initial_cluster()
     for name in ("m1", "m2"):
         member = cluster.members[name]
         shutil.rmtree(member.directory)
@@ -210,13 +207,13 @@ def test_an_old_member_returns_to_a_cluster_restored_by_etcd(cluster: Cluster) -
             "initial-cluster": initial,
             "initial-advertise-peer-urls": member.peer_url,
         }
-        words = [f"--{flag}={value}" for flag, value in flags.items()]
-        subprocess.run([ETCDUTL, "snapshot", "restore", backup, *words], check=True, capture_output=True)
+        arguments = [f"--{flag}={value}" for flag, value in flags.items()]
+        subprocess.run([ETCDUTL, "snapshot", "restore", backup, *arguments], check=True, capture_output=True)
         cluster.members[name] = replace(member, program="etcd")
-    start(cluster, "m1", "m2")
+    cluster.restart("m1", "m2")
     cluster.ctl("put", "since", "1")
     cluster.launch(cluster.members["m3"])
-    ends_saying(cluster.members["m3"], "the cluster of this data directory no longer exists")
+    expect_fatal_error(cluster.members["m3"], "the cluster of this data directory no longer exists")
     assert keys(cluster, "m1") == ["since"]
 
 
@@ -228,11 +225,11 @@ def test_a_lost_member_can_be_replaced_with_the_logged_commands(cluster: Cluster
     cluster.kill("m3")
     lost = cluster.members["m3"]
     shutil.rmtree(lost.directory)
-    initial = ",".join(f"{one.name}={one.peer_url}" for one in cluster.members.values())
+    initial = cluster.initial_cluster()
     cluster.members["m3"] = lost = replace(lost, flags=("--replace-lost-member",))
     cluster.launch(lost, initial)
-    told = ends_saying(lost, "authentication is enabled")
-    commands = re.findall(r"etcdctl (member [^;]+);", told)
+    message = expect_fatal_error(lost, "authentication is enabled")
+    commands = re.findall(r"etcdctl (member [^;]+);", message)
     assert len(commands) == 2
     for command in commands:
         cluster.change_membership(*command.split(), via="m1")
@@ -248,12 +245,12 @@ def test_force_new_cluster_applies_only_once(tmp_path: Path) -> None:
             cluster.kill(name)
         del cluster.members["m2"]
         cluster.members["m1"] = replace(cluster.members["m1"], flags=("--force-new-cluster",))
-        start(cluster, "m1")
+        cluster.restart("m1")
         assert len(cluster.list()) == 1
         cluster.add("m4", "dualmode", learner=True)
         cluster.promote("m4")
         cluster.stop("m1")
-        start(cluster, "m1")
-        says(cluster.members["m1"], "ignoring --force-new-cluster because it took effect at an earlier start")
+        cluster.restart("m1")
+        wait_for_log(cluster.members["m1"], "ignoring --force-new-cluster because it took effect at an earlier start")
         assert len(cluster.list()) == 2
         assert keys(cluster, "m4") == ["kept"]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import subprocess
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +13,9 @@ import pytest
 
 from dualmode.api import etcdserverpb as pb
 from tests.interop.clusters.cluster import eventually
-from tests.interop.conftest import ServerPool, start_server_under_test
-from tests.interop.grpc_client import Client, connect, reset_servers
+from tests.interop.grpc_client import Client, connect, error_of, reset_servers
+from tests.interop.server_pool import ServerPool
+from tests.interop.server_under_test import start_server_under_test
 from tests.interop.servers import ETCDCTL, Server, start_etcd
 
 pytestmark = pytest.mark.interop
@@ -28,82 +28,63 @@ GET, ACTIVATE, DEACTIVATE = range(3)
 NOSPACE, CORRUPT = 1, 2
 
 
-def call(client: Client, method: str, **fields: Any) -> Any:
-    """Call a Maintenance method."""
-    stub = client.channel.unary_unary(
-        f"/etcdserverpb.Maintenance/{method}",
-        request_serializer=getattr(pb, f"{method}Request").SerializeToString,
-        response_deserializer=getattr(pb, f"{method}Response").FromString,
-    )
-    return stub(getattr(pb, f"{method}Request")(**fields), timeout=10)
-
-
-def status_of(method: Any, **fields: Any) -> Any:
-    """Return the code and message of a failed call, or None if it succeeds."""
-    try:
-        method(**fields)
-    except grpc.RpcError as error:
-        return error.code(), error.details()
-    return None
-
-
 def is_served(client: Client) -> bool:
     """Return whether the server responds, even with an error."""
-    outcome = status_of(client.Range, key=b"0")
+    outcome = error_of(client.Range, key=b"0")
     return outcome is None or outcome[0] is not grpc.StatusCode.UNAVAILABLE
 
 
-def _made(directory: Path) -> Path:
+def _create_directory(directory: Path) -> Path:
     directory.mkdir()
     return directory
 
 
 @pytest.fixture
-def small(tmp_path: Path) -> Iterator[tuple[Server, Server]]:
+def small_servers(tmp_path: Path) -> Iterator[tuple[Server, Server]]:
     """(etcd, the tested server) with a small quota."""
     flags = (f"--quota-backend-bytes={QUOTA_BYTES}",)
     with contextlib.ExitStack() as stack:
-        etcd = stack.enter_context(start_etcd(_made(tmp_path / "etcd"), flags=flags))
-        yield etcd, stack.enter_context(start_server_under_test(_made(tmp_path / "tested"), flags=flags))
+        etcd = stack.enter_context(start_etcd(_create_directory(tmp_path / "etcd"), flags=flags))
+        yield etcd, stack.enter_context(start_server_under_test(_create_directory(tmp_path / "tested"), flags=flags))
 
 
-def until_full(client: Client) -> Any:
+def put_until_full(client: Client) -> Any:
     """Put until a write is refused, and return the error. etcd refuses late, because its file grows every 100 ms."""
     for number in range(400):
-        refusal = status_of(client.Put, key=b"%d" % number, value=b"v" * 50_000)
+        refusal = error_of(client.Put, key=b"%d" % number, value=b"v" * 50_000)
         if refusal is not None:
             return refusal
     return None
 
 
-def test_a_full_store_refuses_writes_and_recovers_like_etcd(small: tuple[Server, Server]) -> None:
+def test_a_full_store_refuses_writes_and_recovers_like_etcd(small_servers: tuple[Server, Server]) -> None:
     outcomes = []
-    for server in small:
+    for server in small_servers:
         with connect(server) as client:
-            outcome: list[Any] = [until_full(client)]
-            alarms = call(client, "Alarm", action=GET).alarms
-            outcome.append([one.alarm for one in alarms])
-            outcome.append(len(call(client, "Status").errors))
+            outcome: list[Any] = [put_until_full(client)]
+            alarms = client.Alarm(action=GET).alarms
+            outcome.append([alarm.alarm for alarm in alarms])
+            outcome.append(len(client.Status().errors))
             put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
             outcome += [
-                status_of(client.Put, key=b"a"),
-                status_of(client.Txn, failure=[put]),
-                status_of(client.LeaseGrant, TTL=5),
+                error_of(client.Put, key=b"a"),
+                error_of(client.Txn, failure=[put]),
+                error_of(client.LeaseGrant, TTL=5),
                 # A read-only Txn is not compared: etcd 3.5.1 refuses it, but later releases do not.
-                status_of(client.Range, key=b"0"),
-                status_of(client.DeleteRange, key=b"\0", range_end=b"\0"),
+                error_of(client.Range, key=b"0"),
+                error_of(client.DeleteRange, key=b"\0", range_end=b"\0"),
             ]
             client.Compact(revision=client.Range(key=b"0").header.revision, physical=True)
-            call(client, "Defragment")
+            client.Defragment()
         server.stop()
         server.launch()  # it never reports healthy while an alarm is raised
         with connect(server) as client:
-            eventually(lambda: is_served(client), "it serves")  # a proxy's channel stays ready regardless
-            outcome.append(status_of(client.Put, key=b"a"))
-            answer = call(client, "Alarm", action=DEACTIVATE, memberID=alarms[0].memberID, alarm=NOSPACE)
-            outcome.append([one.alarm for one in answer.alarms])
-            outcome.append(status_of(client.Put, key=b"a", value=b"v" * 50_000))
-            outcome.append(status_of(client.LeaseGrant, TTL=5))
+            eventually(lambda: is_served(client), "the member serves")  # a proxy's channel stays ready regardless
+            outcome.append(error_of(client.Put, key=b"a"))
+            response = client.Alarm(action=DEACTIVATE, memberID=alarms[0].memberID, alarm=NOSPACE)
+            outcome.append([alarm.alarm for alarm in response.alarms])
+            outcome.append(error_of(client.Put, key=b"a", value=b"v" * 50_000))
+            outcome.append(error_of(client.LeaseGrant, TTL=5))
         outcomes.append(outcome)
     assert outcomes[0][0] == NO_SPACE
     assert outcomes[1] == outcomes[0]
@@ -114,14 +95,14 @@ def etcdctl(server: Server, *arguments: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True, timeout=20).stdout
 
 
-def test_etcdctl_lists_and_disarms_alarms(small: tuple[Server, Server]) -> None:
+def test_etcdctl_lists_and_disarms_alarms(small_servers: tuple[Server, Server]) -> None:
     outputs = []
-    for server in small:
+    for server in small_servers:
         with connect(server) as client:
-            until_full(client)
-            own_id = client.Status().header.member_id
+            put_until_full(client)
+            member_id = client.Status().header.member_id
         listed = [etcdctl(server, "alarm", step) for step in ("list", "disarm", "list")]
-        outputs.append([text.replace(str(own_id), "ID") for text in listed])
+        outputs.append([text.replace(str(member_id), "ID") for text in listed])
     assert "NOSPACE" in outputs[0][0]
     assert outputs[1] == outputs[0]
 
@@ -138,24 +119,24 @@ def test_a_corrupt_alarm_blocks_writes(clients: tuple[Client, Client]) -> None:
     for client in clients:
         client.Put(key=b"a", value=b"1")
         client.LeaseGrant(ID=7, TTL=60)
-        call(client, "Alarm", action=ACTIVATE, memberID=5, alarm=CORRUPT)
+        client.Alarm(action=ACTIVATE, memberID=5, alarm=CORRUPT)
         try:
             outcomes.append(
                 [
-                    status_of(client.Put, key=b"a"),
-                    status_of(client.DeleteRange, key=b"a"),
-                    status_of(client.Txn, success=[pb.RequestOp(request_put=pb.PutRequest(key=b"a"))]),
-                    status_of(client.Compact, revision=1),
-                    status_of(client.LeaseGrant, TTL=60),
-                    status_of(client.LeaseRevoke, ID=7),
-                    status_of(client.Range, key=b"a"),
-                    status_of(client.Txn, success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"a"))]),
-                    list(call(client, "Status").errors),
+                    error_of(client.Put, key=b"a"),
+                    error_of(client.DeleteRange, key=b"a"),
+                    error_of(client.Txn, success=[pb.RequestOp(request_put=pb.PutRequest(key=b"a"))]),
+                    error_of(client.Compact, revision=1),
+                    error_of(client.LeaseGrant, TTL=60),
+                    error_of(client.LeaseRevoke, ID=7),
+                    error_of(client.Range, key=b"a"),
+                    error_of(client.Txn, success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"a"))]),
+                    list(client.Status().errors),
                 ]
             )
         finally:
-            call(client, "Alarm", action=DEACTIVATE, memberID=5, alarm=CORRUPT)
-        outcomes[-1].append(status_of(client.Put, key=b"a"))
+            client.Alarm(action=DEACTIVATE, memberID=5, alarm=CORRUPT)
+        outcomes[-1].append(error_of(client.Put, key=b"a"))
     assert outcomes[0][0] == (grpc.StatusCode.DATA_LOSS, "etcdserver: corrupt cluster")
     assert outcomes[1] == outcomes[0]
 
@@ -163,19 +144,19 @@ def test_a_corrupt_alarm_blocks_writes(clients: tuple[Client, Client]) -> None:
 def test_moving_leadership_to_an_unknown_member_fails_like_etcd(clients: tuple[Client, Client]) -> None:
     outcomes = []
     for client in clients:
-        own_id = client.Status().header.member_id
-        move = partial(call, client, "MoveLeader")
-        outcomes.append([status_of(move, targetID=target) for target in (0, own_id + 1)])
-        answer = call(client, "MoveLeader", targetID=own_id)
-        outcomes[-1].append(answer.HasField("header"))
+        member_id = client.Status().header.member_id
+        move = client.MoveLeader
+        outcomes.append([error_of(move, targetID=target) for target in (0, member_id + 1)])
+        response = client.MoveLeader(targetID=member_id)
+        outcomes[-1].append(response.HasField("header"))
     assert outcomes[1] == outcomes[0]
 
 
-def test_defragment_and_hash_respond(clients: tuple[Client, Client]) -> None:
+def test_defragment_returns_no_header_and_the_hash_is_stable(clients: tuple[Client, Client]) -> None:
     for client in clients:
         client.Put(key=b"a", value=b"1")
-        assert not call(client, "Defragment").HasField("header")
-        assert call(client, "Hash").hash == call(client, "Hash").hash
+        assert not client.Defragment().HasField("header")
+        assert client.Hash().hash == client.Hash().hash
 
 
 def test_hashes_by_revision_agree(clients: tuple[Client, Client]) -> None:
@@ -193,6 +174,6 @@ def test_hashes_by_revision_agree(clients: tuple[Client, Client]) -> None:
 
 
 @pytest.mark.parametrize("version", ["", "x", "3", "2.9", "9.9.9"])
-def test_bad_downgrades_are_refused_alike(clients: tuple[Client, Client], version: str) -> None:
-    etcd, tested = (status_of(partial(call, client, "Downgrade"), action=0, version=version) for client in clients)
+def test_bad_downgrades_are_refused_like_etcd(clients: tuple[Client, Client], version: str) -> None:
+    etcd, tested = (error_of(client.Downgrade, action=0, version=version) for client in clients)
     assert tested == etcd

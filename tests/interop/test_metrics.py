@@ -8,14 +8,14 @@ import time
 
 import pytest
 
-from tests.interop.conftest import ServerPool
 from tests.interop.grpc_client import connect
+from tests.interop.server_pool import ServerPool
 from tests.interop.servers import Server
 
 pytestmark = pytest.mark.interop
 
 #: Metrics of a single member; peer metrics appear only when there are peers.
-ASKED_FOR = (
+DASHBOARD_METRICS = (
     "etcd_server_has_leader",
     "etcd_server_leader_changes_seen_total",
     "etcd_server_proposals_failed_total",
@@ -41,7 +41,7 @@ ASKED_FOR = (
 )
 
 
-def page(server: Server) -> list[str]:
+def fetch_metrics(server: Server) -> list[str]:
     connection = http.client.HTTPConnection(server.target, timeout=10)
     connection.request("GET", "/metrics")
     lines = connection.getresponse().read().decode().splitlines()
@@ -58,8 +58,8 @@ def test_metrics_used_by_dashboards_and_alerts_are_exported(server_pool: ServerP
         with connect(server) as client:
             for number in range(20):
                 client.Put(key=b"k", value=b"%d" % number)
-        lines = page(server)
-        assert [name for name in ASKED_FOR if not values(lines, name)] == [], server.name
+        lines = fetch_metrics(server)
+        assert [name for name in DASHBOARD_METRICS if not values(lines, name)] == [], server.name
         for name in ("etcd_disk_wal_fsync_duration_seconds_count", "etcd_disk_backend_commit_duration_seconds_count"):
             assert values(lines, name)[0] > 0
         assert values(lines, "etcd_server_has_leader") == [1]
@@ -72,16 +72,16 @@ def test_line_format_matches_etcd(server_pool: ServerPool) -> None:
     lines = []
     for server in (server_pool.etcd(), server_pool.tested()):
         for _ in range(150):  # a new cluster settles on a version soon
-            shown = page(server)
-            if any(line.startswith("etcd_cluster_version{") for line in shown):
+            metrics = fetch_metrics(server)
+            if any(line.startswith("etcd_cluster_version{") for line in metrics):
                 break
             time.sleep(0.1)
-        puts = [line.rpartition(" ")[0] for line in shown if 'grpc_method="Put"' in line]
+        puts = [line.rpartition(" ")[0] for line in metrics if 'grpc_method="Put"' in line]
         lines.append({re.sub('"[^"]*"', "", line) for line in puts})
-        (version,) = [line for line in shown if line.startswith("etcd_cluster_version{")]
+        (version,) = [line for line in metrics if line.startswith("etcd_cluster_version{")]
         assert re.fullmatch(r'etcd_cluster_version\{cluster_version="3\.\d"\} 1', version)
-    theirs, ours = lines
-    assert theirs == ours
+    expected, actual = lines
+    assert expected == actual
 
 
 def test_histogram_buckets_match_etcd(server_pool: ServerPool) -> None:
@@ -89,11 +89,11 @@ def test_histogram_buckets_match_etcd(server_pool: ServerPool) -> None:
 
     def bounds(server: Server) -> dict[str, list[float]]:
         found: dict[str, set[float]] = {}
-        for name, bound in re.findall(r'^(\w+)_bucket\{.*le="([^"]+)"', "\n".join(page(server)), re.MULTILINE):
+        for name, bound in re.findall(r'^(\w+)_bucket\{.*le="([^"]+)"', "\n".join(fetch_metrics(server)), re.MULTILINE):
             found.setdefault(name, set()).add(float(bound))
-        return {name: sorted(each) for name, each in found.items()}
+        return {name: sorted(limits) for name, limits in found.items()}
 
-    theirs, ours = (bounds(server) for server in (server_pool.etcd(), server_pool.tested()))
-    shared = theirs.keys() & ours.keys()
+    expected, actual = (bounds(server) for server in (server_pool.etcd(), server_pool.tested()))
+    shared = expected.keys() & actual.keys()
     assert len(shared) > 6
-    assert {name: ours[name] for name in shared} == {name: pytest.approx(theirs[name]) for name in shared}
+    assert {name: actual[name] for name in shared} == {name: pytest.approx(expected[name]) for name in shared}

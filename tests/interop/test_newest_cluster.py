@@ -5,11 +5,9 @@ from __future__ import annotations
 import http.client
 import json
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from dualmode.api import etcdserverpb as pb
 from dualmode.member.snapshots.importing import import_data_dir
 from tests.interop.clusters.cluster import Cluster, ClusterMember, eventually
 from tests.interop.grpc_client import Client
@@ -24,28 +22,25 @@ def versions(member: ClusterMember, port: int = 0) -> dict[str, str]:
     """Return a member's /version response, from its client port or another port."""
     connection = http.client.HTTPConnection("127.0.0.1", port or member.client_port, timeout=5)
     connection.request("GET", "/version")
-    answer: dict[str, str] = json.loads(connection.getresponse().read())
+    response: dict[str, str] = json.loads(connection.getresponse().read())
     connection.close()
-    return answer
+    return response
 
 
 def cluster_versions(cluster: Cluster) -> set[str]:
     return {versions(member)["etcdcluster"] for member in cluster.members.values()}
 
 
-def ask(cluster: Cluster, method: str, request: Any) -> Any:
-    client = Client(next(iter(cluster.members.values())).target)
-    try:
-        return client.call(method, request, 10)
-    finally:
-        client.close()
+def first_member(cluster: Cluster) -> Client:
+    """Connect to the oldest remaining member."""
+    return cluster.connect(next(iter(cluster.members.values())))
 
 
 def test_a_new_cluster_reaches_the_newest_version(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode", "m3": "dualmode"}, NEWEST)
-        eventually(lambda: cluster_versions(cluster) == {"3.7.0"}, "the cluster is of 3.7")
-        status = ask(cluster, "Status", pb.StatusRequest())
+        eventually(lambda: cluster_versions(cluster) == {"3.7.0"}, "the cluster version is 3.7")
+        status = first_member(cluster).Status()
         assert (status.version, status.storageVersion) == ("3.7.1", "3.7.0")
 
 
@@ -68,10 +63,10 @@ def test_a_data_dir_of_the_newest_etcd_is_imported_joined_and_downgraded(tmp_pat
         # Although configured as 3.6, the member runs as 3.7 while its cluster does.
         assert versions(new, new.listen_port)["etcdserver"].startswith("3.7.")
 
-        ask(cluster, "Downgrade", pb.DowngradeRequest(action=1, version="3.6"))
-        eventually(lambda: cluster_versions(cluster) == {"3.6.0"}, "the cluster is of 3.6")
+        first_member(cluster).Downgrade(action=1, version="3.6")
+        eventually(lambda: cluster_versions(cluster) == {"3.6.0"}, "the cluster version is 3.6")
         assert versions(new, new.listen_port)["etcdserver"].startswith("3.6.")
-        assert ask(cluster, "Status", pb.StatusRequest()).downgradeInfo.enabled, "one is wanted as 3.7"
+        assert first_member(cluster).Status().downgradeInfo.enabled, "one member is still configured as 3.7"
         cluster.remove("old")
-        eventually(lambda: not ask(cluster, "Status", pb.StatusRequest()).downgradeInfo.enabled, "the downgrade ends")
+        eventually(lambda: not first_member(cluster).Status().downgradeInfo.enabled, "the downgrade completes")
         assert cluster_versions(cluster) == {"3.6.0"}

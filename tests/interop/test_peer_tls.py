@@ -12,38 +12,27 @@ from tests.interop.servers import Certificates, make_certificates
 pytestmark = pytest.mark.interop
 
 
-def mutual(certificates: Certificates, *more: str) -> tuple[str, ...]:
-    """Configure mutual TLS, with one certificate per member for both serving and connecting."""
-    return (
-        f"--peer-cert-file={certificates.peer_certificate}",
-        f"--peer-key-file={certificates.peer_key}",
-        f"--peer-trusted-ca-file={certificates.authority}",
-        "--peer-client-cert-auth",
-        *more,
-    )
-
-
-def works(cluster: Cluster) -> None:
+def assert_replicates(cluster: Cluster) -> None:
     cluster.wait_for_leader()
     for name in cluster.members:
         cluster.ctl("put", "by", name, via=name)
     cluster.wait_until_equal()
 
 
-def test_members_with_certificates_from_one_ca(tmp_path: Path) -> None:
-    flags = mutual(make_certificates(tmp_path / "certs"), "--peer-cert-allowed-cn=member")
+def test_a_mixed_cluster_replicates_with_certificates_from_one_ca(tmp_path: Path) -> None:
+    flags = (*make_certificates(tmp_path / "certs").peer_flags(), "--peer-cert-allowed-cn=member")
     with Cluster(tmp_path, flags, is_peer_tls=True) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode", "e1": "etcd"})
-        works(cluster)
+        assert_replicates(cluster)
         for leader in ("e1", "d1"):
             cluster.move_leader(leader)
-            works(cluster)
+            assert_replicates(cluster)
 
 
-def test_automatic_tls(tmp_path: Path) -> None:
+def test_a_mixed_cluster_replicates_with_self_signed_certificates(tmp_path: Path) -> None:
     with Cluster(tmp_path, ("--peer-auto-tls",), is_peer_tls=True) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode", "e1": "etcd"})
-        works(cluster)
+        assert_replicates(cluster)
 
 
 @pytest.mark.parametrize(
@@ -56,23 +45,19 @@ def test_automatic_tls(tmp_path: Path) -> None:
 def test_a_peer_with_a_disallowed_name_is_rejected(tmp_path: Path, rule: str, refusal: str) -> None:
     """The third member rejects peers with that name. It still connects to them, so it learns of the leader."""
     certificates = make_certificates(tmp_path / "certs")
-    with Cluster(tmp_path, mutual(certificates), is_peer_tls=True) as cluster:
+    with Cluster(tmp_path, (*certificates.peer_flags(),), is_peer_tls=True) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode"})
         cluster.wait_for_leader()
         member = cluster.add("d3", "dualmode", flags=(rule, "--log-level=debug"), wait=False)
-        eventually(lambda: refusal in log_of(member.running.log_path), "it says whom it refuses")
-        eventually(lambda: "ready to serve" in log_of(member.running.log_path), "it serves")
-        assert ask(cluster.members["d1"].peer_url, certificates).status_code == 200
+        eventually(lambda: refusal in member.running.log_since_launch(), "the refusal is logged")
+        eventually(lambda: "ready to serve" in member.running.log_since_launch(), "the member serves")
+        assert request_as_peer(cluster.members["d1"].peer_url, certificates).status_code == 200
         with pytest.raises(httpx.TransportError):
-            ask(member.peer_url, certificates)
+            request_as_peer(member.peer_url, certificates)
 
 
-def ask(url: str, certificates: Certificates) -> httpx.Response:
+def request_as_peer(url: str, certificates: Certificates) -> httpx.Response:
     """Send a peer request with this certificate."""
     context = ssl.create_default_context(cafile=str(certificates.authority))
     context.load_cert_chain(certificates.peer_certificate, certificates.peer_key)
     return httpx.get(f"{url}/version", verify=context)
-
-
-def log_of(path: Path) -> str:
-    return path.read_text(errors="replace")

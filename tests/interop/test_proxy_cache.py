@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import http.client
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import grpc
+import httpx
 import pytest
 
 from dualmode.api import authpb
 from tests.interop.clusters.cluster import eventually
-from tests.interop.grpc_client import Client
+from tests.interop.grpc_client import Client, error_of
 from tests.interop.servers import Server, start_dualmode, start_etcd, start_proxy
-from tests.interop.test_auth import Side
 
 pytestmark = pytest.mark.interop
 
@@ -32,12 +31,8 @@ def proxy(tmp_path: Path, member: Server) -> Iterator[Server]:
         yield server
 
 
-def counted(proxy: Server, name: str) -> int:
-    host, _, port = proxy.target.partition(":")
-    connection = http.client.HTTPConnection(host, int(port), timeout=5)
-    connection.request("GET", "/proxy/metrics")
-    text = connection.getresponse().read().decode()
-    connection.close()
+def metric(proxy: Server, name: str) -> int:
+    text = httpx.get(f"{proxy.url}/proxy/metrics").text
     found = re.search(rf"^{name} (\d+)", text, re.MULTILINE)
     assert found is not None, text
     return int(found[1])
@@ -49,46 +44,53 @@ def test_reads_are_served_from_the_cache_until_the_key_changes(member: Server, p
         for _ in range(3):
             assert client.Range(key=b"a", serializable=True).kvs[0].value == b"1"
             assert client.Range(key=b"a", range_end=b"c", serializable=True).count == 1
-        assert counted(proxy, "etcd_grpc_proxy_cache_hits_total") == 4
-        assert counted(proxy, "etcd_grpc_proxy_cache_keys_total") == 2
+        assert metric(proxy, "etcd_grpc_proxy_cache_hits_total") == 4
+        assert metric(proxy, "etcd_grpc_proxy_cache_keys_total") == 2
         direct.Put(key=b"a", value=b"2")
         assert client.Range(key=b"a").kvs[0].value == b"2"  # linearizable reads bypass the cache
-        eventually(lambda: client.Range(key=b"a", serializable=True).kvs[0].value == b"2", "the change is heard of")
+        eventually(
+            lambda: client.Range(key=b"a", serializable=True).kvs[0].value == b"2", "the cached response is invalidated"
+        )
         direct.Put(key=b"b", value=b"1")
-        eventually(lambda: client.Range(key=b"a", range_end=b"c", serializable=True).count == 2, "the change is heard")
+        eventually(
+            lambda: client.Range(key=b"a", range_end=b"c", serializable=True).count == 2,
+            "the cached response is invalidated",
+        )
         direct.DeleteRange(key=b"a", range_end=b"c")
-        eventually(lambda: client.Range(key=b"a", range_end=b"c", serializable=True).count == 0, "the change is heard")
+        eventually(
+            lambda: client.Range(key=b"a", range_end=b"c", serializable=True).count == 0,
+            "the cached response is invalidated",
+        )
 
 
 def test_losing_the_endpoint_clears_the_cache(member: Server, proxy: Server) -> None:
     with Client(member.target) as direct, Client(proxy.target) as client:
         direct.Put(key=b"a", value=b"1")
         assert client.Range(key=b"a", serializable=True).kvs[0].value == b"1"
-        assert counted(proxy, "etcd_grpc_proxy_cache_keys_total") == 1
+        assert metric(proxy, "etcd_grpc_proxy_cache_keys_total") == 1
         member.stop()
-        eventually(lambda: counted(proxy, "etcd_grpc_proxy_cache_keys_total") == 0, "nothing is kept")
+        eventually(lambda: metric(proxy, "etcd_grpc_proxy_cache_keys_total") == 0, "the cache is empty")
         with pytest.raises(grpc.RpcError) as raised:
             client.Range(key=b"a", serializable=True)
         assert raised.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
 def test_cached_responses_are_not_shared_between_users(member: Server, proxy: Server) -> None:
-    side = Side(member)
-    side.ask("", "Put", key=b"a", value=b"secret")
+    admin = Client(member.target)
+    admin.Put(key=b"a", value=b"secret")
     for name in ("root", "alice", "bob"):
-        side.ask("", "UserAdd", name=name, password="p")
-    side.ask("", "UserGrantRole", user="root", role="root")
-    side.ask("", "RoleAdd", name="reader")
-    side.ask("", "RoleGrantPermission", name="reader", perm=authpb.Permission(key=b"a"))
-    side.ask("", "UserGrantRole", user="alice", role="reader")
-    side.ask("", "AuthEnable")
-    through = Side(proxy)
-    for name in ("alice", "bob"):
-        through.log_in(name, "p")
-    for _ in range(3):
-        assert through.ask("alice", "Range", key=b"a", serializable=True).kvs[0].value == b"secret"
-        assert through.outcome("bob", "Range", key=b"a", serializable=True).startswith("PERMISSION_DENIED")
-        assert through.outcome("", "Range", key=b"a", serializable=True).startswith("INVALID_ARGUMENT")
-    assert counted(proxy, "etcd_grpc_proxy_cache_hits_total") == 2
-    side.close()
-    through.close()
+        admin.UserAdd(name=name, password="p")
+    admin.UserGrantRole(user="root", role="root")
+    admin.RoleAdd(name="reader")
+    admin.RoleGrantPermission(name="reader", perm=authpb.Permission(key=b"a"))
+    admin.UserGrantRole(user="alice", role="reader")
+    admin.AuthEnable()
+    admin.close()
+    with Client(proxy.target) as alice, Client(proxy.target) as bob, Client(proxy.target) as anonymous:
+        alice.log_in("alice", "p")
+        bob.log_in("bob", "p")
+        for _ in range(3):
+            assert alice.Range(key=b"a", serializable=True).kvs[0].value == b"secret"
+            assert error_of(bob.Range, key=b"a", serializable=True)[0] is grpc.StatusCode.PERMISSION_DENIED
+            assert error_of(anonymous.Range, key=b"a", serializable=True)[0] is grpc.StatusCode.INVALID_ARGUMENT
+    assert metric(proxy, "etcd_grpc_proxy_cache_hits_total") == 2

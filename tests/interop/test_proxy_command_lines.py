@@ -7,14 +7,13 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-import grpc
 import httpx
 import pytest
 
 from dualmode.config.settings import UpstreamTls
 from dualmode.proxy.endpoints.tls import EndpointTls
 from tests.interop.clusters.cluster import eventually
-from tests.interop.grpc_client import Client
+from tests.interop.grpc_client import Client, try_put
 from tests.interop.processes import ServerProcess, free_port, is_http_ok, is_listening
 from tests.interop.servers import DUALMODE, ETCD, Certificates, Server, make_certificates, start_dualmode, start_etcd
 
@@ -39,43 +38,38 @@ def members(tmp_path_factory: pytest.TempPathFactory, tls: Certificates) -> Iter
 
 
 @contextmanager
-def running(program: str, directory: Path, port: int, line: str) -> Iterator[ServerProcess]:
+def running(program: str, directory: Path, port: int, command_line: str) -> Iterator[ServerProcess]:
     with ServerProcess(
-        f"{program}-{port}", [*PROGRAMS[program], *line.split()], directory, lambda: is_listening(port)
+        f"{program}-{port}", [*PROGRAMS[program], *command_line.split()], directory, lambda: is_listening(port)
     ) as process:
         yield process
 
 
 def assert_forwards(port: int, client_tls: Certificates | None, member: Server) -> None:
-    key = b"through-%d" % port
+    key = f"through-{port}"
     with Client(f"127.0.0.1:{port}", client_tls) as client, Client(member.target, member.tls) as direct:
-
-        def put() -> bool:
-            try:
-                return bool(client.Put(key=key, value=b"v"))
-            except grpc.RpcError:
-                return False
-
-        eventually(put, "a put through the proxy")
-        assert direct.Range(key=key).kvs[0].value == b"v"
+        eventually(lambda: try_put(client, key), "a put through the proxy succeeds")
+        assert direct.Range(key=key.encode()).kvs[0].value == b"v"
 
 
 @both_programs
 @pytest.mark.parametrize("listener_tls", [False, True], ids=["plain-listener", "tls-listener"])
 @pytest.mark.parametrize("member_tls", [False, True], ids=["plain-member", "tls-member"])
-def test_grpc_proxy(
+def test_grpc_proxy_forwards_calls_and_reports_health(
     program: str, listener_tls: bool, member_tls: bool, members: dict[bool, Server], tls: Certificates, tmp_path: Path
 ) -> None:
     port, metrics_port, member = free_port(), free_port(), members[member_tls]
     # Only the first of the repeated endpoints exists.
-    line = f"grpc-proxy start --endpoints {member.target} --endpoints 127.0.0.1:{free_port()}"
-    line += f" --listen-addr 127.0.0.1:{port} --advertise-client-url 127.0.0.1:{port}"
-    line += f" --metrics-addr http://127.0.0.1:{metrics_port}"
+    command_line = f"grpc-proxy start --endpoints {member.target} --endpoints 127.0.0.1:{free_port()}"
+    command_line += f" --listen-addr 127.0.0.1:{port} --advertise-client-url 127.0.0.1:{port}"
+    command_line += f" --metrics-addr http://127.0.0.1:{metrics_port}"
     if member_tls:
-        line += f" --cacert {tls.authority} --cert {tls.nameless} --key {tls.nameless_key}"
+        command_line += f" --cacert {tls.authority} --cert {tls.nameless} --key {tls.nameless_key}"
     if listener_tls:
-        line += f" --cert-file {tls.server_certificate} --key-file {tls.server_key} --trusted-ca-file {tls.authority}"
-    with running(program, tmp_path, port, line):
+        command_line += (
+            f" --cert-file {tls.server_certificate} --key-file {tls.server_key} --trusted-ca-file {tls.authority}"
+        )
+    with running(program, tmp_path, port, command_line):
         assert_forwards(port, tls if listener_tls else None, member)
         for path in ("/health", "/proxy/health"):
             eventually(lambda path=path: is_http_ok("127.0.0.1", metrics_port, path), path)
@@ -83,19 +77,21 @@ def test_grpc_proxy(
 
 @both_programs
 @pytest.mark.parametrize("member_tls", [False, True], ids=["plain", "tls"])
-def test_gateway(program: str, member_tls: bool, members: dict[bool, Server], tmp_path: Path) -> None:
+def test_gateway_forwards_calls(program: str, member_tls: bool, members: dict[bool, Server], tmp_path: Path) -> None:
     port, member = free_port(), members[member_tls]
-    line = (
+    command_line = (
         f"gateway start --endpoints {member.target} --endpoints 127.0.0.1:{free_port()} --listen-addr localhost:{port}"
     )
-    with running(program, tmp_path, port, line):
+    with running(program, tmp_path, port, command_line):
         assert_forwards(port, member.tls, member)
 
 
 @both_programs
 @pytest.mark.parametrize("client_tls", [False, True], ids=["plain-clients", "tls-clients"])
 @pytest.mark.parametrize("peer_tls", [False, True], ids=["plain-peers", "tls-peers"])
-def test_proxy_on(program: str, client_tls: bool, peer_tls: bool, tls: Certificates, tmp_path: Path) -> None:
+def test_proxy_on_forwards_http_requests(
+    program: str, client_tls: bool, peer_tls: bool, tls: Certificates, tmp_path: Path
+) -> None:
     port, scheme = free_port(), "https" if client_tls else "http"
     peer_url = f"{'https' if peer_tls else 'http'}://127.0.0.1:{free_port()}"
     shared = f"--initial-cluster=etcd={peer_url}"
@@ -103,13 +99,17 @@ def test_proxy_on(program: str, client_tls: bool, peer_tls: bool, tls: Certifica
         shared += f" --peer-cert-file={tls.peer_certificate} --peer-key-file={tls.peer_key}"
         shared += f" --peer-trusted-ca-file={tls.authority} --peer-client-cert-auth"
     flags = (*shared.split(), f"--listen-peer-urls={peer_url}", f"--initial-advertise-peer-urls={peer_url}")
-    line = f"--proxy on --data-dir {tmp_path / 'proxy'} --listen-client-urls {scheme}://127.0.0.1:{port} {shared}"
+    command_line = (
+        f"--proxy on --data-dir {tmp_path / 'proxy'} --listen-client-urls {scheme}://127.0.0.1:{port} {shared}"
+    )
     if client_tls:
-        line += f" --cert-file {tls.server_certificate} --key-file {tls.server_key} --trusted-ca-file {tls.authority}"
+        command_line += (
+            f" --cert-file {tls.server_certificate} --key-file {tls.server_key} --trusted-ca-file {tls.authority}"
+        )
     verify: ssl.SSLContext | bool = tls.client_context() if client_tls else False
-    with start_etcd(tmp_path, tls if client_tls else None, flags), running(program, tmp_path, port, line):
+    with start_etcd(tmp_path, tls if client_tls else None, flags), running(program, tmp_path, port, command_line):
         url = f"{scheme}://127.0.0.1:{port}/version"
-        eventually(lambda: "etcdserver" in httpx.get(url, verify=verify).text, "the member's version")
+        eventually(lambda: "etcdserver" in httpx.get(url, verify=verify).text, "the member's version is returned")
 
 
 def test_proxy_on_never_presents_a_certificate_that_names_a_user(tls: Certificates) -> None:
@@ -119,31 +119,33 @@ def test_proxy_on_never_presents_a_certificate_that_names_a_user(tls: Certificat
     assert (loaded.settings.cert_file, loaded.settings.trusted_ca_file) == ("", str(tls.authority))
 
 
-def test_grpc_proxy_writes_nothing(members: dict[bool, Server], tmp_path: Path) -> None:
+def test_grpc_proxy_writes_no_files(members: dict[bool, Server], tmp_path: Path) -> None:
     """The default data directory is derived from --name, which here points into an empty directory."""
     port, empty = free_port(), tmp_path / "empty"
     empty.mkdir()
-    line = f"grpc-proxy start --endpoints {members[False].target} --listen-addr 127.0.0.1:{port} --name {empty}/p"
-    with running("dualmode", tmp_path, port, line):
+    command_line = (
+        f"grpc-proxy start --endpoints {members[False].target} --listen-addr 127.0.0.1:{port} --name {empty}/p"
+    )
+    with running("dualmode", tmp_path, port, command_line):
         assert_forwards(port, None, members[False])
     assert list(empty.iterdir()) == []
 
 
-def test_health_when_the_member_serves_http_on_another_port(tmp_path: Path) -> None:
+def test_a_proxy_is_healthy_when_the_member_serves_http_on_another_port(tmp_path: Path) -> None:
     port, http_port, grpc_port = free_port(), free_port(), free_port()
     member = f"member --data-dir {tmp_path / 'm'} --listen-client-http-urls http://127.0.0.1:{http_port}"
     member += f" --listen-client-urls http://127.0.0.1:{grpc_port} --advertise-client-urls http://127.0.0.1:{grpc_port}"
     member += f" --listen-peer-urls http://127.0.0.1:{free_port()}"
-    line = f"grpc-proxy start --endpoints 127.0.0.1:{grpc_port} --listen-addr 127.0.0.1:{port}"
-    with running("dualmode", tmp_path, grpc_port, member), running("dualmode", tmp_path, port, line):
+    command_line = f"grpc-proxy start --endpoints 127.0.0.1:{grpc_port} --listen-addr 127.0.0.1:{port}"
+    with running("dualmode", tmp_path, grpc_port, member), running("dualmode", tmp_path, port, command_line):
         eventually(lambda: is_http_ok("127.0.0.1", port, "/health"), "/health")
 
 
-def test_grpc_proxy_follows_a_cluster_that_replaces_its_own(tmp_path: Path) -> None:
+def test_grpc_proxy_follows_a_new_cluster_at_the_same_address(tmp_path: Path) -> None:
     port = free_port()
     with start_dualmode(tmp_path) as member:
-        line = f"grpc-proxy start --endpoints {member.target} --listen-addr 127.0.0.1:{port}"
-        with running("dualmode", tmp_path, port, line):
+        command_line = f"grpc-proxy start --endpoints {member.target} --listen-addr 127.0.0.1:{port}"
+        with running("dualmode", tmp_path, port, command_line):
             assert_forwards(port, None, member)
             member.stop()
             member.process.command += [f"--data-dir={tmp_path / 'restored'}", "--initial-cluster-token=second"]

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import http.client
-import json
 import re
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 import grpc
 import httpx
@@ -17,10 +14,10 @@ import pytest
 
 from dualmode.api import authpb, etcdserverpb
 from tests.interop.clusters.cluster import eventually
-from tests.interop.grpc_client import Client, RequestFeed
+from tests.interop.grpc_client import Client, RequestFeed, error_of
+from tests.interop.json_client import post
 from tests.interop.processes import ServerFailedError
 from tests.interop.servers import Certificates, Server, make_certificates, start_dualmode, start_etcd, start_proxy
-from tests.interop.test_auth import Side
 
 pytestmark = pytest.mark.interop
 #: The common name in the client certificate from `make_certificates`.
@@ -37,36 +34,32 @@ def member(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Server]:
     """A member with two users: root, and the certificate's user, who may access the keys from a to b."""
     start: Callable[..., Server] = request.param
     with start(tmp_path, flags=("--bcrypt-cost=4",)) as server:
-        side = Side(server)
-        side.ask("", "UserAdd", name="root", password="r")
-        side.ask("", "UserGrantRole", user="root", role="root")
-        side.ask("", "UserAdd", name=CN, password="p w")
-        side.ask("", "RoleAdd", name="own")
+        admin = Client(server.target)
+        admin.UserAdd(name="root", password="r")
+        admin.UserGrantRole(user="root", role="root")
+        admin.UserAdd(name=CN, password="p w")
+        admin.RoleAdd(name="own")
         own = authpb.Permission(permType=authpb.Permission.READWRITE, key=b"a", range_end=b"b")
-        side.ask("", "RoleGrantPermission", name="own", perm=own)
-        side.ask("", "UserGrantRole", user=CN, role="own")
-        side.ask("", "AuthEnable")
-        side.close()
+        admin.RoleGrantPermission(name="own", perm=own)
+        admin.UserGrantRole(user=CN, role="own")
+        admin.AuthEnable()
+        admin.close()
         yield server
 
 
-def start(directory: Path, member: Server, tls: Certificates, credentials: str, *flags: str) -> Server:
+def start_proxy_with_credentials(
+    directory: Path, member: Server, tls: Certificates, credentials: str, *flags: str
+) -> Server:
     file = directory / "users"
     file.write_text(credentials)
     return start_proxy(directory, member.url, tls, flags=(f"--user-credentials={file}", *flags), probe="/version")
 
 
-def refused(call: Callable[..., Any], **fields: Any) -> tuple[grpc.StatusCode, str]:
-    with pytest.raises(grpc.RpcError) as raised:
-        call(**fields)
-    return raised.value.code(), raised.value.details()
-
-
-def refusals_until_done(call: Callable[[], Any]) -> set[grpc.StatusCode]:
+def errors_until_success(call: Callable[[], Any]) -> set[grpc.StatusCode]:
     """Retry a call until it succeeds, and return the error codes seen."""
     codes: set[grpc.StatusCode] = set()
 
-    def tried() -> bool:
+    def attempt() -> bool:
         try:
             call()
         except grpc.RpcError as error:
@@ -74,29 +67,19 @@ def refusals_until_done(call: Callable[[], Any]) -> set[grpc.StatusCode]:
             return False
         return True
 
-    eventually(tried, "the call is answered")
+    eventually(attempt, "the call succeeds")
     return codes
-
-
-def post(server: Server, path: str, body: Any) -> tuple[int, Any]:
-    assert server.tls is not None
-    split = urlsplit(server.url)
-    connection = http.client.HTTPSConnection(
-        split.hostname or "", split.port, timeout=10, context=server.tls.client_context()
-    )
-    connection.request("POST", path, json.dumps(body))
-    response = connection.getresponse()
-    answer = json.loads(response.read())
-    connection.close()
-    return response.status, answer
 
 
 def test_a_certificate_identifies_a_user_over_every_transport(
     tmp_path: Path, member: Server, tls: Certificates
 ) -> None:
-    with start(tmp_path, member, tls, f"{CN}:p w\n") as proxy, Client(proxy.target, tls) as client:
+    with (
+        start_proxy_with_credentials(tmp_path, member, tls, f"{CN}:p w\n") as proxy,
+        Client(proxy.target, tls) as client,
+    ):
         assert client.Put(key=b"a1", value=b"v").header.revision == 2
-        assert refused(client.Put, key=b"b1") == (grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
+        assert error_of(client.Put, key=b"b1") == (grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
         assert post(proxy, "/v3/kv/range", {"key": "YTE="})[1]["kvs"][0]["value"] == "dg=="
         assert post(proxy, "/v3/kv/put", {"key": "YjE="})[0] in (400, 403)
         create = etcdserverpb.WatchRequest(create_request=etcdserverpb.WatchCreateRequest(key=b"a1", start_revision=1))
@@ -104,9 +87,9 @@ def test_a_certificate_identifies_a_user_over_every_transport(
         with ExitStack() as stack:
             call = client.watch(iter([create, outside]), timeout=10)
             stack.callback(call.cancel)
-            answers = [next(call) for _ in range(3)]
-        assert sum(len(answer.events) for answer in answers) == 1
-        assert any(answer.canceled and "permission denied" in answer.cancel_reason for answer in answers)
+            responses = [next(call) for _ in range(3)]
+        assert sum(len(response.events) for response in responses) == 1
+        assert any(response.canceled and "permission denied" in response.cancel_reason for response in responses)
 
 
 def watchers_at(member: Server) -> int:
@@ -127,56 +110,66 @@ def test_identical_watches_of_a_user_are_coalesced_across_logins(tmp_path: Path,
             stack.callback(watches[-1].cancel)
             assert next(watches[-1]).created
         eventually(lambda: watchers_at(member) == 1, "there is one watch at the member")
-        writer = Side(member)
-        writer.log_in(CN, "p w")
-        writer.ask(CN, "Put", key=b"a1", value=b"v")
+        writer = Client(member.target).log_in(CN, "p w")
+        writer.Put(key=b"a1", value=b"v")
         assert [next(watch).events[0].kv.value for watch in watches] == [b"v"] * 6
         writer.close()
 
 
 def test_a_proxy_with_its_own_user_registers_itself(tmp_path: Path, member: Server) -> None:
     """Registration is subject to that user's write permissions."""
-    for name, prefix, is_announced in (("may", "a", True), ("may-not", "b", False)):
-        announced = ("--advertise-client-url=127.0.0.1:1", f"--resolver-prefix={prefix}", "--resolver-ttl=5")
-        with start_proxy(tmp_path, member.url, name=name, flags=(f"--proxy-user={CN}:p w", *announced)) as proxy:
-            told = "registered session with lease" if is_announced else "cannot register this proxy"
-            eventually(lambda proxy=proxy, told=told: told in proxy.process.log_tail(), told)
+    for name, prefix, is_registered in (("permitted", "a", True), ("denied", "b", False)):
+        registration_flags = ("--advertise-client-url=127.0.0.1:1", f"--resolver-prefix={prefix}", "--resolver-ttl=5")
+        with start_proxy(
+            tmp_path, member.url, name=name, flags=(f"--proxy-user={CN}:p w", *registration_flags)
+        ) as proxy:
+            message = "registered session with lease" if is_registered else "cannot register this proxy"
+            eventually(lambda proxy=proxy, message=message: message in proxy.process.log_tail(), message)
 
 
 def test_the_proxy_logs_in_again_when_a_member_loses_its_tokens(
     tmp_path: Path, member: Server, tls: Certificates
 ) -> None:
-    with start(tmp_path, member, tls, f"{CN}:p w\n") as proxy, Client(proxy.target, tls) as client:
+    with (
+        start_proxy_with_credentials(tmp_path, member, tls, f"{CN}:p w\n") as proxy,
+        Client(proxy.target, tls) as client,
+    ):
         client.Put(key=b"a1", value=b"v")
         member.stop()
         member.start()
         # grpcio does not retry automatically, so an invalid token must never reach the client.
-        assert refusals_until_done(lambda: client.Put(key=b"a1", value=b"w")) <= {grpc.StatusCode.UNAVAILABLE}
+        assert errors_until_success(lambda: client.Put(key=b"a1", value=b"w")) <= {grpc.StatusCode.UNAVAILABLE}
         assert client.Range(key=b"a1").kvs[0].value == b"w"
 
 
 def test_an_unlisted_certificate_user_is_refused_or_anonymous(
     tmp_path: Path, member: Server, tls: Certificates
 ) -> None:
-    with start(tmp_path, member, tls, "somebody:else\n") as proxy, Client(proxy.target, tls) as client:
-        code, text = refused(client.Range, key=b"a1")
+    with (
+        start_proxy_with_credentials(tmp_path, member, tls, "somebody:else\n") as proxy,
+        Client(proxy.target, tls) as client,
+    ):
+        code, text = error_of(client.Range, key=b"a1")
         assert (code, CN in text) == (grpc.StatusCode.PERMISSION_DENIED, True)
-        status, answer = post(proxy, "/v3/kv/range", {"key": "YTE="})
-        assert (status, CN in answer["message"]) == (403, True)
-    anonymous = start(tmp_path, member, tls, "somebody:else\n", "--unknown-users=anonymous")
+        status, body = post(proxy, "/v3/kv/range", {"key": "YTE="})
+        assert (status, CN in body["message"]) == (403, True)
+    anonymous = start_proxy_with_credentials(tmp_path, member, tls, "somebody:else\n", "--unknown-users=anonymous")
     with anonymous as proxy, Client(proxy.target, tls) as client:
-        assert refused(client.Range, key=b"a1") == (grpc.StatusCode.INVALID_ARGUMENT, "etcdserver: user name is empty")
+        assert error_of(client.Range, key=b"a1") == (grpc.StatusCode.INVALID_ARGUMENT, "etcdserver: user name is empty")
 
 
 def test_a_wrong_password_is_reported_and_the_file_is_reloaded(
     tmp_path: Path, member: Server, tls: Certificates
 ) -> None:
-    with start(tmp_path, member, tls, f"{CN}:wrong\n") as proxy, Client(proxy.target, tls) as client:
-        code, text = refused(client.Range, key=b"a1")
+    with (
+        start_proxy_with_credentials(tmp_path, member, tls, f"{CN}:wrong\n") as proxy,
+        Client(proxy.target, tls) as client,
+    ):
+        code, text = error_of(client.Range, key=b"a1")
         assert code is grpc.StatusCode.PERMISSION_DENIED
         assert text.startswith(f"dualmode: cannot log in as '{CN}': ")
         (tmp_path / "users").write_text(f"{CN}:p w\n")
-        assert refusals_until_done(lambda: client.Range(key=b"a1")) <= {grpc.StatusCode.PERMISSION_DENIED}
+        assert errors_until_success(lambda: client.Range(key=b"a1")) <= {grpc.StatusCode.PERMISSION_DENIED}
 
 
 def test_a_proxy_certificate_that_names_a_user_is_refused(tmp_path: Path, tls: Certificates) -> None:

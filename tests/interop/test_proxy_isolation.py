@@ -39,10 +39,10 @@ def test_mass_cancellation_does_not_fail_another_clients_call(tmp_path: Path) ->
         leaving = [Client(proxy.target) for _ in range(26)]
         calls = [lock(client, b"%d" % number) for number, client in enumerate(leaving) for _ in range(50)]
         assert len(calls) - len(leaving) > HTTP2_RESET_BUDGET
-        eventually(lambda: keys() == len(calls) + 2, "all calls wait")
+        eventually(lambda: keys() == len(calls) + 2, "all lock calls are queued")
         for client in leaving:
             client.close()
-        eventually(lambda: waiting.done() or keys() <= len(leaving) + 2, "the member has seen them leave")
+        eventually(lambda: waiting.done() or keys() <= len(leaving) + 2, "the member has cancelled the abandoned calls")
         direct.DeleteRange(key=held.key)
         assert v3lockpb.LockResponse.FromString(waiting.result()).key.startswith(b"mine/")
 

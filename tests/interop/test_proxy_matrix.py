@@ -6,7 +6,6 @@ cell. The members and the proxies use mutual TLS on every port.
 
 from __future__ import annotations
 
-import base64
 import itertools
 import json
 from collections.abc import Callable, Iterator
@@ -23,6 +22,7 @@ from google.protobuf.message_factory import GetMessageClass
 from dualmode.api.descriptors import POOL
 from dualmode.api.methods import METHODS
 from tests.interop.clusters.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster
+from tests.interop.json_client import b64
 from tests.interop.secure_cluster import secure_cluster
 from tests.interop.servers import Certificates, Server
 from tests.interop.websocket import WebSocketClient
@@ -59,10 +59,6 @@ PASSWORD = {"name": "alice", "password": "alice-password"}
 Message = dict[str, Any]
 
 
-def encoded(text: str) -> str:
-    return base64.b64encode(text.encode()).decode()
-
-
 def comparable(value: Any) -> Any:
     if isinstance(value, dict):
         return {name: comparable(item) for name, item in value.items() if name not in VOLATILE}
@@ -76,7 +72,7 @@ class Session:
         self._transport = transport
         self._target = node.target
         self._context = (tls or cluster.tls).client_context()
-        self._caller = cluster.connect(node, tls)
+        self._client = cluster.connect(node, tls)
         self._http = httpx.Client(base_url=f"https://{self._target}", verify=self._context, timeout=TIMEOUT_SECONDS)
         self.token = ""
 
@@ -104,7 +100,7 @@ class Session:
                     break
         return responses
 
-    def page(self, method: str, path: str) -> int:
+    def http_status(self, method: str, path: str) -> int:
         return self._http.request(method, path, headers={"accept": "text/html", **self._headers()}).status_code
 
     def _headers(self) -> dict[str, str]:
@@ -114,14 +110,14 @@ class Session:
         descriptor = POOL.FindMethodByName(method.replace("/", "."))
         message = ParseDict(request, GetMessageClass(descriptor.input_type)())
         fields = {described.name: value for described, value in message.ListFields()}
-        self._caller.token = self.token
+        self._client.token = self.token
         with ExitStack() as stack:
             try:
                 if descriptor.server_streaming:
-                    responses = self._caller.stream(method, fields, keep_open=descriptor.client_streaming)
+                    responses = self._client.stream(method, fields, keep_open=descriptor.client_streaming)
                     stack.callback(responses.cancel)
                 else:
-                    responses = [self._caller(method, **fields)]
+                    responses = [self._client(method, **fields)]
                 for response in responses:
                     yield MessageToDict(response, preserving_proto_field_name=True)
             except grpc.RpcError as error:
@@ -141,13 +137,13 @@ class Session:
         with WebSocketClient(self._target, path, subprotocols=subprotocols, tls=self._context) as socket:
             if not socket.is_open and socket.status == 501:
                 yield {"error": {"message": "dualmode: this proxy is read-only"}}
-            socket.ask(request)
+            socket.send_json(request)
             while True:
                 yield socket.next_json()
 
 
-CONSTANT, SCRATCH, FORBIDDEN = encoded("app/constant"), encoded("app/scratch"), encoded("other")
-ELECTION = encoded("app/election")
+CONSTANT, SCRATCH, FORBIDDEN = b64("app/constant"), b64("app/scratch"), b64("other")
+ELECTION = b64("app/election")
 
 
 def read(session: Session) -> Any:
@@ -172,7 +168,7 @@ def observe(session: Session) -> Any:
 
 def write(session: Session) -> Any:
     return [
-        session.call("etcdserverpb.KV/Put", {"key": SCRATCH, "value": encoded("v")}),
+        session.call("etcdserverpb.KV/Put", {"key": SCRATCH, "value": b64("v")}),
         session.call("etcdserverpb.KV/DeleteRange", {"key": SCRATCH, "prev_kv": True}),
     ]
 
@@ -191,20 +187,20 @@ def keep_alive(session: Session) -> Any:
 
 
 def lock(session: Session) -> Any:
-    held = session.call("v3lockpb.Lock/Lock", {"name": encoded("app/lock"), "lease": 1})
+    held = session.call("v3lockpb.Lock/Lock", {"name": b64("app/lock"), "lease": 1})
     return [held, session.call("v3lockpb.Lock/Unlock", {"key": held.get("key", "")})]
 
 
 def show_members(session: Session) -> Any:
-    return session.page("GET", "/status/members")
+    return session.http_status("GET", "/status/members")
 
 
 def show_watches(session: Session) -> Any:
-    return session.page("GET", "/status/watches")
+    return session.http_status("GET", "/status/watches")
 
 
 def show_page(session: Session) -> Any:
-    return [session.page("GET", "/"), session.page("POST", "/v3/cluster/member/list"), read(session)]
+    return [session.http_status("GET", "/"), session.http_status("POST", "/v3/cluster/member/list"), read(session)]
 
 
 Step = Callable[[Session], Any]
@@ -244,16 +240,16 @@ class Deployment:
 
     def watch(self, proxy: Server, stack: ExitStack) -> Any:
         """Open a watch that must survive every event. A client with a password would have to log in again itself."""
-        caller = self.cluster.connect(proxy, None if self.tokens == "none" else self.alice)
+        client = self.cluster.connect(proxy, None if self.tokens == "none" else self.alice)
         create = {"create_request": {"key": b"app/events"}}
-        responses = caller.stream("etcdserverpb.Watch/Watch", create, timeout_seconds=300)
+        responses = client.stream("etcdserverpb.Watch/Watch", create, timeout_seconds=300)
         stack.callback(responses.cancel)
         assert next(responses).created
         return responses
 
     def as_root(self, member: Server) -> Any:
-        caller = self.cluster.connect(member)
-        return caller if self.tokens == "none" else caller.log_in("root", ROOT_PASSWORD)
+        client = self.cluster.connect(member)
+        return client if self.tokens == "none" else client.log_in("root", ROOT_PASSWORD)
 
     def expire_tokens(self) -> None:
         """Set the password again, which invalidates tokens as expiry does but independently of timing."""
@@ -295,7 +291,7 @@ def deployment(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
     def flags(name: str) -> list[str]:
         if name not in PROXIES:
             return [*token_flags, "--unsafe-no-fsync", "--election-timeout=2000"]
-        return [f"--user-credentials={directory / 'users'}", *(f for one in PROXIES[name] for f in OPTIONS[one])]
+        return [f"--user-credentials={directory / 'users'}", *(f for option in PROXIES[name] for f in OPTIONS[option])]
 
     with secure_cluster(directory, flags) as cluster:
         for name in PROXIES.keys() - {"proxy"}:
@@ -315,8 +311,8 @@ def deployment(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
 def cells(tokens: str, event: str) -> Iterator[tuple[str, str, str]]:
     """Yield (proxy, user, transport) for one event. The transport rotates, so that each meets every other value."""
     for (proxy_number, proxy), (user_number, user) in itertools.product(enumerate(PROXIES), enumerate(USERS[tokens])):
-        turn = proxy_number + user_number + EVENTS.index(event) + list(USERS).index(tokens)
-        yield proxy, user, TRANSPORTS[turn % len(TRANSPORTS)]
+        rotation = proxy_number + user_number + EVENTS.index(event) + list(USERS).index(tokens)
+        yield proxy, user, TRANSPORTS[rotation % len(TRANSPORTS)]
 
 
 def test_the_matrix_covers_every_pair() -> None:

@@ -38,15 +38,15 @@ class Proxy(ProxyProcess):
         with Client(self.target) as client:
             return client.MemberList()
 
-    def named(self) -> set[tuple[str, str]]:
+    def listed_addresses(self) -> set[tuple[str, str]]:
         return {(member.name, url) for member in self.members().members for url in member.clientURLs}
 
 
-def announcing(ttl_seconds: int = 5) -> tuple[str, ...]:
+def registration_flags(ttl_seconds: int = 5) -> tuple[str, ...]:
     return f"--resolver-prefix={PREFIX}", f"--resolver-ttl={ttl_seconds}", "--advertise-client-url=OWN"
 
 
-def written(etcd: Server, prefix: str = PREFIX) -> dict[str, tuple[Any, int]]:
+def registrations(etcd: Server, prefix: str = PREFIX) -> dict[str, tuple[Any, int]]:
     """Map each registered address to its value and lease."""
     with Client(etcd.target) as client:
         found = client.Range(key=prefix.encode(), range_end=prefix.encode() + b"\xff").kvs
@@ -60,83 +60,89 @@ def etcd(tmp_path: Path) -> Iterator[Server]:
 
 
 def test_etcd_and_dualmode_proxies_see_each_other(tmp_path: Path, etcd: Server) -> None:
-    with Proxy("etcd", tmp_path, etcd.target, *announcing()) as theirs:
+    with Proxy("etcd", tmp_path, etcd.target, *registration_flags()) as etcd_proxy:
         with (
-            Proxy("dualmode", tmp_path, etcd.target, *announcing()) as ours,
-            Proxy("dualmode", tmp_path, etcd.target, *announcing()) as second,
+            Proxy("dualmode", tmp_path, etcd.target, *registration_flags()) as dualmode_proxy,
+            Proxy("dualmode", tmp_path, etcd.target, *registration_flags()) as second,
         ):
-            all_three = {(HOST, one.target) for one in (ours, second, theirs)}
-            for one in (ours, second, theirs):
-                eventually(lambda one=one: one.named() == all_three, "all proxies in MemberList")
+            all_three = {(HOST, proxy.target) for proxy in (dualmode_proxy, second, etcd_proxy)}
+            for proxy in (dualmode_proxy, second, etcd_proxy):
+                eventually(lambda proxy=proxy: proxy.listed_addresses() == all_three, "MemberList has all proxies")
             # The registrations differ only in their address.
-            found = written(etcd)
+            found = registrations(etcd)
             values = [{**value, "Addr": ""} for value, _ in found.values()]
             assert values[0] == values[1] == values[2]
             assert {value["Addr"] for value, _ in found.values()} == found.keys() == {url for _, url in all_three}
-            assert not ours.members().HasField("header")
-            assert not theirs.members().HasField("header")
+            assert not dualmode_proxy.members().HasField("header")
+            assert not etcd_proxy.members().HasField("header")
 
             body = {"linearizable": True}
-            answers = [
-                httpx.post(f"http://{ours.target}{path}/cluster/member/list", json=body).json()
+            responses = [
+                httpx.post(f"http://{dualmode_proxy.target}{path}/cluster/member/list", json=body).json()
                 for path in ("/v3", "/v3beta")
             ]
             expected = [{"name": HOST, "clientURLs": [address]} for address in sorted(found)]
-            assert answers == [{"members": expected}] * 2
-            told = [
+            assert responses == [{"members": expected}] * 2
+            outputs = [
                 subprocess.run(
-                    [ETCDCTL, f"--endpoints={one.target}", "member", "list"],
+                    [ETCDCTL, f"--endpoints={proxy.target}", "member", "list"],
                     check=True, capture_output=True, text=True, timeout=20,
                 ).stdout.splitlines()
-                for one in (ours, theirs)
+                for proxy in (dualmode_proxy, etcd_proxy)
             ]  # fmt: skip
-            assert sorted(told[0]) == sorted(told[1])
+            assert sorted(outputs[0]) == sorted(outputs[1])
             # All other calls still go to the members.
-            with Client(ours.target) as client:
+            with Client(dualmode_proxy.target) as client:
                 client.Put(key=b"a", value=b"1")
                 assert client.Status().version == "3.5.1"
         # dualmode proxies deregister on shutdown, without waiting for the lease to expire.
-        assert written(etcd).keys() == {theirs.target}
-    with Proxy("dualmode", tmp_path, etcd.target, *announcing()) as ours:
-        eventually(lambda: ours.named() == {(HOST, ours.target)}, "the end of the lease of etcd's proxy")
+        assert registrations(etcd).keys() == {etcd_proxy.target}
+    with Proxy("dualmode", tmp_path, etcd.target, *registration_flags()) as dualmode_proxy:
+        eventually(
+            lambda: dualmode_proxy.listed_addresses() == {(HOST, dualmode_proxy.target)},
+            "the lease of etcd's proxy expires",
+        )
 
 
 def test_a_registration_survives_member_failures(tmp_path: Path, etcd: Server) -> None:
-    with Proxy("dualmode", tmp_path, etcd.target, *announcing(2)) as proxy:
-        eventually(lambda: proxy.target in written(etcd), "the announcement")
-        _, lease = written(etcd)[proxy.target]
+    with Proxy("dualmode", tmp_path, etcd.target, *registration_flags(2)) as proxy:
+        eventually(lambda: proxy.target in registrations(etcd), "the proxy registers")
+        _, lease = registrations(etcd)[proxy.target]
         with Client(etcd.target) as client:
             assert client.LeaseTimeToLive(ID=lease).grantedTTL == 2
             client.LeaseRevoke(ID=lease)
-        eventually(lambda: written(etcd).get(proxy.target, (0, lease))[1] != lease, "another lease")
+        eventually(
+            lambda: registrations(etcd).get(proxy.target, (0, lease))[1] != lease,
+            "the proxy registers with a new lease",
+        )
         etcd.stop()
         etcd.start()
-        eventually(lambda: proxy.target in written(etcd), "the announcement after a restart")
+        eventually(lambda: proxy.target in registrations(etcd), "the proxy registers after a restart")
         metrics = httpx.get(f"http://{proxy.target}/proxy/metrics").text
         assert "dualmode_proxy_announced 1\n" in metrics
-    assert proxy.target not in written(etcd)
+    assert proxy.target not in registrations(etcd)
 
 
 @pytest.mark.parametrize("program", ["etcd", "dualmode"])
 def test_with_only_an_advertised_url_the_proxy_lists_itself(tmp_path: Path, etcd: Server, program: str) -> None:
     with Proxy(program, tmp_path, etcd.target, "--advertise-client-url=OWN") as proxy:
-        assert proxy.named() == {(HOST, proxy.target)}
-    assert written(etcd) == {}
+        assert proxy.listed_addresses() == {(HOST, proxy.target)}
+    assert registrations(etcd) == {}
 
 
 def test_without_an_advertised_url_the_real_members_are_listed(tmp_path: Path, etcd: Server) -> None:
     with Proxy("dualmode", tmp_path, etcd.target) as proxy:
-        assert proxy.named() == {("etcd", etcd.url)}
+        assert proxy.listed_addresses() == {("etcd", etcd.url)}
         assert proxy.members().HasField("header")
 
 
 def test_a_registered_proxy_still_discovers_the_real_members(tmp_path: Path, etcd: Server) -> None:
-    flags = (*announcing(), "--endpoints-auto-sync-interval=100ms")
+    flags = (*registration_flags(), "--endpoints-auto-sync-interval=100ms")
     with Proxy("dualmode", tmp_path, etcd.target, *flags) as proxy:
         file = tmp_path / proxy.target / "proxy" / "cluster"
 
-        def remembered() -> list[str]:
+        def saved_urls() -> list[str]:
             """Return the saved client URLs; the file is written before the members are known."""
             return json.loads(file.read_text())["ClientURLs"] if file.exists() else []
 
-        assert eventually(remembered, "what is remembered of the members") == [etcd.url]
+        assert eventually(saved_urls, "the member list is saved") == [etcd.url]

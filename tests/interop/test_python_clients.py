@@ -6,7 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.python_clients import CLIENTS, CannotInstallError, PythonClient, make_environment, try_all
+from tests.interop.python_clients import (
+    CLIENTS,
+    CannotInstallError,
+    PythonClient,
+    make_environment,
+    run_with_and_without_authentication,
+)
 
 pytestmark = pytest.mark.interop
 
@@ -16,7 +22,7 @@ def test_every_client_feature_works(client: PythonClient, tmp_path: Path) -> Non
     try:
         python = make_environment(client, tmp_path / "environment")
     except CannotInstallError as error:
-        pytest.skip(f"pip cannot bring {client.name} here: {error}")
-    for done in try_all(client, python, tmp_path / "servers"):
-        assert done.returncode == 0, done.stdout + done.stderr
-        assert "all held" in done.stdout
+        pytest.skip(f"pip cannot install {client.name} here: {error}")
+    for result in run_with_and_without_authentication(client, python, tmp_path / "servers"):
+        assert result.returncode == 0, result.stdout + result.stderr
+        assert "all checks passed" in result.stdout

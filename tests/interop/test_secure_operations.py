@@ -39,15 +39,15 @@ def node(request: pytest.FixtureRequest, cluster: Cluster) -> Server:
 
 def logged_in(cluster: Cluster, node: Server, name: str, tls: Certificates | None = None) -> Client:
     """Return a connection with a token, after a read that makes sure the node has applied all changes so far."""
-    caller = cluster.connect(node, tls).log_in(name, f"{name}-password")
-    caller.Range(key=f"{name}/a".encode())
-    return caller
+    client = cluster.connect(node, tls).log_in(name, f"{name}-password")
+    client.Range(key=f"{name}/a".encode())
+    return client
 
 
-def watch(caller: Client, *keys: bytes) -> Any:
+def watch(client: Client, *keys: bytes) -> Any:
     """Watch `keys` on one stream, with the IDs 1, 2 and so on."""
     requests = [{"create_request": {"key": key, "watch_id": number}} for number, key in enumerate(keys, 1)]
-    responses = caller.stream(WATCH, *requests)
+    responses = client.stream(WATCH, *requests)
     for _ in keys:
         created = next(responses)
         assert (created.created, created.canceled) == (True, False)
@@ -76,11 +76,11 @@ def test_a_deleted_user_loses_watches_and_election_observers(cluster: Cluster, n
     name = f"leaver{node.port}"
     prefix = f"{name}/a".encode()
     cluster.add_user(name, prefix)
-    caller = logged_in(cluster, node, name)
+    client = logged_in(cluster, node, name)
     cluster.root("v3electionpb.Election/Campaign", name=prefix, value=b"first")
-    observer = caller.stream("v3electionpb.Election/Observe", {"name": prefix}, keep_open=False)
+    observer = client.stream("v3electionpb.Election/Observe", {"name": prefix}, keep_open=False)
     assert next(observer).kv.value == b"first"
-    responses = watch(caller, prefix)
+    responses = watch(client, prefix)
     # The status page lists the watch behind the observer as the client's own.
     url = f"https://127.0.0.1:{cluster.server('follower').port}/status/watches"
     assert cluster.http.get(url, headers={"authorization": cluster.root.token}).text.count(f'"{name}"') == 2
@@ -97,15 +97,15 @@ def test_an_invalid_certificate_loses_its_connections(cluster: Cluster, cause: s
     cluster.add_user(cause, key)
     nodes = [cluster.server("follower"), cluster.server("proxy")]
     bystanders = [logged_in(cluster, node, cause) for node in nodes]
-    kept = [watch(caller, key) for caller in bystanders]
+    kept = [watch(client, key) for client in bystanders]
     tls = cluster.tls.for_user(
         cause, not_after=datetime.now(UTC) + timedelta(seconds=6 if cause == "expired" else 3600)
     )
     lost = []
     for node, bystander in zip(nodes, bystanders, strict=True):
-        caller = cluster.connect(node, tls)
-        caller.token = bystander.token
-        lost.append(watch(caller, key))
+        client = cluster.connect(node, tls)
+        client.token = bystander.token
+        lost.append(watch(client, key))
     if cause == "revoked":
         tls.write_revocation_list(tls.client_certificate)
     for node, responses in zip(nodes, lost, strict=True):
@@ -139,17 +139,17 @@ def test_grpc_calls_are_audited(cluster: Cluster, node: Server) -> None:
     name = f"audited{node.port}"
     key = f"{name}/a"
     cluster.add_user(name, key.encode())
-    caller = cluster.connect(node).log_in(name, f"{name}-password")
-    revision = caller(PUT, key=key.encode(), value=b"secret" * 100_000).header.revision
-    caller.Range(key=key.encode(), range_end=f"{key}z".encode())
+    client = cluster.connect(node).log_in(name, f"{name}-password")
+    revision = client(PUT, key=key.encode(), value=b"secret" * 100_000).header.revision
+    client.Range(key=key.encode(), range_end=f"{key}z".encode())
     with pytest.raises(grpc.RpcError):
-        caller.DeleteRange(key=b"\xff")
+        client.DeleteRange(key=b"\xff")
     compare, put = (
         {"key": key.encode(), "target": "VALUE", "value": b"secret"},
         {"key": key.encode(), "value": b"secret"},
     )
-    caller.Txn(compare=[compare], failure=[{"request_txn": {"success": [{"request_put": put}]}}])
-    responses = caller.stream(WATCH, {"create_request": {"key": b"other"}}, {"create_request": {"key": key.encode()}})
+    client.Txn(compare=[compare], failure=[{"request_txn": {"success": [{"request_put": put}]}}])
+    responses = client.stream(WATCH, {"create_request": {"key": b"other"}}, {"create_request": {"key": key.encode()}})
     assert [next(responses).canceled for _ in range(2)] == [True, False]
 
     records = audit_records(cluster, node, name, 6)
@@ -180,7 +180,7 @@ def test_json_and_websocket_calls_are_audited(cluster: Cluster, node: Server) ->
 
     def over_websocket(path: str, message: Any) -> None:
         with WebSocketClient(target, path, subprotocols=("Bearer", token), tls=cluster.tls.client_context()) as socket:
-            socket.ask(message)
+            socket.send_json(message)
             socket.next_json()
 
     revision = int(post("/v3beta/kv/put", json=put).json()["header"]["revision"])
@@ -204,11 +204,11 @@ def test_padded_and_oversized_writes_are_audited_with_their_keys(cluster: Cluste
     name = f"padder{node.port}"
     key = f"{name}/a"
     cluster.add_user(name, key.encode())
-    caller = logged_in(cluster, node, name)
+    client = logged_in(cluster, node, name)
     padding = [{"request_txn": {"compare": [{"key": key.encode()}] * 60}}] * 60
-    caller.Txn(success=[*padding, {"request_put": {"key": key.encode()}}])
+    client.Txn(success=[*padding, {"request_put": {"key": key.encode()}}])
     with pytest.raises(grpc.RpcError):
-        caller(PUT, key=key.encode(), value=bytes(3_000_000))
+        client(PUT, key=key.encode(), value=bytes(3_000_000))
     _, txn, put = audit_records(cluster, node, name, 3)
     assert (txn["operations"], txn["result"]) == ([{"op": "success.put", "key": key}], "OK")
     assert (put["key"], put["result"]) == (key, "RESOURCE_EXHAUSTED")
@@ -217,9 +217,9 @@ def test_padded_and_oversized_writes_are_audited_with_their_keys(cluster: Cluste
 def test_a_certificate_user_is_audited(cluster: Cluster) -> None:
     node = cluster.server("follower")
     cluster.add_user("holder", b"holder")
-    caller = cluster.connect(node, cluster.tls.for_user("holder"))
+    client = cluster.connect(node, cluster.tls.for_user("holder"))
     cluster.connect(node).log_in("holder", "holder-password")  # the follower has now applied the new user
-    caller(PUT, key=b"holder")
+    client(PUT, key=b"holder")
     (record,) = audit_records(cluster, node, "holder", 1)
     assert (record["certificate"], record["result"]) == ("holder", "OK")
 
@@ -228,17 +228,17 @@ def test_a_draining_node_fails_readiness_and_keeps_serving(cluster: Cluster, nod
     name = f"drained{node.port}"
     key = f"{name}/a".encode()
     cluster.add_user(name, key)
-    caller = logged_in(cluster, node, name)
-    responses = watch(caller, key)
+    client = logged_in(cluster, node, name)
+    responses = watch(client, key)
 
     def status(path: str) -> int:
         return cluster.http.get(f"https://127.0.0.1:{node.port}{path}").status_code
 
-    assert (status("/readyz"), status("/health"), caller("grpc.health.v1.Health/Check").status) == (200, 200, 1)
+    assert (status("/readyz"), status("/health"), client("grpc.health.v1.Health/Check").status) == (200, 200, 1)
     os.kill(node.process.pid, signal.SIGTERM)
     try:
         eventually(lambda: status("/readyz") == 503, "readiness fails")
-        assert (status("/health"), caller("grpc.health.v1.Health/Check").status) == (503, 2)
+        assert (status("/health"), client("grpc.health.v1.Health/Check").status) == (503, 2)
         assert (status("/livez"), status("/health?serializable=true")) == (200, 200)
         logged_in(cluster, node, name)(PUT, key=key)
         assert next(responses).events

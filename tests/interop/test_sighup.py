@@ -57,24 +57,24 @@ def test_sighup_reopens_the_logs_and_reloads_certificates(tmp_path: Path, upstre
         flags += (f"--audit-log={audit}", f"--listen-metrics-urls=https://127.0.0.1:{free_port()}")
         flags += (f"--cert-file={pair}", f"--key-file={pair}")
 
-    def logged(text: str, count: int) -> None:
+    def wait_for_log(text: str, count: int) -> None:
         eventually(lambda: sum(text in message for message in messages(log)) >= count, f"{count} lines with {text!r}")
 
     server = (
         start_dualmode(tmp_path, flags=flags) if kind == "member" else start_proxy(tmp_path, upstream.url, flags=flags)
     )
     with server:
-        logged("worker is ready", processes if processes > 1 else 0)
+        wait_for_log("worker is ready", processes if processes > 1 else 0)
         if not is_tcp:
-            logged("length must be", processes)
+            wait_for_log("length must be", processes)
             audit.rename(tmp_path / "audit.1")
             other = issue("other", None)
             pair.write_bytes(other.key_pem + other.pem)
         log.rename(tmp_path / "server.json.1")
         os.kill(server.process.pid, signal.SIGHUP)
-        logged("reopened the logs", processes)
+        wait_for_log("reopened the logs", processes)
         if not is_tcp:
-            logged("TLS files changed and were loaded", processes)
+            wait_for_log("TLS files changed and were loaded", processes)
             eventually(audit.exists, "a new audit log")
         with Client(server.target) as client:
             client.Put(key=b"sighup")

@@ -30,7 +30,7 @@ from tests.interop.servers import (
     start_dualmode,
     start_etcd,
 )
-from tests.interop.test_snapshot import NAME, PEER_URL, fill, restore_flags, run, save, seen
+from tests.interop.snapshots import NAME, PEER_URL, restore_flags, run, save_snapshot, visible_state, write_history
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
@@ -44,7 +44,7 @@ def buckets(path: Path) -> Buckets:
     with open_mapped(path) as mapped:
         found = {name: dict(mapped.bbolt.items(name)) for name in mapped.bbolt.buckets()}
     # etcd 3.5 may keep the client URLs only in its v2 store.
-    members = [json.loads(one).keys() - {"clientURLs"} for one in found[b"members"].values()]
+    members = [json.loads(member).keys() - {"clientURLs"} for member in found[b"members"].values()]
     found[b"members"] = {b"%d" % number: fields for number, fields in enumerate(members)}
     meta = found[b"meta"]
     meta[b"confState"] = sorted(json.loads(meta[b"confState"]))
@@ -53,9 +53,9 @@ def buckets(path: Path) -> Buckets:
 
 
 def populate(server: Server) -> None:
-    with closing(connect(server)) as client:
-        fill(client)
-        # `fill` compacts at a deletion, whose record etcd keeps only since 3.5.16.
+    with connect(server) as client:
+        write_history(client)
+        # `write_history` compacts at a deletion, whose record etcd keeps only since 3.5.16.
         client.Compact(revision=client.Put(key=b"k").header.revision, physical=True)
         client.DeleteRange(key=b"key/100", range_end=b"key/110")
     for command in (
@@ -73,7 +73,7 @@ def populate(server: Server) -> None:
 
 
 def put_one(server: Server) -> None:
-    with closing(connect(server)) as client:
+    with connect(server) as client:
         client.Put(key=b"k", value=b"v")
 
 
@@ -86,7 +86,7 @@ def snapshots(tmp_path_factory: pytest.TempPathFactory) -> dict[tuple[str, str],
             for state, change in (("empty", lambda server: None), ("no users", put_one), ("populated", populate)):
                 change(server)
                 files[program, state] = directory / f"{program}-{state}.db"
-                save(server, files[program, state])
+                save_snapshot(server, files[program, state])
     return files
 
 
@@ -122,9 +122,9 @@ def test_a_restore_preserves_the_same_data_as_etcds(
 def killed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, object]]:
     """The data dir of a killed member, whose writes are only in its write-ahead log, and what clients saw of it."""
     with start_dualmode(tmp_path_factory.mktemp("killed"), name=NAME) as server:
-        with closing(connect(server)) as client:
-            fill(client)
-        expected = seen(server)
+        with connect(server) as client:
+            write_history(client)
+        expected = visible_state(server)
         server.kill()
     return server.data_directory, expected
 
@@ -146,7 +146,7 @@ def test_etcd_serves_an_export_of_a_killed_member(
     assert file.stat().st_mode & 0o777 == 0o600
     run(ETCDUTL, "snapshot", "restore", file, *restore_flags(tmp_path / f"{NAME}.etcd"))
     with ExitStack() as stack:
-        assert seen(stack.enter_context(start_etcd(tmp_path, name=NAME))) == expected
+        assert visible_state(stack.enter_context(start_etcd(tmp_path, name=NAME))) == expected
 
 
 @pytest.mark.parametrize("origin", ["started", "restored"])
@@ -175,9 +175,9 @@ def test_etcd_and_etcdutl_fail_on_a_dualmode_data_dir(
         ],
     ]
     for command in commands:
-        done = subprocess.run(command, capture_output=True, text=True, env=environment(), timeout=60, check=False)
-        assert done.returncode, command
-        assert "member/snap/db" in done.stderr, done.stderr
+        result = subprocess.run(command, capture_output=True, text=True, env=environment(), timeout=60, check=False)
+        assert result.returncode, command
+        assert "member/snap/db" in result.stderr, result.stderr
     assert contents(data_dir) == before
 
 

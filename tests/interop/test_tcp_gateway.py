@@ -39,10 +39,10 @@ def ctl(target: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def said(target: str, *arguments: str) -> str:
-    done = ctl(target, *arguments)
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
+def ctl_output(target: str, *arguments: str) -> str:
+    result = ctl(target, *arguments)
+    assert result.returncode == 0, result.stderr
+    return result.stdout.strip()
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
@@ -54,23 +54,23 @@ def test_the_gateway_fails_over_and_reuses_a_recovered_member(tmp_path: Path, pr
         first, second = cluster.members["e0"], cluster.members["e1"]
         flags = f"--endpoints={first.target},http://{second.target}", "--retry-delay=300ms"
         with Gateway(program, tmp_path, *flags) as gateway:
-            assert said(gateway.target, "put", "a", "1") == "OK"
+            assert ctl_output(gateway.target, "put", "a", "1") == "OK"
             # Each call opens a new connection, and the gateway assigns them round-robin.
-            assert {member_of(gateway) for _ in range(4)} == {first.id, second.id}
+            assert {serving_member_id(gateway) for _ in range(4)} == {first.id, second.id}
             cluster.kill("e0")
             for number in range(3):
-                assert said(gateway.target, "put", "a", f"after {number}") == "OK"
-            assert {member_of(gateway) for _ in range(3)} == {second.id}
+                assert ctl_output(gateway.target, "put", "a", f"after {number}") == "OK"
+            assert {serving_member_id(gateway) for _ in range(3)} == {second.id}
             cluster.restart("e0")
-            eventually(lambda: member_of(gateway) == first.id, "the first member is used again")
+            eventually(lambda: serving_member_id(gateway) == first.id, "the first member is used again")
             cluster.kill("e1")
-            assert said(gateway.target, "get", "a", "--print-value-only") == "after 2"
+            assert ctl_output(gateway.target, "get", "a", "--print-value-only") == "after 2"
 
 
-def member_of(gateway: Gateway) -> int:
+def serving_member_id(gateway: Gateway) -> int:
     """Return the ID of the member that serves a call."""
-    answer = json.loads(said(gateway.target, "get", "a", "--consistency=s", "--write-out=json"))
-    return int(answer["header"]["member_id"])
+    response = json.loads(ctl_output(gateway.target, "get", "a", "--consistency=s", "--write-out=json"))
+    return int(response["header"]["member_id"])
 
 
 @pytest.fixture(scope="module")
@@ -84,11 +84,11 @@ def test_tls_passes_through(tmp_path: Path, certificates: Certificates, program:
     with start_etcd(tmp_path, certificates) as server:
         context = certificates.client_context()
         with Gateway(program, tmp_path, f"--endpoints={server.url}", context=context) as gateway:
-            url, authority = f"https://{gateway.target}", f"--cacert={certificates.authority}"
+            url, ca_flag = f"https://{gateway.target}", f"--cacert={certificates.authority}"
             pair = [f"--cert={certificates.client_certificate}", f"--key={certificates.client_key}"]
-            assert said(url, authority, *pair, "put", "a", "1") == "OK"
-            assert said(url, authority, *pair, "get", "a", "--print-value-only") == "1"
-            assert ctl(url, authority, "--command-timeout=1s", "get", "a").returncode != 0
+            assert ctl_output(url, ca_flag, *pair, "put", "a", "1") == "OK"
+            assert ctl_output(url, ca_flag, *pair, "get", "a", "--print-value-only") == "1"
+            assert ctl(url, ca_flag, "--command-timeout=1s", "get", "a").returncode != 0
             assert ctl(gateway.target, "--command-timeout=1s", "get", "a").returncode != 0
 
 
@@ -106,17 +106,19 @@ def test_the_gateway_writes_no_files_and_stops_gracefully_with_clients_connected
             client = Client(gateway.target)
             client.Put(key=b"a", value=b"1")
             assert is_http_ok("127.0.0.1", metrics, "/health")
-            assert not is_http_ok("127.0.0.1", gateway.port, "/proxy/health"), "that is the member's to answer"
+            assert not is_http_ok("127.0.0.1", gateway.port, "/proxy/health"), "the path is forwarded to the member"
             server.process.kill()
-            eventually(lambda: not is_http_ok("127.0.0.1", gateway.port, "/version"), "the member is gone")
-            eventually(lambda: not is_http_ok("127.0.0.1", metrics, "/health"), "nobody is left")
+            eventually(lambda: not is_http_ok("127.0.0.1", gateway.port, "/version"), "the member is unreachable")
+            eventually(
+                lambda: not is_http_ok("127.0.0.1", metrics, "/health"), "the gateway reports that no endpoint is left"
+            )
             client.close()
             assert gateway.process.stop() == 0
         assert list(directory.iterdir()) == []
 
 
 @pytest.mark.parametrize(
-    ("flags", "code", "told"),
+    ("flags", "code", "message"),
     [
         (
             ["--listen-addr=127.0.0.1:23790", "--endpoints=http://127.0.0.1:23790"],
@@ -132,8 +134,8 @@ def test_the_gateway_writes_no_files_and_stops_gracefully_with_clients_connected
         (["--endpoints=http://:1"], 1, "URL must name a host"),
     ],
 )
-def test_invalid_options_prevent_startup(tmp_path: Path, flags: list[str], code: int, told: str) -> None:
-    done = subprocess.run(
+def test_invalid_options_prevent_startup(tmp_path: Path, flags: list[str], code: int, message: str) -> None:
+    result = subprocess.run(
         [*PROGRAMS["dualmode"], *flags],
         capture_output=True,
         text=True,
@@ -142,13 +144,13 @@ def test_invalid_options_prevent_startup(tmp_path: Path, flags: list[str], code:
         env=environment(),
         cwd=Path(__file__).parents[2],
     )
-    assert done.returncode == code, done.stderr
-    assert told in done.stderr
+    assert result.returncode == code, result.stderr
+    assert message in result.stderr
 
 
 def test_stopping_the_gateway_disconnects_a_watch(tmp_path: Path) -> None:
     with start_etcd(tmp_path) as server, Gateway("dualmode", tmp_path, f"--endpoints={server.url}") as gateway:
-        said(gateway.target, "put", "a", "1")
+        ctl_output(gateway.target, "put", "a", "1")
         watcher = subprocess.Popen(
             [str(ETCDCTL), f"--endpoints={gateway.target}", "watch", "a", "--rev=1"],
             stdout=subprocess.PIPE,

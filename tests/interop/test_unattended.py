@@ -7,8 +7,6 @@ import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
-from functools import partial
 from pathlib import Path
 
 import httpx
@@ -18,7 +16,8 @@ from dualmode import Client
 from dualmode.api import etcdserverpb
 from dualmode.embed.member import wait_until
 from dualmode.member.unattended.progress_record import read_progress
-from tests.interop.processes import ServerProcess, environment, free_port, is_http_ok
+from tests.interop.clusters.cluster import Cluster
+from tests.interop.processes import environment, free_port, is_http_ok
 from tests.interop.servers import DUALMODE, make_certificates
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
@@ -33,52 +32,42 @@ def until(is_true: Callable[[], bool]) -> None:
         time.sleep(POLL_SECONDS)
         return is_true()
 
-    wait_until(paced, 90, "not reached")
+    wait_until(paced, 90, "the condition was not met")
 
 
 class Site:
-    """The machines m0, m1 and so on, with their ports, data directories and one shared certificate."""
+    """The machines m0 to m4, with their ports, data directories and one shared certificate."""
 
-    def __init__(self, directory: Path, stack: ExitStack) -> None:
-        self.directory = directory
-        self._stack = stack
-        self._http = stack.enter_context(httpx.Client(trust_env=False, timeout=30))
-        self.tls = make_certificates(directory / "certs")
-        self.peer_ports, self.client_ports, self.probe_ports = ([free_port() for _ in range(5)] for _ in range(3))
-        self.processes: dict[int, ServerProcess] = {}
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self.directory, self.tls = cluster.directory, cluster.tls
+        self.members = [cluster.prepare(f"m{number}", "dualmode") for number in range(5)]
+        self.peer_ports = [member.listen_port for member in self.members]
 
     def launch(self, *numbers: int, size: int = 3, flags: tuple[str, ...] = (), listed: bool = False) -> None:
         """Start members, which find each other by name or, if `listed`, through --initial-cluster."""
-        tls, ports = self.tls, self.peer_ports[:size]
-        finding = [f"--cluster-size={size}", "--cluster-hosts=" + ",".join(f"localhost:{port}" for port in ports)]
+        ports = self.peer_ports[:size]
+        discovery = [f"--cluster-size={size}", "--cluster-hosts=" + ",".join(f"localhost:{port}" for port in ports)]
         if listed:
-            finding = ["--initial-cluster=" + ",".join(f"m{n}=https://127.0.0.1:{p}" for n, p in enumerate(ports))]
+            discovery = ["--initial-cluster=" + ",".join(f"m{n}=https://127.0.0.1:{p}" for n, p in enumerate(ports))]
         for number in numbers:
-            peer, client = (f"https://127.0.0.1:{one[number]}" for one in (self.peer_ports, self.client_ports))
-            command = [
-                *(*DUALMODE, "member", f"--name=m{number}", f"--data-dir={self.data(number)}", *finding, *flags),
-                *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
-                *(f"--listen-client-urls={client}", f"--advertise-client-urls={client}", *tls.server_flags()),
-                *(f"--peer-cert-file={tls.peer_certificate}", f"--peer-key-file={tls.peer_key}"),
-                *(f"--peer-trusted-ca-file={tls.authority}", "--bcrypt-cost=4", "--wal-segment-bytes=4194304"),
-                *(f"--listen-metrics-urls=http://127.0.0.1:{self.probe_ports[number]}", "--unsafe-no-fsync"),
-            ]
-            process = ServerProcess(f"m{number}", command, self.directory, partial(self.is_ready, number))
-            self._stack.callback(process.kill)
-            process.launch()
-            self.processes[number] = process
+            member, port = self.members[number], self.peer_ports[number]
+            member.listen_port, member.peer_url, member.flags = port, f"https://127.0.0.1:{port}", (*discovery, *flags)
+            self._cluster.launch(member, initial_cluster=None)
 
     def stop(self, *numbers: int) -> None:
-        assert [self.processes[number].stop() for number in numbers] == [0] * len(numbers)
+        assert [self.members[number].running.stop() for number in numbers] == [0] * len(numbers)
 
-    def data(self, number: int) -> Path:
+    def data_dir(self, number: int) -> Path:
         return self.directory / f"m{number}"
 
     def is_ready(self, number: int) -> bool:
-        return is_http_ok("127.0.0.1", self.probe_ports[number], "/readyz")
+        return is_http_ok("127.0.0.1", self.members[number].metrics_port, "/readyz")
 
     def get(self, number: int, path: str) -> httpx.Response:
-        return self._http.get(f"http://127.0.0.1:{self.probe_ports[number]}{path}", headers={"connection": "close"})
+        return self._cluster.http.get(
+            f"http://127.0.0.1:{self.members[number].metrics_port}{path}", headers={"connection": "close"}
+        )
 
     def wait_for_reason(self, number: int, text: str) -> None:
         """Wait until a member is alive but not ready, for a reason that contains `text`."""
@@ -88,16 +77,16 @@ class Site:
 
     def client(self, number: int, **options: str) -> Client:
         files = {"ca_file": self.tls.authority, "cert_file": self.tls.nameless, "key_file": self.tls.nameless_key}
-        return Client(f"https://127.0.0.1:{self.client_ports[number]}", timeout=30, **files, **options)
+        return Client(self.members[number].url, timeout=30, **files, **options)
 
     def root(self, number: int) -> Client:
         return self.client(number, user="root", password="secret")
 
-    def settled(self, *numbers: int) -> dict[str, int]:
+    def wait_for_voters(self, *numbers: int) -> dict[str, int]:
         """Wait until exactly these members are ready voters that have the test's data, and return their IDs."""
         ids: dict[str, int] = {}
 
-        def is_settled() -> bool:
+        def are_voters() -> bool:
             assert all(map(self.is_ready, numbers)), [self.get(number, "/readyz").text for number in numbers]
             with self.root(numbers[0]) as etcd:
                 members = etcd.members()
@@ -105,18 +94,18 @@ class Site:
             ids.update({member.name: member.id for member in members if not member.is_learner})
             return len(members) == len(numbers) and sorted(ids) == [f"m{number}" for number in numbers]
 
-        until(is_settled)
+        until(are_voters)
         for number in numbers:
             with self.root(number) as etcd:
                 assert etcd.get("leased").lease
         return ids
 
-    def form(self, flags: tuple[str, ...] = (), listed: bool = False) -> dict[str, int]:
-        """Start three members and `fill` them."""
+    def bootstrap(self, flags: tuple[str, ...] = (), listed: bool = False) -> dict[str, int]:
+        """Start three members and call `populate`."""
         self.launch(0, 1, 2, flags=flags, listed=listed)
-        return self.fill()
+        return self.populate()
 
-    def fill(self) -> dict[str, int]:
+    def populate(self) -> dict[str, int]:
         """Wait for three members, store a key with a lease, enable authentication, and return the members' IDs."""
         until(lambda: all(map(self.is_ready, range(3))))
         with self.client(0) as etcd:
@@ -124,21 +113,25 @@ class Site:
             etcd.users.add("root", "secret")
             etcd.users.grant_role("root", "root")
             etcd.users.enable()
-        return self.settled(0, 1, 2)
+        return self.wait_for_voters(0, 1, 2)
 
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Site]:
-    with ExitStack() as stack:
-        yield Site(tmp_path, stack)
+    flags = ("--bcrypt-cost=4", "--wal-segment-bytes=4194304", "--unsafe-no-fsync")
+    with Cluster(
+        tmp_path, flags, make_certificates(tmp_path / "certs"), has_relays=False, has_metrics_ports=True
+    ) as cluster:
+        yield Site(cluster)
 
 
 def replaced(before: dict[str, int], after: dict[str, int]) -> list[str]:
+    """Return the names of the members whose ID has changed."""
     return sorted(name for name in before if before[name] != after[name])
 
 
 def test_the_founder_renews_and_expires_leases(site: Site) -> None:
-    site.form()
+    site.bootstrap()
     with site.root(1) as etcd:
         assert etcd.refresh_lease(etcd.get("leased").lease) == 3600
         etcd.put("brief", "value", lease=etcd.lease(2, keep_alive=False).grant())
@@ -157,78 +150,78 @@ def test_a_former_sole_voter_keeps_its_identity_while_it_replays_its_log(site: S
             etcd.call("/etcdserverpb.KV/Txn", etcdserverpb.TxnRequest(success=puts), etcdserverpb.TxnResponse)
         etcd.delete_prefix("old/")  # Replaying a large deletion takes many turns of the event loop.
     site.launch(1, 2)
-    formed = site.fill()
-    site.processes[0].kill()
+    initial_ids = site.populate()
+    site.members[0].running.kill()
     site.launch(0)
-    assert site.settled(0, 1, 2) == formed
+    assert site.wait_for_voters(0, 1, 2) == initial_ids
 
 
 def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> None:
-    formed = site.form()
+    initial_ids = site.bootstrap()
 
-    site.processes[0].kill()
-    shutil.rmtree(site.data(0))
+    site.members[0].running.kill()
+    shutil.rmtree(site.data_dir(0))
     site.launch(0)
-    after_loss = site.settled(0, 1, 2)
-    assert replaced(formed, after_loss) == ["m0"]
+    after_loss = site.wait_for_voters(0, 1, 2)
+    assert replaced(initial_ids, after_loss) == ["m0"]
 
     with site.root(1) as etcd:
         etcd.put("large", random.Random(0).randbytes(100_000))  # Only the scrub reads it, once the member runs.
     site.stop(1)
-    [table] = site.data(1).glob("member/store*/*.blob")
+    [table] = site.data_dir(1).glob("member/store*/*.blob")
     content = bytearray(table.read_bytes())
     content[50_000] ^= 1
     table.write_bytes(content)
     site.launch(1, flags=("--initial-corrupt-check=false",))
     until(lambda: "\ndualmode_recent_repairs 1" in site.get(1, "/metrics").text)
-    after_damage = site.settled(0, 1, 2)
+    after_damage = site.wait_for_voters(0, 1, 2)
     assert replaced(after_loss, after_damage) == ["m1"]
-    assert (site.data(1) / "member.old" / table.parent.name / table.name).read_bytes() == content
+    assert (site.data_dir(1) / "member.old" / table.parent.name / table.name).read_bytes() == content
 
     # The whole cluster restarts, so no leader remembers what m2 had acknowledged.
     site.stop(2)
-    shutil.copytree(site.data(2), site.directory / "copy")
+    shutil.copytree(site.data_dir(2), site.directory / "copy")
     site.launch(2)
-    assert site.settled(0, 1, 2) == after_damage
+    assert site.wait_for_voters(0, 1, 2) == after_damage
     with site.root(2) as etcd:
         etcd.put("late", "value")
         request = etcdserverpb.StatusRequest()
         status = etcd.call("/etcdserverpb.Maintenance/Status", request, etcdserverpb.StatusResponse)
     # A copy that is too recent for the others to have noticed is harmless, and is not replaced.
-    until(lambda: read_progress(site.data(0) / "member").get(after_damage["m2"], 0) >= status.raftAppliedIndex)
+    until(lambda: read_progress(site.data_dir(0) / "member").get(after_damage["m2"], 0) >= status.raftAppliedIndex)
     site.stop(0, 1, 2)
-    shutil.rmtree(site.data(2))
-    (site.directory / "copy").rename(site.data(2))
+    shutil.rmtree(site.data_dir(2))
+    (site.directory / "copy").rename(site.data_dir(2))
     site.launch(0, 1, 2)
-    after_rollback = site.settled(0, 1, 2)
+    after_rollback = site.wait_for_voters(0, 1, 2)
     assert replaced(after_damage, after_rollback) == ["m2"]
 
     with site.root(1) as etcd:
         alarm = etcdserverpb.AlarmRequest(action="ACTIVATE", memberID=after_rollback["m0"], alarm="CORRUPT")
         etcd.call("/etcdserverpb.Maintenance/Alarm", alarm, etcdserverpb.AlarmResponse)
     until(lambda: "\ndualmode_recent_repairs 1" in site.get(0, "/metrics").text)
-    assert replaced(after_rollback, site.settled(0, 1, 2)) == ["m0"]
+    assert replaced(after_rollback, site.wait_for_voters(0, 1, 2)) == ["m0"]
     with site.root(0) as etcd:
         assert etcd.get("late").value == b"value"
         etcd.put("last", "value")
 
 
 def test_the_cluster_grows_shrinks_and_follows_new_addresses(site: Site) -> None:
-    formed = site.form()
+    initial_ids = site.bootstrap()
     site.launch(3, 4, size=5)
-    grown = site.settled(0, 1, 2, 3, 4)
+    grown = site.wait_for_voters(0, 1, 2, 3, 4)
 
     site.stop(4)
     site.launch(4, size=4)
     site.wait_for_reason(4, "surplus")
-    site.stop(3, 4)  # m3 is not told the new size.
-    assert site.settled(0, 1, 2) == formed
+    site.stop(3, 4)  # m3 is not given the new size.
+    assert site.wait_for_voters(0, 1, 2) == initial_ids
 
     site.stop(0, 1, 2)
     site.peer_ports[:3] = site.peer_ports[1], site.peer_ports[0], free_port()
     site.launch(0, 1, 2)
     site.launch(3, size=4)  # on its old volume
-    assert site.settled(0, 1, 2, 3)["m3"] != grown["m3"]
+    assert site.wait_for_voters(0, 1, 2, 3)["m3"] != grown["m3"]
     expected = {f"m{number}": [f"https://127.0.0.1:{site.peer_ports[number]}"] for number in range(4)}
     with site.root(0) as etcd:
         until(lambda: {member.name: list(member.peer_urls) for member in etcd.members()} == expected)
@@ -238,48 +231,48 @@ def test_lost_quorums_wait_for_the_operator_or_a_backup(site: Site) -> None:
     backups = site.directory / "backups"
     backups.mkdir()
     restore = (f"--restore-from={backups}",)
-    site.form(flags=restore)
-    files = f"--cacert={site.tls.authority}", f"--cert={site.tls.nameless}", f"--key={site.tls.nameless_key}"
-    take = [*DUALMODE, "backup", "take", str(backups), f"--endpoints=https://127.0.0.1:{site.client_ports[0]}", *files]
-    subprocess.run([*take, "--user=root:secret"], check=True, env=environment(), timeout=90)
+    site.bootstrap(flags=restore)
+    files = site.tls.without_user().client_flags()
+    take_backup = [*DUALMODE, "backup", "take", str(backups), f"--endpoints={site.members[0].url}", *files]
+    subprocess.run([*take_backup, "--user=root:secret"], check=True, env=environment(), timeout=90)
     with site.root(0) as etcd:
         etcd.put("after the backup", "value")
         revision = etcd.get("after the backup").mod_revision
 
     site.stop(0, 1, 2)
     for number in (0, 1):
-        shutil.rmtree(site.data(number))
+        shutil.rmtree(site.data_dir(number))
     site.launch(0, 1, 2, flags=restore)
     site.wait_for_reason(0, "m2 has data")
     assert "--force-new-cluster" in site.get(0, "/readyz").text
-    assert not (site.data(0) / "member").exists()
+    assert not (site.data_dir(0) / "member").exists()
     site.stop(2)
     site.launch(2, flags=(*restore, "--force-new-cluster"))
-    site.settled(0, 1, 2)
+    site.wait_for_voters(0, 1, 2)
     with site.root(0) as etcd:
         assert etcd.get("after the backup").mod_revision == revision
 
     site.stop(0, 1, 2)
     for number in range(3):
-        shutil.rmtree(site.data(number))
+        shutil.rmtree(site.data_dir(number))
     [backup] = backups.glob("*.db")
     content = backup.read_bytes()
     backup.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
     site.launch(0, 1, 2, flags=restore)
     site.wait_for_reason(0, "will not start empty")
     backup.write_bytes(content)
-    site.settled(0, 1, 2)
+    site.wait_for_voters(0, 1, 2)
     with site.root(1) as etcd, pytest.raises(Exception, match="compacted"):
         etcd.get("leased", revision=revision)
 
 
 def test_a_listed_cluster_replaces_a_lost_member_and_becomes_unattended(site: Site) -> None:
-    formed = site.form(listed=True)
+    initial_ids = site.bootstrap(listed=True)
     site.stop(2)
-    shutil.rmtree(site.data(2))
+    shutil.rmtree(site.data_dir(2))
     site.launch(2, flags=("--initial-cluster-state=existing", "--replace-lost-member"), listed=True)
-    repaired = site.settled(0, 1, 2)
-    assert replaced(formed, repaired) == ["m2"]
+    repaired = site.wait_for_voters(0, 1, 2)
+    assert replaced(initial_ids, repaired) == ["m2"]
 
     site.stop(0, 1)
     site.launch(0)
@@ -294,6 +287,6 @@ def test_a_listed_cluster_replaces_a_lost_member_and_becomes_unattended(site: Si
     site.wait_for_reason(1, "no response from")
     site.stop(1)
     site.launch(0, 2)
-    (site.data(1) / "member" / "dualmode.json").write_text("damaged")
+    (site.data_dir(1) / "member" / "dualmode.json").write_text("damaged")
     site.launch(1)
-    assert replaced(repaired, site.settled(0, 1, 2)) == ["m1"]
+    assert replaced(repaired, site.wait_for_voters(0, 1, 2)) == ["m1"]

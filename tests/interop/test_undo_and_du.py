@@ -43,8 +43,8 @@ def client(server):
 def ctl(server, capsysbinary):
     """Return a function that runs a command, checks its exit status, and returns its output and its errors."""
 
-    def run(*words, status=0):
-        found = main(["ctl", "--endpoints", server.url, "--command-timeout", "60s", *map(str, words)], {})
+    def run(*arguments, status=0):
+        found = main(["ctl", "--endpoints", server.url, "--command-timeout", "60s", *map(str, arguments)], {})
         output, errors = (text.decode() for text in capsysbinary.readouterr())
         assert found == status, errors
         return output, errors
@@ -133,11 +133,14 @@ def test_an_interrupted_undo_resumes_and_never_overwrites_a_concurrent_change(cl
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr("dualmode.ctl.commands.undo.execute", lambda *given: undoing.execute(*given[:2], interrupt))
+        patch.setattr(
+            "dualmode.ctl.commands.undo.execute",
+            lambda *call_arguments: undoing.execute(*call_arguments[:2], interrupt),
+        )
         with pytest.raises(KeyboardInterrupt):
             ctl("undo", "--prefix", "app/", "--rev", revision, "--apply")
-    words = ("undo", "--prefix", "app/", "--rev", revision, "--until-rev", until, "--apply", "-w", "json")
-    output, errors = ctl(*words, status=1)
+    arguments = ("undo", "--prefix", "app/", "--rev", revision, "--until-rev", until, "--apply", "-w", "json")
+    output, errors = ctl(*arguments, status=1)
     assert f"run it again with --until-rev {until}" in errors
     assert "4 keys skipped (changed meanwhile)" in errors
     outcomes = Counter(found["outcome"] for found in json.loads(output)["keys"])
@@ -151,14 +154,14 @@ def test_a_later_deletion_is_kept_and_the_preview_shows_what_is_skipped(client, 
     until = client.DeleteRange(key=b"app/", range_end=b"app0").header.revision
     put_all(client, [(b"app/a", b"new"), (b"app/b", b"new")])
     client.DeleteRange(key=b"app/a")
-    words = ("undo", "--prefix", "app/", "--rev", revision, "--until-rev", until)
+    arguments = ("undo", "--prefix", "app/", "--rev", revision, "--until-rev", until)
     expected = ["skip   app/a (changed meanwhile)", "skip   app/b (changed meanwhile)", "create app/c"]
-    assert ctl(*words)[0].splitlines()[:3] == expected
-    assert "Nothing was written" in ctl(*words, "-w", "table")[1]
-    ctl(*words, "--apply", status=1)
+    assert ctl(*arguments)[0].splitlines()[:3] == expected
+    assert "Nothing was written" in ctl(*arguments, "-w", "table")[1]
+    ctl(*arguments, "--apply", status=1)
     assert contents(client) == {b"app/b": b"new", b"app/c": b"old"}
     client.DeleteRange(key=b"app/c")
-    ctl(*words, "--apply", status=1)
+    ctl(*arguments, "--apply", status=1)
     assert contents(client) == {b"app/b": b"new"}
 
 
@@ -166,10 +169,10 @@ def test_the_printed_flags_apply_the_preview_although_a_newer_backup_exists(clie
     client.Put(key=b"app/a", value=b"old")
     ctl("backup", "take", tmp_path / "my backups")
     client.DeleteRange(key=b"app/a")
-    words = ("undo", "--prefix", "app/", "--backup", tmp_path / "my backups")
-    flags = shlex.split(ctl(*words)[0].partition("To write, add:")[2])
+    arguments = ("undo", "--prefix", "app/", "--backup", tmp_path / "my backups")
+    flags = shlex.split(ctl(*arguments)[0].partition("To write, add:")[2])
     ctl("backup", "take", tmp_path / "my backups")
-    ctl(*words, *flags)
+    ctl(*arguments, *flags)
     assert contents(client) == {b"app/a": b"old"}
 
 
@@ -179,21 +182,21 @@ def test_a_key_keeps_its_lease_and_becomes_permanent_only_on_request(client, ctl
         revision = client.Put(key=key, lease=lease).header.revision
     client.DeleteRange(key=b"app/", range_end=b"app0")
     client.LeaseRevoke(ID=leases[b"app/expired"])
-    words = ("undo", "--prefix", "app/", "--rev", revision)
-    assert "skip   app/expired (lease expired)" in ctl(*words)[0]
+    arguments = ("undo", "--prefix", "app/", "--rev", revision)
+    assert "skip   app/expired (lease expired)" in ctl(*arguments)[0]
 
-    def expire_then_execute(*given):
+    def expire_then_execute(*call_arguments):
         client.LeaseRevoke(ID=leases[b"app/expiring"])
-        return undoing.execute(*given)
+        return undoing.execute(*call_arguments)
 
     def attachments():
         return {kv.key: kv.lease for kv in client.Range(key=b"app/", range_end=b"app0").kvs}
 
     with monkeypatch.context() as patch:
         patch.setattr("dualmode.ctl.commands.undo.execute", expire_then_execute)
-        assert "2 keys skipped (lease expired): --without-expired-leases" in ctl(*words, "--apply", status=1)[1]
+        assert "2 keys skipped (lease expired): --without-expired-leases" in ctl(*arguments, "--apply", status=1)[1]
     assert attachments() == {b"app/alive": leases[b"app/alive"]}
-    ctl(*words, "--apply", "--without-expired-leases")
+    ctl(*arguments, "--apply", "--without-expired-leases")
     assert attachments() == {b"app/alive": leases[b"app/alive"], b"app/expired": 0, b"app/expiring": 0}
     client.LeaseRevoke(ID=leases[b"app/alive"])
 
@@ -275,8 +278,8 @@ def test_du_agrees_with_an_independent_count(client, ctl, tmp_path):
         assert rewritten == [versions for _, versions in writes.most_common(5)]
     report = json.loads(ctl("du", "/registry/", "--live-only", "--depth", 0, "-w", "json")[0])
     assert report["prefixes"] == [{"keys": len(live), "live_bytes": count(b"")[1], "prefix": "L3JlZ2lzdHJ5Lw=="}]
-    for form in ("simple", "table", "fields"):
-        assert "/registry/pods/a/" in ctl("du", "--live-only", "-w", form)[0]
+    for output_format in ("simple", "table", "fields"):
+        assert "/registry/pods/a/" in ctl("du", "--live-only", "-w", output_format)[0]
 
 
 def test_small_transaction_limits_split_the_batches():
@@ -284,8 +287,8 @@ def test_small_transaction_limits_split_the_batches():
         for number in range(30):
             revision = etcd.put(f"app/{number}", "x" * 600).revision
         etcd.delete_prefix("app/")
-        words = ["undo", "--prefix", "app/", "--rev", str(revision), "--apply"]
-        assert main(["ctl", "--endpoints", member.url, *words], {}) == 0
+        arguments = ["undo", "--prefix", "app/", "--rev", str(revision), "--apply"]
+        assert main(["ctl", "--endpoints", member.url, *arguments], {}) == 0
         assert len(etcd.get_prefix("app/")) == 30
 
 

@@ -22,7 +22,7 @@ TIMEOUT_SECONDS = 10.0
 
 
 class WebSocketClient:
-    """One WebSocket connection. `answer` is the server's response to the handshake."""
+    """One WebSocket connection. `handshake_response` is the server's response to the handshake."""
 
     def __init__(
         self,
@@ -41,22 +41,23 @@ class WebSocketClient:
         self._text = ""
         extra = [(name.encode(), value.encode()) for name, value in headers]
         self.send(Request(host=target, target=path, extra_headers=extra, subprotocols=list(subprotocols)))
-        self.answer = self.next_event()
+        self.handshake_response = self.next_event()
 
     @property
     def is_open(self) -> bool:
-        return isinstance(self.answer, AcceptConnection)
+        return isinstance(self.handshake_response, AcceptConnection)
 
     @property
     def status(self) -> int:
         """The HTTP status of a rejected handshake."""
-        assert isinstance(self.answer, RejectConnection), self.answer
-        return self.answer.status_code
+        assert isinstance(self.handshake_response, RejectConnection), self.handshake_response
+        return self.handshake_response.status_code
 
     def send(self, event: Event) -> None:
         self._socket.sendall(self._connection.send(event))
 
-    def ask(self, message: Any) -> None:
+    def send_json(self, message: Any) -> None:
+        """Send one JSON message."""
         self.send(TextMessage(data=json.dumps(message)))
 
     def ping(self) -> None:
@@ -86,7 +87,7 @@ class WebSocketClient:
 
     def next_json(self) -> Any:
         text = self.next_text()
-        assert text is not None, "the server has closed"
+        assert text is not None, "the server closed the connection"
         return json.loads(text)
 
     def close(self) -> None:

@@ -111,7 +111,7 @@ class Scenarios:
         """The damage is found by the start-up check or by a read, long before the scrub would find it."""
         self._release.stop(MEMBERS[1])
         tables = self._volume(MEMBERS[1]).glob("data/member/**/*")
-        file = max((one for one in tables if one.suffix in (".sst", ".blob")), key=lambda one: one.stat().st_size)
+        file = max((path for path in tables if path.suffix in (".sst", ".blob")), key=lambda path: path.stat().st_size)
         content = bytearray(file.read_bytes())
         content[len(content) // 2] ^= 1
         file.write_bytes(content)
@@ -185,17 +185,17 @@ class Scenarios:
     def _are_all_voters(self, former_id: int | None) -> bool:
         with suppress(dualmode.EtcdError):
             members = self._clients.client.members(timeout=3)
-            for former in (one for one in members if one.id == former_id):
+            for former in (member for member in members if member.id == former_id):
                 with connect(f"{former.name}.{PEERS}") as client:
                     for _ in client.scan("data/"):
                         pass
                 return False
-            are_voters = not any(one.is_learner for one in members)
-            return are_voters and sorted(one.name for one in members) == self._member_names()
+            are_voters = not any(member.is_learner for member in members)
+            return are_voters and sorted(member.name for member in members) == self._member_names()
         return False
 
     def member_id(self, name: str) -> int:
-        return next(one.id for one in self._clients.client.members() if one.name == name)
+        return next(member.id for member in self._clients.client.members() if member.name == name)
 
     def _wait_for_writes(self, more: int) -> None:
         wanted = self._clients.ledger.acknowledged + more

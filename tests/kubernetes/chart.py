@@ -34,4 +34,8 @@ def render(**values: Any) -> dict[tuple[str, str], Manifest]:
     result = subprocess.run(command, input=json.dumps(MINIMAL_VALUES | values), capture_output=True, text=True)
     if result.returncode:
         raise RenderError(result.stderr)
-    return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(result.stdout) if one}
+    return {
+        (manifest["kind"], manifest["metadata"]["name"]): manifest
+        for manifest in yaml.safe_load_all(result.stdout)
+        if manifest
+    }

@@ -85,7 +85,7 @@ class Pod:
         return True
 
     def _volume(self, name: str) -> Path:
-        volume = next((one for one in self.template["spec"]["volumes"] if one["name"] == name), None)
+        volume = next((entry for entry in self.template["spec"]["volumes"] if entry["name"] == name), None)
         if volume is None:
             directory = self._node.volume_of(self.name)
             directory.mkdir(parents=True, exist_ok=True)
@@ -103,14 +103,14 @@ class Pod:
         variables = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "PYTHONDONTWRITEBYTECODE": "1"}
         for source in self._container.get("envFrom", ()):
             variables |= {key: value.decode() for key, value in self._node.secrets[source["secretRef"]["name"]].items()}
-        for one in self._container.get("env", ()):
-            path = one.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath")
+        for variable in self._container.get("env", ()):
+            path = variable.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath")
             if path is None:
-                variables[one["name"]] = _expanded(one["value"], variables)
+                variables[variable["name"]] = _expanded(variable["value"], variables)
             elif annotation := _ANNOTATION.fullmatch(path):
-                variables[one["name"]] = self.annotations.get(annotation[1], "")
+                variables[variable["name"]] = self.annotations.get(annotation[1], "")
             else:
-                variables[one["name"]] = {"metadata.name": self.name}[path]
+                variables[variable["name"]] = {"metadata.name": self.name}[path]
         return variables
 
     def command(self, *words: str) -> tuple[list[str], dict[str, str]]:
@@ -150,7 +150,9 @@ class Pod:
                     self.process.kill()
 
     def _responds(self, probe: Manifest) -> bool:
-        [port] = [one["containerPort"] for one in self._container["ports"] if one["name"] == probe["httpGet"]["port"]]
+        [port] = [
+            entry["containerPort"] for entry in self._container["ports"] if entry["name"] == probe["httpGet"]["port"]
+        ]
         connection = http.client.HTTPConnection(self.address, port, timeout=probe.get("timeoutSeconds", 1))
         try:
             connection.request("GET", probe["httpGet"]["path"])

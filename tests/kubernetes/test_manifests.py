@@ -46,7 +46,7 @@ def test_values_that_cannot_work_are_refused(values, message):
 
 def test_pods_mount_only_secrets_that_cert_manager_creates():
     manifests = render(**EVERYTHING)
-    created = {one["spec"]["secretName"] for (kind, _), one in manifests.items() if kind == "Certificate"}
+    created = {manifest["spec"]["secretName"] for (kind, _), manifest in manifests.items() if kind == "Certificate"}
     mounted = {
         source["secret"]["name"]
         for template in pod_templates(manifests)
@@ -59,7 +59,7 @@ def test_pods_mount_only_secrets_that_cert_manager_creates():
 
 
 def pod_templates(manifests):
-    specs = [one["spec"].get("jobTemplate", one)["spec"] for one in manifests.values()]
+    specs = [manifest["spec"].get("jobTemplate", manifest)["spec"] for manifest in manifests.values()]
     return [spec["template"] for spec in specs if "template" in spec]
 
 
@@ -115,7 +115,9 @@ def test_kubernetes_accepts_the_manifests_in_a_restricted_namespace(api):
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     api.post("/api/v1/namespaces", json={"metadata": {"name": NAMESPACE, "labels": labels}}).raise_for_status()
     for manifests in (render(), render(**EVERYTHING)):
-        built_in = [one for one in manifests.values() if not one["apiVersion"].startswith("cert-manager.io/")]
+        built_in = [
+            manifest for manifest in manifests.values() if not manifest["apiVersion"].startswith("cert-manager.io/")
+        ]
         for template in pod_templates(manifests):
             spec = template["spec"] | {"volumes": [*template["spec"]["volumes"], {"name": "data", "emptyDir": {}}]}
             built_in.append({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "pod"}, "spec": spec})

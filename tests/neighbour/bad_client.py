@@ -139,7 +139,9 @@ class BadClient:
         """Send `count` calls in one write, each followed by the frames from `after`. Return their stream IDs."""
         body, heads = frame(request.SerializeToString()), [link.head(_path(row)) for _ in range(count)]
         ends = not row.name.endswith(("/Watch", "/LeaseKeepAlive"))
-        link.sock.sendall(b"".join(head + wire.data(one, body, ends) + after(one) for one, head in heads))
+        link.sock.sendall(
+            b"".join(head + wire.data(stream_id, body, ends) + after(stream_id) for stream_id, head in heads)
+        )
         return range(heads[0][0], heads[-1][0] + 1, 2)
 
     # --- Oversized and deeply nested requests ------------------------------------------------------------------
@@ -231,7 +233,7 @@ class BadClient:
         pair = b"".join(wire.settings((INITIAL_WINDOW_SIZE, size)) + wire.data(1, b"\0") for size in (1, 2))
         link.sock.sendall(pair * 1300)
 
-    def send_tiny_pieces(self) -> None:
+    def send_tiny_chunks(self) -> None:
         self._http1(self._head(_TXN.json_paths[0], b"transfer-encoding: chunked") + b"1\r\n \r\n" * 5000)
         self._http1(self._post(_RANGE, b"{}") * 300)
         key = base64.b64encode(bytes(16))

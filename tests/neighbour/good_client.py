@@ -8,9 +8,9 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from benchmarks.authorised import AuthorisedClient
 from benchmarks.reference.deployment import PREFIX
 from dualmode.api import etcdserverpb as pb
+from tests.interop.grpc_client import Client
 
 #: Keys that exist from the start, and together make a large response.
 LARGE_KEYS: Final = [PREFIX + b"large/%02d" % number for number in range(12)]
@@ -23,7 +23,7 @@ _LAST_EVENT_SECONDS: Final = 10.0
 class GoodClient:
     """A client of one member or proxy. `client` must be logged in."""
 
-    def __init__(self, name: str, client: AuthorisedClient) -> None:
+    def __init__(self, name: str, client: Client) -> None:
         self.name = name
         self._client = client
         self._key = PREFIX + b"good/" + name.encode()

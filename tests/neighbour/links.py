@@ -11,7 +11,7 @@ from typing import Final
 from tests.http import wire
 
 #: How long the client waits for a server before it moves on.
-PATIENCE_SECONDS: Final = 3.0
+TIMEOUT_SECONDS: Final = 3.0
 FRAME_BYTES: Final = 16 * 1024
 _DEFAULT_WINDOW_BYTES: Final = 65_535
 INITIAL_WINDOW_SIZE: Final = 4
@@ -21,11 +21,11 @@ def dial(target: str, context: ssl.SSLContext, protocol: str) -> ssl.SSLSocket:
     """Open a TLS connection to a loopback `target` with the ALPN `protocol`."""
     host, _, port = target.rpartition(":")
     context.set_alpn_protocols([protocol])
-    return context.wrap_socket(socket.create_connection((host, int(port)), PATIENCE_SECONDS), server_hostname=host)
+    return context.wrap_socket(socket.create_connection((host, int(port)), TIMEOUT_SECONDS), server_hostname=host)
 
 
 class Http2Link:
-    """An HTTP/2 connection that reads only when told to. It grants the server `window_bytes` and never more."""
+    """An HTTP/2 connection that reads only on request. It grants the server `window_bytes` and never more."""
 
     def __init__(self, sock: ssl.SSLSocket, token: str, window_bytes: int) -> None:
         self.sock = sock
@@ -35,10 +35,10 @@ class Http2Link:
         self._initial_window = _DEFAULT_WINDOW_BYTES
         #: What may still be sent on the connection (0) and, beyond the initial window, on each stream.
         self._windows = {0: _DEFAULT_WINDOW_BYTES}
-        self._is_greeted = False
+        self._has_settings = False
         self._ended: set[int] = set()
         sock.sendall(wire.PREFACE + wire.settings((INITIAL_WINDOW_SIZE, window_bytes)) + wire.window_update(0, 2**30))
-        self._read_until(lambda: self._is_greeted)
+        self._read_until(lambda: self._has_settings)
 
     def head(self, path: bytes, *fields: tuple[bytes, bytes]) -> tuple[int, bytes]:
         """Return the ID and the HEADERS frame of a new gRPC call."""
@@ -74,7 +74,7 @@ class Http2Link:
 
     def _read_until(self, is_done: Callable[[], bool]) -> None:
         """Read frames until `is_done`. Raises OSError if that takes too long or the connection closes."""
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not is_done():
             data = self.sock.recv(1 << 16)
             if not data or time.monotonic() > deadline:
@@ -90,7 +90,7 @@ class Http2Link:
             for at in range(0, len(payload), 6):
                 if int.from_bytes(payload[at : at + 2], "big") == INITIAL_WINDOW_SIZE:
                     self._initial_window = int.from_bytes(payload[at + 2 : at + 6], "big")
-            self._is_greeted = True
+            self._has_settings = True
             self.sock.sendall(wire.frame(wire.SETTINGS, wire.ACK, 0))
         elif frame.kind == wire.WINDOW_UPDATE:
             self._windows[frame.stream_id] = self._windows.get(frame.stream_id, 0) + int.from_bytes(payload, "big")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import ssl
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -14,16 +13,16 @@ from typing import Final
 import grpc
 import psutil
 
-from benchmarks.authorised import PASSWORD, AuthorisedClient, ask
 from benchmarks.costs import cpu_seconds, forget_peak, peak_mib, resident_mib
 from benchmarks.reference.deployment import PREFIX, Deployment, deployed
 from dualmode.api import authpb
-from tests.interop.grpc_client import connect
+from tests.interop.grpc_client import Client, connect
 from tests.interop.servers import Server, start_proxy
 from tests.neighbour import bad_client, good_client
 from tests.neighbour.bad_client import BadClient, Target
 from tests.neighbour.good_client import GoodClient
 
+PASSWORD: Final = "on loopback only"
 MEMBER_FLAGS: Final = ("--bcrypt-cost=4", "--auto-compaction-retention=1m", "--snapshot-count=5000")
 #: What the run may add to each process: to its peak memory, to its descriptors at the end, and to its log.
 MEMORY_GROWTH_MIB: Final = 512
@@ -104,9 +103,11 @@ def run(directory: Path, plan: Plan, show: Callable[[str], None]) -> list[str]:
         nodes = {"leader": leader, "follower": follower, "other follower": other, "proxy": proxy}
         clients = [GoodClient(name, _logged_in(nodes[name], "good")) for name in ("leader", "follower", "proxy")]
         usages = [Usage(name, server) for name, server in nodes.items()]
-        logins = stack.enter_context(AuthorisedClient(leader.target, leader.tls))
+        logins = stack.enter_context(Client(leader.target, leader.tls))
         targets = [_target(name, nodes[name]) for name in plan.targets]
-        bad = BadClient(plan.seed, _nameless_context(deployment), targets, lambda: _fresh_token(logins))
+        # This certificate names no user, so that a call without a token is anonymous.
+        context = deployment.tls.without_user().client_context()
+        bad = BadClient(plan.seed, context, targets, lambda: _fresh_token(logins))
         changes, began = _leader_changes(deployment), time.monotonic()
         with contextlib.ExitStack() as running:
             for client in clients:
@@ -171,38 +172,28 @@ def _add_users_and_keys(deployment: Deployment) -> None:
     with connect(deployment.leader()) as root:
         for name, prefix in (("good", PREFIX), ("bad", bad_client.PREFIX)):
             keys = authpb.Permission(permType=authpb.Permission.READWRITE, key=prefix, range_end=prefix[:-1] + b"0")
-            ask(root, "UserAdd", name=name, password=PASSWORD)
-            ask(root, "RoleAdd", name=name)
-            ask(root, "RoleGrantPermission", name=name, perm=keys)
-            ask(root, "UserGrantRole", user=name, role=name)
+            root.UserAdd(name=name, password=PASSWORD)
+            root.RoleAdd(name=name)
+            root.RoleGrantPermission(name=name, perm=keys)
+            root.UserGrantRole(user=name, role=name)
         for key in (*good_client.LARGE_KEYS, *bad_client.LARGE_KEYS):
             root.Put(key=key, value=bad_client.LARGE_VALUE)
 
 
 def _proxy(deployment: Deployment, directory: Path, member: Server) -> Server:
-    tls = deployment.tls
-    flags = (f"--cacert={tls.authority}", f"--cert={tls.nameless}", f"--key={tls.nameless_key}")
-    return start_proxy(directory, member.url, tls, flags=flags)
+    flags = (*deployment.tls.without_user().client_flags(),)
+    return start_proxy(directory, member.url, deployment.tls, flags=flags)
 
 
-def _logged_in(server: Server, user: str) -> AuthorisedClient:
-    client = AuthorisedClient(server.target, server.tls)
-    client.log_in(user, PASSWORD)
-    return client
+def _logged_in(server: Server, user: str) -> Client:
+    return connect(server).log_in(user, PASSWORD)
 
 
-def _fresh_token(client: AuthorisedClient) -> str:
+def _fresh_token(client: Client) -> str:
     """Log the bad client in, or return its last token if its own misbehaviour has stalled the cluster."""
     with contextlib.suppress(grpc.RpcError):
         client.log_in("bad", PASSWORD)
     return client.token
-
-
-def _nameless_context(deployment: Deployment) -> ssl.SSLContext:
-    """Return a context whose certificate names no user, so that a call without a token is anonymous."""
-    context = ssl.create_default_context(cafile=deployment.tls.authority)
-    context.load_cert_chain(deployment.tls.nameless, deployment.tls.nameless_key)
-    return context
 
 
 def _target(name: str, server: Server) -> Target:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from tests.soak.measure import faults
+from tests.soak.measure import excessive_growth
 from tests.soak.run import run
 
 
@@ -20,12 +20,12 @@ def main(hours: float, seed: int) -> None:
     """Run a member in this process under a lease and watch load. Exit with status 1 if its memory grows."""
     began = time.monotonic()
     with tempfile.TemporaryDirectory() as directory:
-        result = run(Path(directory), hours, seed, lambda figures: print(figures, flush=True))
+        result = run(Path(directory), hours, seed, lambda sample: print(sample, flush=True))
     print(
         f"{hours:g} hours, {result.operations:,d} operations, {result.event_bytes / 2**20:.1f} MiB of events: "
         f"{time.monotonic() - began:.0f} s"
     )
-    grown = faults(result.figures)
+    grown = excessive_growth(result.samples)
     print("\n".join(grown) or "memory is flat")
     sys.exit(bool(grown))
 

@@ -15,10 +15,9 @@ from typing import Any, Final
 
 import grpc
 
-from benchmarks.authorised import AuthorisedClient
 from benchmarks.reference.deployment import KEYS, PREFIX, key
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import DEFAULT_TIMEOUT_SECONDS, RequestFeed, connect
+from tests.interop.grpc_client import DEFAULT_TIMEOUT_SECONDS, Client, RequestFeed, connect
 from tests.interop.servers import Server
 
 #: The common name of the client certificate, and the password with which it also logs in.
@@ -135,10 +134,13 @@ class Churn:
         """Log in, hold a lease, watch and upload on a new connection, then disconnect without cleaning up."""
         server, own_key = next(self._visited), PREFIX + b"visitors/%d" % next(self._numbers)
         watches, renewals = RequestFeed(), RequestFeed()
-        with AuthorisedClient(server.target, server.tls) as client, contextlib.ExitStack() as stack:
+        with Client(server.target, server.tls) as client, contextlib.ExitStack() as stack:
             stack.callback(watches.close)
             stack.callback(renewals.close)
-            options = {"metadata": (("token", client.log_in(USER, PASSWORD)),), "timeout": DEFAULT_TIMEOUT_SECONDS}
+            options = {
+                "metadata": (("token", client.log_in(USER, PASSWORD).token),),
+                "timeout": DEFAULT_TIMEOUT_SECONDS,
+            }
             lease_id = client.LeaseGrant(TTL=5).ID
             watches.send(pb.WatchRequest(create_request={"key": own_key}))
             renewals.send(pb.LeaseKeepAliveRequest(ID=lease_id))

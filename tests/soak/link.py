@@ -21,7 +21,7 @@ class Stream:
         self.peer = PeerIdentity("192.0.2.1:1", is_tls=False)
         self.received_bytes = 0
         self.is_stalled = False
-        self.is_over = False
+        self.is_closed = False
         self._nursery = nursery
         self._unsent_bytes = 0
         head = RequestHead(b"POST", b"http", b"localhost", path, _HEADERS)
@@ -40,27 +40,27 @@ class Stream:
         if self._sink is not None:
             self._sink.on_drained()
 
-    def hang_up(self) -> None:
+    def disconnect(self) -> None:
         if self._sink is not None:
             self._sink.on_reset(ErrorCode.CANCEL)
             self._sink = None
 
     # --- routing.Link ----------------------------------------------------------------------------------------
 
-    def _took(self, data: bytes) -> None:
+    def _count_received(self, data: bytes) -> None:
         self.received_bytes += len(data)
         if self.is_stalled:
             self._unsent_bytes += len(data)
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
-        self._took(body)
+        self._count_received(body)
         self._end()
 
     def start_response(self, stream_id: int, head: Fields) -> None:
         pass
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        self._took(data)
+        self._count_received(data)
         if end:
             self._end()
 
@@ -71,7 +71,7 @@ class Stream:
         self._end()
 
     def _end(self) -> None:
-        self.is_over = True
+        self.is_closed = True
         self._sink = None
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
@@ -84,7 +84,7 @@ class Stream:
         """Do nothing: a member's routes never replace their sink."""
 
     def is_awaited(self, stream_id: int) -> bool:
-        return not self.is_over
+        return not self.is_closed
 
     def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
         self._nursery.start_soon(lambda: function(*args))

@@ -19,13 +19,13 @@ from tests.soak.link import Stream
 GRANTS: Final = 30
 LEASE_TTL_SECONDS: Final = (30, 60, 120, 600, 1800)
 #: The number of most recent long-lived leases that are renewed every minute.
-KEPT_ALIVE: Final = 100
+RENEWED_LEASES: Final = 100
 PUTS: Final = 40
 KEYS: Final = 500
 NEW_STREAMS: Final = 4
 OPEN_STREAMS: Final = 40
 WATCHES_PER_STREAM: Final = (1, 2, 30)
-STANDING_WATCHES: Final = 1000
+PERMANENT_WATCHES: Final = 1000
 _WATCH: Final = b"/etcdserverpb.Watch/Watch"
 _KEEP_ALIVE: Final = b"/etcdserverpb.Lease/LeaseKeepAlive"
 
@@ -39,26 +39,26 @@ class Load:
         self._nursery = nursery
         self._methods = {method.name: method for method in member.methods()}
         self._routes = grpc_routes(MethodTable(member.methods()))
-        self._kept: deque[int] = deque(maxlen=KEPT_ALIVE)
+        self._renewed: deque[int] = deque(maxlen=RENEWED_LEASES)
         self._streams: deque[Stream] = deque()
         self.operations = 0
         self.event_bytes = 0
         # Permanent streams: one with many watches, one that is read for a minute per hour, and one for renewals.
-        self._standing, self._stalled = (Stream(nursery, self._routes[_WATCH], _WATCH) for _ in range(2))
-        for number in range(STANDING_WATCHES):
-            self._watch(self._standing, key=b"key/%d" % (number % KEYS))
+        self._permanent, self._stalled = (Stream(nursery, self._routes[_WATCH], _WATCH) for _ in range(2))
+        for number in range(PERMANENT_WATCHES):
+            self._watch(self._permanent, key=b"key/%d" % (number % KEYS))
         self._watch(self._stalled, key=b"\0", range_end=b"\0", prev_kv=True)
         self._stalled.is_stalled = True
         self._keep_alive = Stream(nursery, self._routes[_KEEP_ALIVE], _KEEP_ALIVE)
 
-    async def ask(self, name: str, **fields: Any) -> Any:
+    async def call(self, name: str, **fields: Any) -> Any:
         """Make a unary call and return the response. Raises `RpcError`."""
         self.operations += 1
         method: Any = self._methods[name]
-        answer = await call_unary(method.handler, method.request(**fields).SerializeToString())
-        return method.response.FromString(answer)
+        response = await call_unary(method.handler, method.request(**fields).SerializeToString())
+        return method.response.FromString(response)
 
-    async def minute(self, number: int) -> None:
+    async def run_minute(self, number: int) -> None:
         """Run one simulated minute of load."""
         await self._leases()
         await trio.sleep(20)
@@ -67,35 +67,35 @@ class Load:
         self._watches(number)
         await trio.sleep(20)
 
-    def leave(self) -> None:
+    def disconnect(self) -> None:
         """Disconnect all clients."""
-        for stream in (self._standing, self._stalled, self._keep_alive, *self._streams):
-            self._end(stream)
+        for stream in (self._permanent, self._stalled, self._keep_alive, *self._streams):
+            self._close(stream)
         self._streams.clear()
 
     async def _leases(self) -> None:
         for _ in range(GRANTS):
-            lease = (await self.ask("LeaseGrant", TTL=self._random.choice(LEASE_TTL_SECONDS))).ID
+            lease = (await self.call("LeaseGrant", TTL=self._random.choice(LEASE_TTL_SECONDS))).ID
             for _ in range(self._random.randrange(3)):
-                await self.ask("Put", key=self._key(), value=b"held", lease=lease)
+                await self.call("Put", key=self._key(), value=b"held", lease=lease)
             if self._random.random() < 0.2:
-                self._kept.append(lease)
+                self._renewed.append(lease)
             if self._random.random() < 0.05:
-                await self.ask("LeaseRevoke", ID=lease)
-        for lease in self._kept:
+                await self.call("LeaseRevoke", ID=lease)
+        for lease in self._renewed:
             self.operations += 1
             self._keep_alive.send(pb.LeaseKeepAliveRequest(ID=lease).SerializeToString())
-        with_keys = await self.ask("LeaseTimeToLive", ID=self._random.choice(self._kept), keys=True)
+        with_keys = await self.call("LeaseTimeToLive", ID=self._random.choice(self._renewed), keys=True)
         assert with_keys.TTL >= -1
 
     async def _writes(self) -> None:
         for _ in range(PUTS):
-            await self.ask("Put", key=self._key(), value=self._random.randbytes(self._random.choice((10, 100, 1000))))
-        await self.ask("DeleteRange", key=self._key())
+            await self.call("Put", key=self._key(), value=self._random.randbytes(self._random.choice((10, 100, 1000))))
+        await self.call("DeleteRange", key=self._key())
         branch = [pb.RequestOp(request_put=pb.PutRequest(key=self._key(), value=b"in a transaction"))]
-        await self.ask("Txn", success=branch, compare=[pb.Compare(key=self._key(), target=1, result=1)])
+        await self.call("Txn", success=branch, compare=[pb.Compare(key=self._key(), target=1, result=1)])
         try:
-            await self.ask("Range", key=b"\0", range_end=b"\0", limit=10, revision=self._old_revision())
+            await self.call("Range", key=b"\0", range_end=b"\0", limit=10, revision=self._old_revision())
         except RpcError as error:  # the revision is sometimes compacted
             error.forget_raising()
 
@@ -110,23 +110,23 @@ class Load:
             stream.send(pb.WatchRequest(progress_request={}).SerializeToString())
             self._streams.append(stream)
         while len(self._streams) > OPEN_STREAMS:
-            self._end(self._streams.popleft())
+            self._close(self._streams.popleft())
         if number % 60 == 59:
             self._stalled.resume_reading()
         elif number % 60 == 0:
             self._stalled.is_stalled = True
 
     def _watch_fields(self, watch_id: int) -> dict[str, Any]:
-        draw = self._random
+        rng = self._random
         return {
             "key": self._key(),
-            "range_end": draw.choice((b"", b"\0", b"key0")),
+            "range_end": rng.choice((b"", b"\0", b"key0")),
             "watch_id": watch_id,
-            "prev_kv": draw.random() < 0.5,
-            "progress_notify": draw.random() < 0.5,
-            "fragment": draw.random() < 0.3,
-            "filters": draw.choice(((), (0,), (1,))),
-            "start_revision": draw.choice((0, 0, 0, self._old_revision(), self._member.store.revision + 100)),
+            "prev_kv": rng.random() < 0.5,
+            "progress_notify": rng.random() < 0.5,
+            "fragment": rng.random() < 0.3,
+            "filters": rng.choice(((), (0,), (1,))),
+            "start_revision": rng.choice((0, 0, 0, self._old_revision(), self._member.store.revision + 100)),
         }
 
     def _watch(self, stream: Stream, **fields: Any) -> None:
@@ -136,11 +136,11 @@ class Load:
     def _cancel(self, stream: Stream, watch_id: int) -> None:
         stream.send(pb.WatchRequest(cancel_request={"watch_id": watch_id}).SerializeToString())
 
-    def _end(self, stream: Stream) -> None:
+    def _close(self, stream: Stream) -> None:
         if self._random.random() < 0.5:
             stream.resume_reading()
         self.event_bytes += stream.received_bytes
-        stream.hang_up()
+        stream.disconnect()
 
     def _key(self) -> bytes:
         return b"key/%d" % self._random.randrange(KEYS)

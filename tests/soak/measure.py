@@ -14,13 +14,13 @@ from dualmode.member.server import MemberServer
 
 _STATUS: Final = Path("/proc/self/status")
 #: The fraction of a run that is ignored because caches and pools are still filling.
-WARM_UP_SHARE: Final = 0.25
+WARM_UP_FRACTION: Final = 0.25
 #: The permitted growth from the first to the last third of a run, after the warm-up.
 GROWTH_ALLOWED: Final = 0.03
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class Sample:
     """One sample of memory use and member state.
 
     `objects` counts what the garbage collector tracks, `blocks` all of Python's allocations, and `resident_bytes` also
@@ -38,7 +38,7 @@ class Figures:
     compacted: int
 
     @classmethod
-    def take(cls, hour: float, member: MemberServer) -> Figures:
+    def take(cls, hour: float, member: MemberServer) -> Sample:
         gc.collect()
         return cls(
             hour,
@@ -68,13 +68,15 @@ def resident_bytes() -> int:
 
 def growth(values: Sequence[float], level: Callable[[Sequence[float]], float] = median) -> float:
     """Return the relative growth of `level` from the first to the last third of `values`, after the warm-up."""
-    settled = values[int(len(values) * WARM_UP_SHARE) :]
+    settled = values[int(len(values) * WARM_UP_FRACTION) :]
     third = max(1, len(settled) // 3)
     first, last = level(settled[:third]), level(settled[-third:])
     return last / first - 1
 
 
-def faults(figures: Sequence[Figures]) -> list[str]:
+def excessive_growth(samples: Sequence[Sample]) -> list[str]:
     """Return one line for each measure that grew too much."""
-    grown = {name: growth([getattr(one, name) for one in figures]) for name in ("objects", "blocks", "resident_bytes")}
-    return [f"{name} grew by {share:.1%}" for name, share in grown.items() if share > GROWTH_ALLOWED]
+    grown = {
+        name: growth([getattr(sample, name) for sample in samples]) for name in ("objects", "blocks", "resident_bytes")
+    }
+    return [f"{name} grew by {fraction:.1%}" for name, fraction in grown.items() if fraction > GROWTH_ALLOWED]

@@ -23,11 +23,9 @@ from typing import Final
 
 import click
 
-from benchmarks.authorised import ask
 from benchmarks.costs import cpu_seconds, resident_mib
 from benchmarks.measure import put_all
 from benchmarks.reference.deployment import KEYS, Deployment, deployed, key
-from dualmode.api import etcdserverpb as pb
 from tests.interop.grpc_client import DEFAULT_TIMEOUT_SECONDS, connect
 from tests.interop.processes import free_port
 from tests.interop.servers import Server, start_proxy
@@ -49,12 +47,6 @@ _REFILL_SAMPLE: Final = 27
 _SAMPLES_PER_LINE: Final = 4
 #: How long the clients have to recover after the last sample. Only a very short run needs any of it.
 _RECOVERY_SECONDS: Final = 60.0
-#: A user without a password cannot be given one.
-_USER_WITH_PASSWORD: Final = (
-    ("UserDelete", pb.AuthUserDeleteRequest(name=USER)),
-    ("UserAdd", pb.AuthUserAddRequest(name=USER, password=PASSWORD)),
-    ("UserGrantRole", pb.AuthUserGrantRoleRequest(user=USER, role=USER)),
-)
 _BUG: Final = "this is a bug in dualmode"
 
 
@@ -79,13 +71,13 @@ class Result:
     problems: list[str] = field(default_factory=list)
 
 
-def grown(usage: Mapping[str, Sequence[Usage]]) -> list[str]:
+def excessive_growth(usage: Mapping[str, Sequence[Usage]]) -> list[str]:
     """Return one line for each measure of each process that has not levelled off."""
     return [
-        f"{name}: {measure} grew by {share:.1%}"
+        f"{name}: {measure} grew by {fraction:.1%}"
         for name, samples in usage.items()
         for measure, allowed in ALLOWED_GROWTH.items()
-        if (share := growth([getattr(sample, measure) for sample in samples], _usual_peak)) > allowed
+        if (fraction := growth([getattr(sample, measure) for sample in samples], _usual_peak)) > allowed
     ]
 
 
@@ -141,16 +133,16 @@ def _proxy_of(deployment: Deployment, directory: Path, metrics_port: int) -> Ser
     """Give the certificate's user a password in place of the root role, and start a proxy that logs in for it."""
     tls = deployment.tls
     with connect(deployment.leader()) as client:
-        ask(client, "UserAdd", name="admin", password=PASSWORD)
-        ask(client, "UserGrantRole", user="admin", role="root")
-        for method, request in _USER_WITH_PASSWORD:
-            token = ask(client, "Authenticate", name="admin", password=PASSWORD).token
-            call = client.channel.unary_unary(f"/etcdserverpb.Auth/{method}")
-            call(request.SerializeToString(), timeout=DEFAULT_TIMEOUT_SECONDS, metadata=(("token", token),))
+        client.UserAdd(name="admin", password=PASSWORD)
+        client.UserGrantRole(user="admin", role="root")
+        client.log_in("admin", PASSWORD)
+        client.UserDelete(name=USER)  # A user without a password cannot be given one.
+        client.UserAdd(name=USER, password=PASSWORD)
+        client.UserGrantRole(user=USER, role=USER)
     credentials = directory / "credentials"
     credentials.write_text(f"{USER}:{PASSWORD}\n")
     flags = (
-        *(f"--cacert={tls.authority}", f"--cert={tls.nameless}", f"--key={tls.nameless_key}"),
+        *tls.without_user().client_flags(),
         *(f"--user-credentials={credentials}", f"--proxy-user={USER}:{PASSWORD}", "--cache-bytes=1000000"),
         *(f"--listen-metrics-urls=http://127.0.0.1:{metrics_port}", "--metrics=extensive"),
     )
@@ -205,7 +197,7 @@ def main(seconds: float) -> None:
     """Soak three members and a proxy. Exit with status 1 unless memory and descriptors level off in all of them."""
     with tempfile.TemporaryDirectory(prefix="soak-") as directory:
         result = run(Path(directory), seconds, click.echo)
-    problems = [*result.problems, *grown(result.usage)]
+    problems = [*result.problems, *excessive_growth(result.usage)]
     click.echo("\n".join(problems) or "memory and descriptors level off in every process")
     sys.exit(bool(problems))
 

@@ -13,7 +13,7 @@ import trio.testing
 from dualmode.member.server import MemberServer
 from tests.member.harness import running_member
 from tests.soak.load import Load
-from tests.soak.measure import Figures
+from tests.soak.measure import Sample
 
 MEASURED_MINUTES: Final = 30
 #: A member caches recent changes, key count deltas and keep-alive responses. With the default limits, those caches
@@ -21,7 +21,7 @@ MEASURED_MINUTES: Final = 30
 UNDO_LOG_BYTES: Final = 1 << 18
 CACHE_ENTRIES: Final = 256
 #: Longer than the TTL of any lease in the load.
-REST_SECONDS: Final = 1900
+IDLE_SECONDS: Final = 1900
 #: The clock also jumps while a thread syncs a file, so the timeouts are generous. Log snapshots are frequent, because
 #: otherwise the retained log would keep growing all day.
 OPTIONS: Final[dict[str, Any]] = {
@@ -37,7 +37,7 @@ OPTIONS: Final[dict[str, Any]] = {
 
 @dataclass
 class Result:
-    figures: list[Figures] = field(default_factory=list)
+    samples: list[Sample] = field(default_factory=list)
     operations: int = 0
     event_bytes: int = 0
 
@@ -49,7 +49,7 @@ def _shrink_caches(member: MemberServer) -> None:
     member.lease._responses._max_entries = CACHE_ENTRIES
 
 
-def run(directory: Path, hours: float, seed: int, show: Callable[[Figures], None] = lambda figures: None) -> Result:
+def run(directory: Path, hours: float, seed: int, show: Callable[[Sample], None] = lambda sample: None) -> Result:
     """Run the load for `hours` simulated hours, and take a sample every 30 minutes."""
     result = Result()
 
@@ -58,10 +58,10 @@ def run(directory: Path, hours: float, seed: int, show: Callable[[Figures], None
             _shrink_caches(member)
             load = Load(member, nursery, seed)
             for minute in range(int(hours * 60)):
-                await load.minute(minute)
+                await load.run_minute(minute)
                 if minute % MEASURED_MINUTES == MEASURED_MINUTES - 1:
-                    result.figures.append(Figures.take((minute + 1) / 60, member))
-                    show(result.figures[-1])
+                    result.samples.append(Sample.take((minute + 1) / 60, member))
+                    show(result.samples[-1])
             result.operations, result.event_bytes = load.operations, load.event_bytes
             nursery.cancel_scope.cancel()
 
@@ -69,7 +69,7 @@ def run(directory: Path, hours: float, seed: int, show: Callable[[Figures], None
     return result
 
 
-def run_with_rests(directory: Path, rounds: int, minutes: int, seed: int) -> Result:
+def run_with_idle_periods(directory: Path, rounds: int, minutes: int, seed: int) -> Result:
     """Run the load in rounds, and take a sample after each once all clients have left and all leases have expired."""
     result = Result()
 
@@ -80,16 +80,16 @@ def run_with_rests(directory: Path, rounds: int, minutes: int, seed: int) -> Res
                 async with trio.open_nursery() as nursery:
                     load = Load(member, nursery, seed + number)
                     for minute in range(minutes):
-                        await load.minute(minute)
-                    load.leave()
+                        await load.run_minute(minute)
+                    load.disconnect()
                 # Release all that can be released: leases, key history and the log before the last snapshot.
-                await trio.sleep(REST_SECONDS)
-                await load.ask("Compact", revision=member.store.revision, physical=True)
+                await trio.sleep(IDLE_SECONDS)
+                await load.call("Compact", revision=member.store.revision, physical=True)
                 member.log_compactor.shorten()
                 await member.log_compactor.wait_until_taken()
                 result.operations += load.operations
                 result.event_bytes += load.event_bytes
-                result.figures.append(Figures.take(number, member))
+                result.samples.append(Sample.take(number, member))
 
     trio.run(soak, clock=trio.testing.MockClock(autojump_threshold=0))
     return result

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.soak.proxied import SAMPLES, Usage, grown, run
+from tests.soak.proxied import SAMPLES, Usage, excessive_growth, run
 
 
-def test_clients_outlast_a_frozen_member(tmp_path: Path) -> None:
+def test_clients_survive_a_frozen_member(tmp_path: Path) -> None:
     """Memory is still warming up in so short a run, so it is only sampled."""
     result = run(tmp_path, 6, print, fills_caches=False)
     assert result.problems == []
@@ -22,11 +22,11 @@ def test_clients_outlast_a_frozen_member(tmp_path: Path) -> None:
     ("leaked_mib", "leaked_descriptors", "found"),
     [(0, 0, []), (0.1, 0, ["resident_mib"]), (0, 0.2, ["descriptors"])],
 )
-def test_a_leak_is_told_from_a_warm_up_and_from_memtable_flushes(
+def test_a_leak_is_distinguished_from_a_warm_up_and_from_memtable_flushes(
     leaked_mib: float, leaked_descriptors: float, found: list[str]
 ) -> None:
     samples = [
         Usage(min(40 + 2 * number, 80) + number % 5 * 4 + leaked_mib * number, int(30 + leaked_descriptors * number))
         for number in range(SAMPLES)
     ]
-    assert [line.split()[1] for line in grown({"proxy": samples})] == found
+    assert [line.split()[1] for line in excessive_growth({"proxy": samples})] == found

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.soak.measure import growth
-from tests.soak.run import run_with_rests
+from tests.soak.run import run_with_idle_periods
 
 ROUNDS = 9
 MINUTES = 10
@@ -17,15 +17,15 @@ ALLOWED_GROWTH = {"objects": 900, "blocks": 3000}
 
 
 def test_leases_and_watches_do_not_leak(tmp_path: Path) -> None:
-    result = run_with_rests(tmp_path, ROUNDS, MINUTES, seed=7)
+    result = run_with_idle_periods(tmp_path, ROUNDS, MINUTES, seed=7)
     assert result.operations > 20_000
     assert result.event_bytes > 10_000_000
-    for one in result.figures:
-        assert (one.leases, one.watchers, one.streams) == (0, 0, 0)
+    for sample in result.samples:
+        assert (sample.leases, sample.watchers, sample.streams) == (0, 0, 0)
     # The first round fills caches and pools.
     for name, allowed_growth in ALLOWED_GROWTH.items():
-        at_rest = [getattr(one, name) for one in result.figures[1:]]
-        assert min(at_rest[-2:]) - min(at_rest[:2]) < allowed_growth, at_rest
+        idle_values = [getattr(sample, name) for sample in result.samples[1:]]
+        assert min(idle_values[-2:]) - min(idle_values[:2]) < allowed_growth, idle_values
 
 
 @pytest.mark.parametrize(

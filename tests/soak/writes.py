@@ -62,7 +62,7 @@ def disk_mib(directory: Path) -> float:
     return blocks * 512 / 2**20
 
 
-def minute_of(load: SteadyLoad, server: Server) -> Minute:
+def measure_minute(load: SteadyLoad, server: Server) -> Minute:
     pid = server.process.pid
     before = cpu_seconds(pid)
     load.run(after(60))
@@ -78,15 +78,15 @@ def minute_of(load: SteadyLoad, server: Server) -> Minute:
     )
 
 
-def faults(minutes: list[Minute]) -> list[str]:
+def excessive_growth(minutes: list[Minute]) -> list[str]:
     """Return one line for each measure that grew too much."""
     quarter = max(len(minutes) // 4, 1)
     found = []
     for name, allowed_growth in ALLOWED_GROWTH.items():
-        usual = max if name in _PEAKS else statistics.median
+        statistic = max if name in _PEAKS else statistics.median
         first, last = (
-            usual(getattr(minute, name) for minute in some)
-            for some in (minutes[quarter : 2 * quarter] or minutes, minutes[-quarter:])
+            statistic(getattr(minute, name) for minute in period)
+            for period in (minutes[quarter : 2 * quarter] or minutes, minutes[-quarter:])
         )
         if last > first * (1 + allowed_growth):
             found.append(f"{name} has grown from {first:.1f} to {last:.1f}")
@@ -98,24 +98,24 @@ def faults(minutes: list[Minute]) -> list[str]:
 @click.option("--per-second", default=1000, show_default=True)
 def main(count: int, per_second: int) -> None:
     """Write steadily to one member. Exit with status 1 if its disk use, memory or latency grows."""
-    dice, minutes = Random(1), []
+    rng, minutes = Random(1), []
     keys = [b"steady/%05d" % number for number in range(KEYS)]
     with (
-        tempfile.TemporaryDirectory(prefix="steady-") as folder,
-        start_member((*DUALMODE, "member"), "steady", Path(folder), None, FLAGS) as server,
+        tempfile.TemporaryDirectory(prefix="steady-") as directory,
+        start_member((*DUALMODE, "member"), "steady", Path(directory), None, FLAGS) as server,
     ):
         with connect(server) as client:
             put_all(client, keys, VALUE)
-        with SteadyLoad(server.url, per_second, lambda: dice.choice(keys), VALUE) as load:
+        with SteadyLoad(server.url, per_second, lambda: rng.choice(keys), VALUE) as load:
             for number in range(1, count + 1):
                 try:
-                    minutes.append(minute_of(load, server))
+                    minutes.append(measure_minute(load, server))
                 except LoadFailedError:
                     click.echo(server.process.log_path.read_text(errors="replace")[-_LOG_CHARACTERS:], err=True)
                     raise
                 if number % 5 == 0 or number == 1:
                     print(number, minutes[-1], flush=True)
-    grown = faults(minutes)
+    grown = excessive_growth(minutes)
     print("\n".join(grown) or "disk, memory and latency are flat")
     sys.exit(bool(grown))
 

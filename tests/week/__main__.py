@@ -15,7 +15,7 @@ from pathlib import Path
 
 import click
 
-from tests.week.run import week
+from tests.week.run import run_campaign
 
 _ROOT = Path(__file__).parents[2]
 _OWN_DISK = ("unshare", "--map-root-user", "--mount")
@@ -23,32 +23,37 @@ _OWN_DISK = ("unshare", "--map-root-user", "--mount")
 
 @click.command()
 @click.option("--seconds", default=3600.0, show_default=True, help="Time during which new incidents are injected.")
-@click.option("--folder", type=click.Path(path_type=Path), help="Working directory (default: a temporary one).")
+@click.option(
+    "--directory", "--folder", type=click.Path(path_type=Path), help="Working directory (default: a temporary one)."
+)
 @click.option("--disk-mib", default=1500, show_default=True, help="Size of the in-memory disk; 0 uses none.")
-def main(seconds: float, folder: Path | None, disk_mib: int) -> None:
+def main(seconds: float, directory: Path | None, disk_mib: int) -> None:
     """Inject one incident after another into a cluster under load, and resolve each with the manual's runbook."""
-    folder = (folder or Path(tempfile.mkdtemp(prefix="week-"))).absolute()
-    folder.mkdir(exist_ok=True)
+    directory = (directory or Path(tempfile.mkdtemp(prefix="week-"))).absolute()
+    directory.mkdir(exist_ok=True)
     if disk_mib:
-        again = [sys.executable, "-m", "tests.week", f"--seconds={seconds}", f"--folder={folder}", "--disk-mib=0"]
-        mount = f"mount -t tmpfs -o size={disk_mib}m tmpfs {folder}"
+        options = (f"--seconds={seconds}", f"--directory={directory}", "--disk-mib=0")
+        inner_command = (sys.executable, "-m", "tests.week", *options)
+        mount = f"mount -t tmpfs -o size={disk_mib}m tmpfs {directory}"
         # The logs are copied off the disk, which disappears with its mount namespace.
-        keep = f"mkdir -p {folder}.kept; cp {folder}/*.log {folder}/story.txt {folder}/transcript {folder}.kept"
+        keep = f"mkdir -p {directory}.kept; cd {directory} && cp *.log timeline.txt transcript {directory}.kept"
         script = f'{mount} && "$@"; code=$?; {keep}; exit $code'
         program = Path(tempfile.mkdtemp(prefix="week-program-"))
         for name in ("dualmode", "tests", "docs"):
             shutil.copytree(_ROOT / name, program / name)
         try:
-            done = subprocess.run([*_OWN_DISK, "sh", "-c", script, "sh", *again], cwd=program, check=False)
+            result = subprocess.run([*_OWN_DISK, "sh", "-c", script, "sh", *inner_command], cwd=program, check=False)
         finally:
             shutil.rmtree(program)
-        print(f"logs and timeline: {folder}.kept")
-        sys.exit(done.returncode)
+        print(f"logs and timeline: {directory}.kept")
+        sys.exit(result.returncode)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))  # the cleanup then stops all child processes
     began = time.monotonic()
-    figures = week(folder, seconds, lambda text: print(f"{time.monotonic() - began:6.0f} s  {text}", flush=True))
-    for name, figure in figures.items():
-        print(f"{name}: {figure}", flush=True)
+    summary = run_campaign(
+        directory, seconds, lambda text: print(f"{time.monotonic() - began:6.0f} s  {text}", flush=True)
+    )
+    for name, value in summary.items():
+        print(f"{name}: {value}", flush=True)
 
 
 if __name__ == "__main__":

@@ -21,8 +21,8 @@ PAUSE_SECONDS = 0.1
 class Clients:
     """Writer threads. Half connect to the members with a certificate, and half to the proxy with a password."""
 
-    def __init__(self, folder: Path, members: list[str], proxy: str, ledger: Ledger, threads: Threads) -> None:
-        self._certificates = folder / "certs"
+    def __init__(self, directory: Path, members: list[str], proxy: str, ledger: Ledger, threads: Threads) -> None:
+        self._certificates = directory / "certs"
         self._members = members
         self._proxy = proxy
         self._ledger = ledger
@@ -43,11 +43,11 @@ class Clients:
     def start(self, number: int) -> None:
         """Start `number` writers."""
         self._acknowledged_at = time.monotonic()
-        for one in range(number):
-            self._threads.start(self._write, one)
+        for index in range(number):
+            self._threads.start(self._write, index)
 
     def _write(self, number: int) -> None:
-        keys = (f"{PREFIX}{number}/{turn}" for turn in count())
+        keys = (f"{PREFIX}{number}/{sequence}" for sequence in count())
         while not self._threads.is_over.is_set():
             try:
                 with self._client(number % 2 == 1, 5.0) as etcd:
@@ -73,12 +73,12 @@ class Clients:
 
     def read_keys(self) -> list[dualmode.KeyValue]:
         """Return the writers' keys that the cluster has, waiting until it responds."""
-        until = time.monotonic() + 120
+        deadline = time.monotonic() + 120
         while True:
             try:
                 with self._client(False, 30.0) as etcd:
                     return list(etcd.get_prefix(PREFIX))
             except (dualmode.EtcdError, OSError):
-                if time.monotonic() > until:
+                if time.monotonic() > deadline:
                     raise
                 time.sleep(PAUSE_SECONDS)

@@ -18,7 +18,7 @@ class Incident:
     #: Whether the cluster starts a new history, so that its latest writes may be lost.
     ends_history: bool = False
     #: Commands to run after those of the manual.
-    more: str = ""
+    follow_up: str = ""
 
 
 #: Sets `leader` to the leader's name, m1 to m3, which follows from its port.
@@ -58,7 +58,7 @@ END""",
 kill $(cat m3.pid); wait $(cat m3.pid); cp -r m3.etcd m3.old; start m3 32; healthy""",
         "Restoring a cluster",
         ends_history=True,
-        more="""
+        follow_up="""
 kill -9 $(cat m3.pid); rm -r m3.etcd; mv m3.old m3.etcd
 start m3 32; wait $(cat m3.pid); echo "the old member exited with $?"
 until dualmode ctl member remove $(id_of m3); do sleep 1; done

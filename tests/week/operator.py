@@ -19,29 +19,29 @@ class StuckError(Exception):
 class Operator:
     """A bash session. As a context manager, it kills the shell and the processes with PID files on exit."""
 
-    def __init__(self, folder: Path, environment: dict[str, str]) -> None:
-        self._folder = folder
-        self._transcript = folder / "transcript"
+    def __init__(self, directory: Path, environment: dict[str, str]) -> None:
+        self._directory = directory
+        self._transcript = directory / "transcript"
         with self._transcript.open("ab") as output:
             self._shell = subprocess.Popen(
-                ["bash"], cwd=folder, env=environment, stdin=subprocess.PIPE, stdout=output, stderr=output, text=True
+                ["bash"], cwd=directory, env=environment, stdin=subprocess.PIPE, stdout=output, stderr=output, text=True
             )
-        self._typed = 0
+        self._command_count = 0
 
-    def types(self, commands: str) -> str:
+    def run(self, commands: str) -> str:
         """Run `commands` and return their output. Raises StuckError."""
-        begin = self._transcript.stat().st_size
-        self._typed += 1
-        end = f"--- {self._typed} done"
+        offset = self._transcript.stat().st_size
+        self._command_count += 1
+        end_marker = f"--- {self._command_count} done"
         assert self._shell.stdin is not None
-        self._shell.stdin.write(f"{commands}\necho '{end}'\n")
+        self._shell.stdin.write(f"{commands}\necho '{end_marker}'\n")
         self._shell.stdin.flush()
-        until = time.monotonic() + COMMAND_TIMEOUT_SECONDS
+        deadline = time.monotonic() + COMMAND_TIMEOUT_SECONDS
         while True:
-            printed = self._transcript.read_bytes()[begin:].decode(errors="replace")
-            if f"{end}\n" in printed:
-                return printed.partition(f"{end}\n")[0]
-            if time.monotonic() > until or self._shell.poll() is not None:
+            printed = self._transcript.read_bytes()[offset:].decode(errors="replace")
+            if f"{end_marker}\n" in printed:
+                return printed.partition(f"{end_marker}\n")[0]
+            if time.monotonic() > deadline or self._shell.poll() is not None:
                 raise StuckError(f"these commands did not finish:\n{commands}\n{printed[-3000:]}")
             time.sleep(0.1)
 
@@ -51,7 +51,7 @@ class Operator:
     def __exit__(self, *_: object) -> None:
         self._shell.kill()
         self._shell.wait()
-        for file in self._folder.glob("*.pid"):
+        for file in self._directory.glob("*.pid"):
             try:
                 os.kill(int(file.read_text()), signal.SIGKILL)
             except (ProcessLookupError, ValueError):

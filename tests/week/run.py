@@ -15,7 +15,7 @@ from tests.week.clients import PASSWORD, PREFIX, USER, Clients
 from tests.week.incidents import INCIDENTS, Incident
 from tests.week.operator import Operator
 from tests.week.page import blocks, moved, operators_environment, own_address
-from tests.week.story import story
+from tests.week.timeline import timeline
 
 SET_UP = "Setting up a secure cluster"
 #: A quota that is small enough to reach.
@@ -31,11 +31,11 @@ echo $! >proxy.pid
 """
 
 
-class Week:
-    """One run of the campaign in `folder`. Each step is reported through a callback."""
+class Campaign:
+    """One run of the campaign in `directory`. Each step is reported through a callback."""
 
-    def __init__(self, folder: Path, operator: Operator, report: Callable[[str], None]) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, operator: Operator, report: Callable[[str], None]) -> None:
+        self._directory = directory
         self._operator = operator
         self._report = report
         self._address = own_address()
@@ -46,34 +46,34 @@ class Week:
         self.ledger = Ledger()
         self._threads = Threads()
         members = [f"https://{self._address}:{port}" for port in (12379, 22379, 32379)]
-        self._clients = Clients(folder, members, f"https://{self._address}:42379", self.ledger, self._threads)
+        self._clients = Clients(directory, members, f"https://{self._address}:42379", self.ledger, self._threads)
 
-    def _type(self, commands: str) -> str:
-        return self._operator.types(moved(commands, self._address))
+    def _run_commands(self, commands: str) -> str:
+        return self._operator.run(moved(commands, self._address))
 
     def run(self, seconds: float, clients: int = 6) -> dict[str, object]:
         """Inject incidents for `seconds` and return a summary. Raises AssertionError or StuckError."""
         until = time.monotonic() + seconds
         self._note("== the cluster is set up")
-        self._type(self._blocks[SET_UP].replace("--every 1h", "--every 1m") + _PROXY)
+        self._run_commands(self._blocks[SET_UP].replace("--every 1h", "--every 1m") + _PROXY)
         self._clients.start(clients)
-        met = 0
+        completed = 0
         try:
             for incident in cycle(INCIDENTS):
                 if time.monotonic() > until:
                     break
                 self._run_incident(incident)
-                met += 1
+                completed += 1
         except Exception as error:
             self._note(f"-- the campaign failed: {error}")
             raise
         finally:
             self._threads.is_over.set()
-            self._write_story()
+            self._write_timeline()
         self._threads.join()
         self.ledger.check(self._clients.read_keys())
         return {
-            "incidents": met,
+            "incidents": completed,
             "acknowledged writes, all present": self.ledger.acknowledged - self.ledger.lost,
             "writes lost by restores and quorum recoveries": self.ledger.lost,
             "failed writes": self._clients.failed,
@@ -89,17 +89,19 @@ class Week:
         self._note(f"== {incident.name}")
         began = time.monotonic()
         if incident.cause:
-            self._type(incident.cause)
+            self._run_commands(incident.cause)
         commands = self._blocks[incident.heading] if incident.heading else ""
         ended_at = backup_revision = 0
         if incident.ends_history:
             # The runbook's first line causes the loss. Writes acknowledged after it belong to the new history.
-            last_words, _, commands = commands.partition("\n")
-            self._type(last_words + "\nsleep 1")
+            cause, _, commands = commands.partition("\n")
+            self._run_commands(cause + "\nsleep 1")
             ended_at = self.ledger.now()
             if "backup restore" in commands:
-                backup_revision = max(int(one) for one in re.findall(r"-r(\d+)\.db", " ".join(self._backups())))
-        self._type(commands + incident.more + "\nhealthy")
+                backup_revision = max(
+                    int(revision) for revision in re.findall(r"-r(\d+)\.db", " ".join(self._backups()))
+                )
+        self._run_commands(commands + incident.follow_up + "\nhealthy")
         read_at, keys = self.ledger.now(), self._clients.read_keys()
         if incident.ends_history:
             lost = self.ledger.check_new_history(keys, ended_at, backup_revision)
@@ -114,15 +116,15 @@ class Week:
         )
 
     def _backups(self) -> list[str]:
-        return [path.name for path in (self._folder / "backups").iterdir()]
+        return [path.name for path in (self._directory / "backups").iterdir()]
 
-    def _write_story(self) -> None:
-        logs = {path.stem: path.read_text(errors="replace") for path in self._folder.glob("*.log")}
-        (self._folder / "story.txt").write_text(story(logs, self._notes))
+    def _write_timeline(self) -> None:
+        logs = {path.stem: path.read_text(errors="replace") for path in self._directory.glob("*.log")}
+        (self._directory / "timeline.txt").write_text(timeline(logs, self._notes))
 
 
-def week(folder: Path, seconds: float, report: Callable[[str], None]) -> dict[str, object]:
+def run_campaign(directory: Path, seconds: float, report: Callable[[str], None]) -> dict[str, object]:
     """Set up a cluster, run the campaign, stop all processes, and return the summary."""
-    environment = operators_environment(folder) | {"DUALMODE_QUOTA_BACKEND_BYTES": str(QUOTA_BYTES)}
-    with Operator(folder, environment) as operator:
-        return Week(folder, operator, report).run(seconds)
+    environment = operators_environment(directory) | {"DUALMODE_QUOTA_BACKEND_BYTES": str(QUOTA_BYTES)}
+    with Operator(directory, environment) as operator:
+        return Campaign(directory, operator, report).run(seconds)

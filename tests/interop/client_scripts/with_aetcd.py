@@ -62,15 +62,15 @@ async def leases(client: aetcd.Client) -> None:
 
 async def transactions(client: aetcd.Client) -> None:
     tx = client.transactions
-    done, _ = await client.transaction(
+    succeeded, _ = await client.transaction(
         compare=[tx.version(b"t") == 0], success=[tx.put(b"t", b"1")], failure=[tx.get(b"t")]
     )
-    assert done
-    done, answers = await client.transaction(
+    assert succeeded
+    succeeded, responses = await client.transaction(
         compare=[tx.value(b"t") == b"2"], success=[tx.put(b"t", b"3")], failure=[tx.get(b"t")]
     )
-    assert not done
-    print("transaction: both branches", answers)
+    assert not succeeded
+    print("transaction: both branches", responses)
     assert await client.replace(b"t", b"1", b"2")
     assert not await client.replace(b"t", b"1", b"2")
 
@@ -114,4 +114,4 @@ async def as_user(host: str, port: str, name: str, password: str) -> None:
 
 
 asyncio.run(as_user(*sys.argv[1:]) if len(sys.argv) > 3 else main(sys.argv[1], int(sys.argv[2])))
-print("all held")
+print("all checks passed")

@@ -60,13 +60,13 @@ def leases(client: etcd3.Etcd3Client) -> None:
 
 def transactions(client: etcd3.Etcd3Client) -> None:
     tx = client.transactions
-    done, _ = client.transaction(compare=[tx.version("t") == 0], success=[tx.put("t", "1")], failure=[tx.get("t")])
-    assert done
-    done, answers = client.transaction(
+    succeeded, _ = client.transaction(compare=[tx.version("t") == 0], success=[tx.put("t", "1")], failure=[tx.get("t")])
+    assert succeeded
+    succeeded, responses = client.transaction(
         compare=[tx.value("t") == "2"], success=[tx.put("t", "3")], failure=[tx.get("t"), tx.delete("t")]
     )
-    assert not done
-    assert answers[0][0][0] == b"1"
+    assert not succeeded
+    assert responses[0][0][0] == b"1"
     print("transaction: both branches")
 
 
@@ -117,4 +117,4 @@ if len(sys.argv) > 3:
     as_user(*sys.argv[1:])
 else:
     main(sys.argv[1], int(sys.argv[2]))
-print("all held")
+print("all checks passed")

@@ -32,10 +32,10 @@ _RECOVERY_MESSAGES = frozenset(
         "disk space is available again; accepting writes",
     )
 )
-_KNOWN = frozenset(("level", "ts", "logger", "caller", "msg", "stacktrace"))
+_STANDARD_FIELDS = frozenset(("level", "ts", "logger", "caller", "msg", "stacktrace"))
 
 
-def story(logs: dict[str, str], notes: Iterable[tuple[str, str]]) -> str:
+def timeline(logs: dict[str, str], notes: Iterable[tuple[str, str]]) -> str:
     """Return the timeline of `logs` (JSON lines by member name) and `notes` (pairs of ISO time and text)."""
     lines = [(time, "", text) for time, text in notes]
     names: dict[str, str] = {}
@@ -45,17 +45,17 @@ def story(logs: dict[str, str], notes: Iterable[tuple[str, str]]) -> str:
                 names[str(fields["local_member_id"])] = name
             if fields["level"] in _PROBLEM_LEVELS or fields["msg"] in _RECOVERY_MESSAGES:
                 lines.append((str(fields["ts"]), name, _format_entry(fields)))
-    told, seen = [INTRODUCTION], set[tuple[str, str]]()
+    output, seen = [INTRODUCTION], set[tuple[str, str]]()
     for time, name, text in sorted(lines):
         if not name:
             seen.clear()
-            told.append(text)
+            output.append(text)
             continue
         named = _MEMBER_ID.sub(lambda found: names.get(found[0], found[0]), text)
         if (name, _DIGITS.sub("", named)) not in seen:
             seen.add((name, _DIGITS.sub("", named)))
-            told.append(f"{time[11:19]} {name}: {named}")
-    return "\n".join(told) + "\n"
+            output.append(f"{time[11:19]} {name}: {named}")
+    return "\n".join(output) + "\n"
 
 
 def _entries(text: str) -> Iterable[dict[str, object]]:
@@ -69,5 +69,5 @@ def _entries(text: str) -> Iterable[dict[str, object]]:
 
 
 def _format_entry(fields: dict[str, object]) -> str:
-    more = "; ".join(f"{name}={value}" for name, value in fields.items() if name not in _KNOWN)
-    return f"{fields['msg']} ({more})" if more else str(fields["msg"])
+    details = "; ".join(f"{name}={value}" for name, value in fields.items() if name not in _STANDARD_FIELDS)
+    return f"{fields['msg']} ({details})" if details else str(fields["msg"])

@@ -3,45 +3,19 @@
 from __future__ import annotations
 
 import signal
-import threading
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import grpc
 import httpx
 import pytest
 
-from dualmode.api import etcdserverpb
 from tests.interop import proxy_faults
 from tests.interop.clusters.cluster import Cluster, eventually
-from tests.interop.grpc_client import Client, stream_call
-from tests.interop.proxy_process import ProxyProcess
-from tests.interop.servers import DUALMODE, start_proxy
+from tests.interop.grpc_client import Client, error_of, try_put
+from tests.interop.proxy_process import DualmodeProxy
+from tests.interop.servers import start_proxy
 
 pytestmark = pytest.mark.interop
-
-
-class Proxy(ProxyProcess):
-    """A `dualmode proxy` process, configured with flags."""
-
-    def __init__(self, directory: Path, *flags: str) -> None:
-        listens = "--listen-client-urls=http://OWN"
-        super().__init__(
-            [*DUALMODE, "proxy", listens, f"--data-dir={directory / 'p.proxy'}", *flags], directory, "/version"
-        )
-
-    def has_said(self, text: str) -> bool:
-        return text in self.process.log_path.read_text(errors="replace")
-
-
-def puts(client: Client, key: str) -> bool:
-    """Return whether a put succeeds."""
-    try:
-        client.Put(key=key.encode(), value=b"v")
-    except grpc.RpcError:
-        return False
-    return True
 
 
 def test_a_proxy_follows_member_replacement(tmp_path: Path) -> None:
@@ -49,30 +23,22 @@ def test_a_proxy_follows_member_replacement(tmp_path: Path) -> None:
         cluster.start_new({"e0": "etcd", "e1": "etcd", "d0": "dualmode"})
         cluster.wait_for_leader()
         first = cluster.members["e0"]
-        with Proxy(tmp_path, f"--initial-cluster=e0={first.peer_url}", "--proxy-refresh-interval=500") as proxy:
+        with DualmodeProxy(tmp_path, f"--initial-cluster=e0={first.peer_url}", "--proxy-refresh-interval=500") as proxy:
             client = Client(proxy.target)
-            eventually(lambda: puts(client, "a"), "the first put")
-            for number, (gone, program) in enumerate((("e0", "dualmode"), ("e1", "etcd"), ("d0", "etcd"))):
+            eventually(lambda: try_put(client, "a"), "the first put")
+            for number, (removed, program) in enumerate((("e0", "dualmode"), ("e1", "etcd"), ("d0", "etcd"))):
                 cluster.add(f"n{number}", program)
-                cluster.remove(gone)
+                cluster.remove(removed)
                 cluster.wait_for_leader()
-                eventually(lambda number=number: puts(client, f"k{number}"), "a put after a replacement")
+                eventually(lambda number=number: try_put(client, f"k{number}"), "a put after a replacement")
             client.close()
         # None of the configured endpoints is left; the proxy reconnects using its saved member list.
-        with Proxy(tmp_path, f"--initial-cluster=e0={first.peer_url}") as proxy:
+        with DualmodeProxy(tmp_path, f"--initial-cluster=e0={first.peer_url}") as proxy:
             client = Client(proxy.target)
-            eventually(lambda: puts(client, "z"), "a put after a restart")
+            eventually(lambda: try_put(client, "z"), "a put after a restart")
             found = {kv.key for kv in client.Range(key=b"k", range_end=b"l").kvs}
             assert found == {b"k0", b"k1", b"k2"}
             client.close()
-
-
-def logs_in(client: Client) -> bool:
-    """Return whether a login succeeds."""
-    try:
-        return bool(client.Authenticate(name="root", password="r").token)
-    except grpc.RpcError:
-        return False
 
 
 @pytest.mark.parametrize("has_own_user", [True, False])
@@ -81,17 +47,17 @@ def test_a_proxy_follows_members_with_authentication_enabled(tmp_path: Path, has
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"d0": "dualmode", "d1": "dualmode", "d2": "dualmode"})
         cluster.wait_for_leader()
-        for words in ("user add root:r", "user grant-role root root", "user add proxy:p", "auth enable"):
-            cluster.ctl(*words.split())
+        for command in ("user add root:r", "user grant-role root root", "user add proxy:p", "auth enable"):
+            cluster.ctl(*command.split())
         flags = ("--proxy-user=proxy:p",) if has_own_user else ()
-        with Proxy(tmp_path, f"--endpoints={cluster.members['d0'].target}", *flags) as proxy:
+        with DualmodeProxy(tmp_path, f"--endpoints={cluster.members['d0'].target}", *flags) as proxy:
             client = Client(proxy.target)
             if not has_own_user:
-                eventually(lambda: proxy.has_said("cannot list the members"), "the log says that it cannot")
+                eventually(lambda: proxy.has_logged("cannot list the members"), "the failure is logged")
                 assert client.Authenticate(name="root", password="r").token
-            eventually(lambda: proxy.has_said("endpoints found"), "the other members are known")
+            eventually(lambda: proxy.has_logged("endpoints found"), "the other members are known")
             cluster.kill("d0")
-            eventually(lambda: logs_in(client), "another member serves")
+            eventually(lambda: not error_of(client.Authenticate, name="root", password="r"), "another member serves")
             client.close()
 
 
@@ -100,29 +66,29 @@ def test_a_proxy_fails_over_from_a_frozen_endpoint(tmp_path: Path) -> None:
         cluster.start_new({"e0": "etcd", "e1": "etcd", "e2": "etcd"})
         cluster.wait_for_leader()
         flags = f"--endpoints={cluster.endpoints()}"
-        with Proxy(tmp_path, flags) as proxy:
+        with DualmodeProxy(tmp_path, flags) as proxy:
             client = Client(proxy.target)
-            eventually(lambda: puts(client, "a"), "the first put")
+            eventually(lambda: try_put(client, "a"), "the first put")
             for name in list(cluster.members):
                 with cluster.paused(name):
-                    eventually(lambda name=name: puts(client, f"during-{name}"), "a put while a member is frozen")
+                    eventually(lambda name=name: try_put(client, f"during-{name}"), "a put while a member is frozen")
                 cluster.wait_for_leader()
             client.close()
 
 
-def test_a_read_only_proxy(tmp_path: Path) -> None:
+def test_a_read_only_proxy_serves_reads_and_refuses_writes(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"e0": "etcd"})
         cluster.ctl("put", "a", "1")
-        with Proxy(tmp_path, f"--endpoints={cluster.endpoints()}", "--proxy=readonly") as proxy:
+        with DualmodeProxy(tmp_path, f"--endpoints={cluster.endpoints()}", "--proxy=readonly") as proxy:
             client = Client(proxy.target)
             assert client.Range(key=b"a").kvs[0].value == b"1"
             assert client.Txn(success=[]).succeeded
             for operation, status in (("request_range", 200), ("request_put", 501)):
                 txn = {"success": [{operation: {"key": "YQ=="}}]}
-                answer = httpx.post(f"http://{proxy.target}/v3/kv/txn", json=txn)
-                assert answer.status_code == status
-                assert status != 200 or answer.json()["responses"][0]["response_range"]["kvs"][0]["value"] == "MQ=="
+                response = httpx.post(f"http://{proxy.target}/v3/kv/txn", json=txn)
+                assert response.status_code == status
+                assert status != 200 or response.json()["responses"][0]["response_range"]["kvs"][0]["value"] == "MQ=="
             for call in (lambda: client.Put(key=b"a", value=b"2"), lambda: client.LeaseGrant(TTL=5)):
                 with pytest.raises(grpc.RpcError) as caught:
                     call()
@@ -134,31 +100,23 @@ def test_a_read_only_proxy(tmp_path: Path) -> None:
 def test_a_stopping_proxy_cancels_watches_without_waiting(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"e0": "etcd"})
-        with Proxy(tmp_path, f"--endpoints={cluster.endpoints()}") as proxy:
+        with DualmodeProxy(tmp_path, f"--endpoints={cluster.endpoints()}") as proxy:
             client = Client(proxy.target)
-            watch = stream_call(client.channel, "/etcdserverpb.Watch/Watch", "WatchRequest", "WatchResponse")
-            may_end = threading.Event()
-
-            def requests() -> Iterator[Any]:
-                yield etcdserverpb.WatchRequest(create_request=etcdserverpb.WatchCreateRequest(key=b"a"))
-                may_end.wait(60)
-
-            responses = watch(requests())
+            responses = client.stream("etcdserverpb.Watch/Watch", {"create_request": {"key": b"a"}}, timeout_seconds=60)
             assert next(responses).created
             assert proxy.process.stop() == 0
-            with pytest.raises(grpc.RpcError) as ended:
+            with pytest.raises(grpc.RpcError) as raised:
                 next(responses)
-            may_end.set()
-            assert ended.value.details() == "etcdserver: server stopped"  # type: ignore[attr-defined]
+            assert raised.value.details() == "etcdserver: server stopped"  # type: ignore[attr-defined]
             client.close()
 
 
 @pytest.mark.parametrize("program", ["etcd", "dualmode"])
-def test_injected_faults_behind_a_proxy(tmp_path: Path, program: str) -> None:
+def test_writes_and_watches_through_a_proxy_survive_member_faults(tmp_path: Path, program: str) -> None:
     """One round; `python -m tests.interop.proxy_faults` runs more."""
-    counted = proxy_faults.run(tmp_path, program, 1)
-    assert counted["acknowledged"] > 100
-    assert counted["watches resumed"] > 0
+    counts = proxy_faults.run(tmp_path, program, 1)
+    assert counts["acknowledged"] > 100
+    assert counts["watches resumed"] > 0
 
 
 @pytest.mark.slow
@@ -170,7 +128,7 @@ def test_a_proxy_leaves_a_draining_member_before_it_stops(tmp_path: Path) -> Non
 
             def in_use() -> list[str]:
                 listed = httpx.get(f"{proxy.url}/proxy/endpoints").json()["endpoints"]
-                return [one["endpoint"] for one in listed if one["up"]] if len(listed) == 3 else []
+                return [entry["endpoint"] for entry in listed if entry["up"]] if len(listed) == 3 else []
 
             assert eventually(in_use, "the members are discovered") == [f"http://{first.target}"]
             first.signal(signal.SIGTERM)

@@ -4,22 +4,21 @@ from __future__ import annotations
 
 import json
 
-from tests.week.story import INTRODUCTION, story
+from tests.week.timeline import INTRODUCTION, timeline
 
 
-def line(second: int, level: str, message: str, **fields: object) -> str:
+def log_line(second: int, level: str, message: str, **fields: object) -> str:
     return json.dumps({"level": level, "ts": f"2026-01-01T00:00:{second:02}Z", "msg": message, **fields}) + "\n"
 
 
 def test_problems_and_recoveries_are_grouped_by_event() -> None:
-    m1 = line(1, "info", "published local member", local_member_id="8e9e05c52164694d") + line(
-        2, "info", "of no interest"
-    )
-    inactive = [line(second, "warn", "peer became inactive", peer_id="8e9e05c52164694d") for second in (4, 5, 8)]
-    active = line(6, "info", "peer became active", peer_id="8e9e05c52164694d")
+    m1 = log_line(1, "info", "published local member", local_member_id="8e9e05c52164694d")
+    m1 += log_line(2, "info", "of no interest")
+    inactive = [log_line(second, "warn", "peer became inactive", peer_id="8e9e05c52164694d") for second in (4, 5, 8)]
+    active = log_line(6, "info", "peer became active", peer_id="8e9e05c52164694d")
     notes = [("2026-01-01T00:00:03+00:00", "== killed"), ("2026-01-01T00:00:07+00:00", "-- over")]
     m2 = "".join((*inactive[:2], active, inactive[2], "no JSON\n"))
-    assert story({"m1": m1, "m2": m2}, notes).removeprefix(INTRODUCTION).splitlines() == [
+    assert timeline({"m1": m1, "m2": m2}, notes).removeprefix(INTRODUCTION).splitlines() == [
         "",
         "== killed",
         "00:00:04 m2: peer became inactive (peer_id=m1)",
