@@ -14,14 +14,15 @@ from contextlib import asynccontextmanager
 import trio
 
 from dualmode import limits
-from dualmode.client.calls import ConnectionCalls
+from dualmode.client.calls import ClientStream, ConnectionCalls
 from dualmode.client.connecting import connect
 from dualmode.client.connection import UpstreamConnection
+from dualmode.client.request_heads import Metadata, request_pairs
 from dualmode.client.status import lost
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.errors import PeerError
-from dualmode.http.interface import HttpClientConnection
+from dualmode.http.interface import Fields, HttpClientConnection
 from dualmode.http.native import ClientConnection
 from dualmode.urls import Url, parse_address
 
@@ -64,6 +65,12 @@ class Channel(ConnectionCalls):
             capacity = trio.Event()
             self._connection.when_capacity(capacity.set)
             await capacity.wait()
+
+    async def stream(self, path: str, metadata: Metadata = (), timeout: float | None = None) -> ClientStream:
+        """Open a streaming call, which the server ends after `timeout` seconds. Raises CallError."""
+        call = ClientStream(await self._wait_for_free_stream())
+        call.start(Fields(*request_pairs(self.target, path, metadata, timeout)))
+        return call
 
     async def connection(self) -> UpstreamConnection:
         """Return the connection, opening it if necessary. Raises CallError (UNAVAILABLE)."""
