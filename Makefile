@@ -16,6 +16,8 @@ CAN_COMPILE = $(and $(shell command -v cc),$(wildcard $(INCLUDE)/Python.h))
 SEEDS ?= 100
 FIRST ?= 0
 PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
+# pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
+NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
 .PHONY: member cluster proxy wheel release can-compile test test-slow test-all test-compiled test-released test-lowest lint guard sim judge fuzz bench bench-workloads bench-proxies bench-large bench-all protos clean help
 
@@ -45,7 +47,7 @@ proxy: $(READY) ## run a proxy in front of 127.0.0.1:2379
 	$(BIN)/dualmode proxy $(ARGS)
 
 test: $(READY_DEV) ## run the fast tests (ARGS="tests/http -k head" selects some)
-	$(BIN)/python $(PYTEST) -m "not slow" $(ARGS)
+	$(BIN)/python $(PYTEST) $(NAMED_PLUGINS) -m "not slow" $(ARGS)
 
 test-slow: $(READY_DEV) ## run the tests that `make test` leaves out
 	$(BIN)/python $(PYTEST) -m slow $(ARGS)
