@@ -84,6 +84,21 @@ WATCH_STREAM_UNSENT_BYTES: Final = 256 * KIB
 #: The maximum number of watchers on one stream, each of which takes about a kilobyte. etcd has no limit.
 WATCHERS_PER_STREAM: Final = 100_000
 
+# --- Open files ----------------------------------------------------------------------------------------------
+
+#: The table and blob files that the store may always keep open. They are among the descriptors that a server reserves.
+MIN_STORE_OPEN_FILES: Final = 64
+#: Enough for a store of 8 GB, in which each 16 MiB can have a table file and a blob file.
+MAX_STORE_OPEN_FILES: Final = 1024
+_USUAL_DESCRIPTOR_LIMIT: Final = 1024
+
+
+def store_open_files(descriptor_limit: int) -> int:
+    """Return how many files the store may keep open: its minimum plus a quarter of the descriptors above 1,024."""
+    spare = max(0, descriptor_limit - _USUAL_DESCRIPTOR_LIMIT)
+    return min(MIN_STORE_OPEN_FILES + spare // 4, MAX_STORE_OPEN_FILES)
+
+
 # --- Cluster -------------------------------------------------------------------------------------------------
 
 #: The default of `--max-learners`, as in etcd.

@@ -118,6 +118,7 @@ def _check_data_dir_is_not_bypassed(loaded: Loaded, empty_dir: Path) -> None:
 def run(settings: MemberSettings | ProxySettings, on_ready: Callable[[], None] = lambda: None) -> int:
     """Run a member or a proxy until it stops, and return the exit code. `on_ready` is called once it serves clients."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # Before and after it is handled, it must not kill the process.
+    platform.raise_descriptor_limit()
     skip_httpx_command_line()
     if isinstance(settings, ProxySettings) and settings.workers > 1:
         return _run_workers(settings, on_ready)

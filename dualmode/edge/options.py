@@ -23,7 +23,7 @@ HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
 #: The input that is handled between two looks at the clock. It holds at most 455 frames or about 100 requests.
 INPUT_CHUNK_BYTES: Final = 4 * 1024
 
-#: File descriptors reserved for files, peers and the store, as in etcd.
+#: File descriptors reserved for files, peers and the store, as in etcd. Under a high limit the store gets more.
 RESERVED_DESCRIPTORS: Final = 150
 
 
@@ -38,7 +38,7 @@ def connection_limit(getrlimit: Callable[[int], tuple[int, int]] = resource.getr
             f"the limit of {soft} open files leaves none for clients ({RESERVED_DESCRIPTORS} are reserved); "
             "raise it (ulimit -n, LimitNOFILE=)"
         )
-    return soft - RESERVED_DESCRIPTORS
+    return soft - RESERVED_DESCRIPTORS - (limits.store_open_files(soft) - limits.MIN_STORE_OPEN_FILES)
 
 
 def new_http1_engine(classify: Classifier, scheme: bytes, **options: Any) -> Http1ServerConnection:

@@ -15,6 +15,7 @@ import selectors
 import socket
 import struct
 import sys
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 from dualmode.errors import StartError
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 
 if sys.platform != "win32":
     import fcntl
+    import resource
 
 _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
 _PR_SET_PDEATHSIG: Final = 1
@@ -48,6 +50,13 @@ def require_posix(action: str) -> None:
             f"cannot {action} on Windows: only dualmode's Python clients are supported here. "
             "Run the server in WSL or on another machine, and connect with dualmode.Client"
         )
+
+
+def raise_descriptor_limit() -> None:
+    """Raise this process's soft limit on open files to its hard limit, as etcd does, if the system allows that."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with suppress(ValueError, OSError):  # macOS reports an infinite hard limit, but refuses it as the soft one.
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def disable_syncs() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,6 +19,8 @@ from rocksdict import (
     Rdict,
     WriteOptions,
 )
+
+from dualmode import limits
 
 #: A record of at least this size is stored only under its revision, and its head row refers to it. Following the
 #: reference costs about as much as copying this many bytes.
@@ -44,9 +47,6 @@ STORE_FILE_BYTES: Final = 32 * 1024 * 1024
 STORE_CACHE_BYTES: Final = 16 * 1024 * 1024
 #: A point read reads one block, so blocks are small. The index costs a few bytes per block.
 STORE_BLOCK_BYTES: Final = 4 * 1024
-#: The table and blob files that stay open. The 150 descriptors that a member reserves must also cover the files of
-#: running compactions and scans, the write-ahead log and peer connections.
-STORE_OPEN_FILES: Final = 64
 #: A table file is compacted early if half of this many adjacent rows are tombstones.
 STORE_DELETION_WINDOW_ROWS: Final = 1024
 #: The free space that RocksDB waits for before it retries a flush that failed on a full disk.
@@ -133,7 +133,7 @@ def options_for(read_only: bool, cache: Cache | None = None) -> Options:
     options.set_max_bytes_for_level_base(STORE_FIRST_LEVEL_BYTES)
     options.set_target_file_size_base(STORE_FILE_BYTES)
     options.set_target_file_size_multiplier(2)
-    options.set_max_open_files(STORE_OPEN_FILES)
+    options.set_max_open_files(limits.store_open_files(resource.getrlimit(resource.RLIMIT_NOFILE)[0]))
     options.set_table_cache_num_shard_bits(0)  # each shard rounds its share of the open files up
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(1 << 20)

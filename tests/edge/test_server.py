@@ -912,5 +912,6 @@ async def test_running_out_of_descriptors_only_pauses_accepting() -> None:
 
 def test_the_limit_leaves_descriptors_for_everything_else() -> None:
     assert connection_limit(lambda _: (1024, 4096)) == 1024 - RESERVED_DESCRIPTORS
+    assert connection_limit(lambda _: (2048, 4096)) == 2048 - RESERVED_DESCRIPTORS - 256  # more for the store
     with pytest.raises(StartError, match="open files"):
         connection_limit(lambda _: (RESERVED_DESCRIPTORS, 4096))

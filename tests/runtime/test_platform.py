@@ -3,6 +3,7 @@
 import errno
 import fcntl
 import os
+import resource
 import socket
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -17,6 +18,16 @@ def test_a_lock_excludes_another_open_file_of_the_same_process(tmp_path):
         platform.lock_file(first.fileno())
         with pytest.raises(BlockingIOError):
             platform.lock_file(second.fileno())
+
+
+def test_the_soft_limit_on_open_files_is_raised_to_the_hard_limit():
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft - 1, hard))
+    try:
+        platform.raise_descriptor_limit()
+        assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] == (soft - 1 if hard == resource.RLIM_INFINITY else hard)
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
 def test_allocation_extends_a_file_and_keeps_its_content(tmp_path):

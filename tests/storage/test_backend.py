@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import resource
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -15,9 +16,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from dualmode.errors import CorruptionError, StorageError
+from dualmode.limits import MIN_STORE_OPEN_FILES
 from dualmode.runtime.platform import open_descriptor_count
 from dualmode.storage.backend import Backend
-from dualmode.storage.rocksdb import STORE_OPEN_FILES
 from dualmode.storage.table_files import TableFiles
 from tests.storage.own_mounts import run_with_own_mounts
 
@@ -254,14 +255,20 @@ def test_compacting_reclaims_blob_files_that_hold_one_live_value(backend: Backen
 
 
 @pytest.mark.slow
-def test_a_store_of_many_files_keeps_few_of_them_open(backend: Backend) -> None:
+@pytest.mark.parametrize(("descriptor_limit", "open_files"), [(1024, MIN_STORE_OPEN_FILES), (1280, 128)])
+def test_the_files_that_stay_open_depend_on_the_descriptor_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, descriptor_limit: int, open_files: int
+) -> None:
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (descriptor_limit, descriptor_limit))
     before = open_descriptor_count()
+    backend = Backend.open(tmp_path / "store")
     for number in range(100):
         put_rows(backend, {b"R%03d" % number: bytes(20_000)})
         backend.flush()
     assert len(backend.rows(b"R", b"S")) == 100
-    assert len(os.listdir(backend.directory)) > 2 * STORE_OPEN_FILES
-    assert open_descriptor_count() - before <= STORE_OPEN_FILES + 10
+    assert len(os.listdir(backend.directory)) > 200
+    assert open_files - 15 <= open_descriptor_count() - before <= open_files + 10
+    backend.close()
 
 
 def test_table_files_are_copied_where_they_cannot_be_linked(backend: Backend, tmp_path: Path) -> None:
