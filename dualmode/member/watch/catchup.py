@@ -32,8 +32,11 @@ from dualmode.member.watch.large_revision import LargeRevision
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
 from dualmode.storage.mvcc.changes import LargeCommit
 
-#: The amount of history that one catch-up step reads.
-WATCH_SLICE_BYTES: Final = 1024 * 1024
+#: The amount of history that one slice reads. With previous values it still fits one response. A slow client's stream
+#: accepts only one at a time, and whatever else was read has to be read again.
+WATCH_SLICE_BYTES: Final = 192 * 1024
+#: The amount for a group whose streams are all stalled, so that the first event will only pause its watcher.
+WATCH_STALLED_SLICE_BYTES: Final = 16 * 1024
 
 #: The range of all keys, in the form that requests use.
 _FIRST_KEY: Final = b"\0"
@@ -153,7 +156,7 @@ class CatchUp:
         if following is not None:
             last = min(last, following.cursor - 1)
         if group.cursor <= last:
-            commits, covered = self._read(group.cursor, last)
+            commits, covered = self._read(group.cursor, last, self._slice_bytes(group))
             if covered < group.cursor:
                 self._groups.remove(group)
                 step_changes = self._bounds.large_slice_changes
@@ -169,7 +172,13 @@ class CatchUp:
         if not group.index.size:
             self._groups.remove(group)
 
-    def _read(self, low: int, high: int) -> tuple[list[Commit], int]:
+    def _slice_bytes(self, group: CatchUpGroup) -> int:
+        if group.index.size > self._bounds.slice_watchers:
+            return WATCH_SLICE_BYTES
+        is_stalled = all(watcher.stream.is_stalled for watcher in group.index.watchers())
+        return WATCH_STALLED_SLICE_BYTES if is_stalled else WATCH_SLICE_BYTES
+
+    def _read(self, low: int, high: int, limit_bytes: int) -> tuple[list[Commit], int]:
         """Return the commits from `low` on, and the revision up to which they are complete.
 
         That revision is `low - 1` if the first commit has too many changes.
@@ -183,7 +192,7 @@ class CatchUp:
             commits.append(commit)
             changes += len(commit.changes)
             size += sum(len(change.kv) for change in commit.changes)
-            if changes >= self._bounds.slice_changes or size >= WATCH_SLICE_BYTES:
+            if changes >= self._bounds.slice_changes or size >= limit_bytes:
                 return commits, commit.revision
         return commits, high
 
