@@ -80,6 +80,8 @@ class RangeCache:
         self._reads = 0
         #: How much the current request may still read from the store or parse.
         self._left_bytes = self._left_keys = 0
+        #: The end, limit and revision of the last page that was too large. The list's other pages are not attempted.
+        self._large_list: tuple[bytes | None, int, int] | None = None
 
     def has(self, revision: int) -> bool:
         """Return whether `read` can serve `revision`, where 0 is the current one."""
@@ -91,6 +93,8 @@ class RangeCache:
 
         Raises `ReadTooLargeError` if that is too much work for one event-loop iteration.
         """
+        if limit and self._large_list == (high, limit, revision):
+            raise ReadTooLargeError
         is_past = 0 < revision < self._store.revision
         self._begin()
         maximum = limit or sys.maxsize
@@ -101,6 +105,7 @@ class RangeCache:
         first = index = self._first(low)
         while rest is None and position is not None and _is_before(position, high):
             if response_bytes > self._bounds.response_bytes:
+                self._large_list = high, limit, revision or self._store.revision
                 self._abandon()
             if index == len(self._segments) or self._segments[index].low > position:
                 self._fill(index, position, high, maximum - total)

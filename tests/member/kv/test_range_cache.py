@@ -194,6 +194,18 @@ def test_a_historical_read_with_too_many_changes_is_abandoned(twin: Twin) -> Non
     check(twin, segments, key(100), key(200), revision=3)
 
 
+def test_after_an_oversized_page_the_later_pages_of_that_list_are_not_read(twin: Twin) -> None:
+    segments = twin.segments(response_bytes=10_000, keys=20)
+    revision = twin.revision
+    with pytest.raises(ranges.ReadTooLargeError):
+        segments.read(b"\0", None, 500, revision)
+    read = twin.read
+    with pytest.raises(ranges.ReadTooLargeError):
+        segments.read(key(500), None, 500, revision)
+    assert twin.read == read
+    assert segments.read(key(500), None, 10, revision).total == 10
+
+
 def test_replacing_the_store_clears_the_cache(twin: Twin) -> None:
     segments = twin.segments()
     segments.read(b"\0", None)
