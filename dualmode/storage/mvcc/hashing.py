@@ -51,6 +51,7 @@ class HashRun:
         assert twin is not None
         #: A view for seeks, which are slow in one that reads ahead.
         self._lookups = twin
+        self._history = backend.view((rows.HISTORY, rows.HISTORY_END))
         self._revision = revision
         self._compacted = compacted
         self._current = current
@@ -84,8 +85,9 @@ class HashRun:
         return StoreHash(self._crc, self._compacted, self._current)
 
     def close(self) -> None:
-        """Release the view of the store. The last step does so too."""
+        """Release the views of the store. The last step does so too."""
         self._view.close()
+        self._history.close()
 
     @property
     def _newest_at(self) -> int:
@@ -106,7 +108,7 @@ class HashRun:
 
     def _read_history(self, budget_rows: int) -> None:
         """Record for the next history rows whether their records count."""
-        taken = self._view.rows(self._next_history_row, rows.HISTORY_END, budget_rows)
+        taken = self._history.rows(self._next_history_row, rows.HISTORY_END, budget_rows)
         newest_at, compacted, settled = self._newest_at, self._compacted, self._settled
         for row, mark in taken:
             prefix, main, sub = rows.history_of(row)

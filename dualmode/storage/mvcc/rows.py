@@ -63,9 +63,9 @@ PUT_REVISION_ROW_BYTES: Final = 18
 _KEY_END: Final = b"\x00\x01"
 _REVISION: Final = struct.Struct(">cQcQ")
 _pack_revision: Final[Callable[[bytes, int, bytes, int], bytes]] = _REVISION.pack
-_HISTORY_REVISION: Final = struct.Struct(">QQ")
 #: Packs `~main` and `~sub`: the two's complement of `~n` has the same bytes as 2**64 - 1 - n.
 _pack_inverted: Final[Callable[[int, int], bytes]] = struct.Struct(">qq").pack
+_unpack_inverted: Final[Callable[[bytes, int], tuple[int, int]]] = struct.Struct(">qq").unpack_from
 _UINT64: Final = (1 << 64) - 1
 #: A translation table that inverts every bit.
 _INVERTED: Final = bytes(range(255, -1, -1))
@@ -127,8 +127,8 @@ def deletion_rows(keys: list[bytes], main: int, first_sub: int) -> tuple[list[by
 
 def history_of(row: bytes) -> tuple[bytes, int, int]:
     """Return (history prefix, main, sub) for the key of a history row."""
-    inverted_main, inverted_sub = _HISTORY_REVISION.unpack_from(row, len(row) - 16)
-    return row[:-16], _UINT64 - inverted_main, _UINT64 - inverted_sub
+    inverted_main, inverted_sub = _unpack_inverted(row, len(row) - 16)
+    return row[:-16], ~inverted_main, ~inverted_sub
 
 
 def attachment_prefix(lease: int) -> bytes:
