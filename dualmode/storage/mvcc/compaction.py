@@ -42,6 +42,9 @@ COMPACTION_RANGE_ROWS: Final = 128
 #: This many range deletions slow the first read after a new one by 100 us, so the memtables are flushed. A lower number
 #: would be costly too: each such flush rewrites tens of megabytes.
 COMPACTION_RANGES_IN_MEMORY: Final = 1000
+#: RocksDB reclaims space only after the deletions have been flushed, which an idle store would never do by itself. So
+#: it is flushed when a compaction ends, if this many record bytes have been removed since the last such flush.
+COMPACTION_FLUSHED_BYTES: Final = 16 * 1024 * 1024
 
 _ANY_SUB: Final = (1 << 64) - 1
 #: The size of a version that was found through a history row, which does not record sizes.
@@ -62,6 +65,8 @@ class CompactionBounds:
     #: The shortest run that is deleted as a range, and the number of ranges that triggers a flush.
     range_rows: int = COMPACTION_RANGE_ROWS
     ranges_in_memory: int = COMPACTION_RANGES_IN_MEMORY
+    #: The removed record bytes that trigger a flush at the end of a compaction.
+    flushed_bytes: int = COMPACTION_FLUSHED_BYTES
 
 
 DEFAULT_BOUNDS: Final = CompactionBounds()
@@ -121,12 +126,16 @@ class Compaction:
         #: The position up to which the survivors are valid. Walking a revision again invalidates them.
         self._survivors_position = (0, 0)
         self._walked = _Walked(state.compacted, bounds)
-        #: The number of range deletions since `flushed` was last called.
+        #: The number of range deletions since `flushed` was last called, and the record bytes removed since then.
         self.ranges_in_memory = 0
+        self._removed_bytes = 0
 
     @property
     def wants_flush(self) -> bool:
-        """Whether the memtables hold enough range deletions to slow down reads."""
+        """Whether the memtables hold enough range deletions to slow down reads, or a flush would free much space."""
+        state = self._state
+        if state.compaction_finished >= state.compacted and self._removed_bytes >= self._bounds.flushed_bytes:
+            return True
         return self.ranges_in_memory >= self._bounds.ranges_in_memory
 
     @property
@@ -137,7 +146,7 @@ class Compaction:
 
     def flushed(self) -> None:
         """Note that the backend has been flushed."""
-        self.ranges_in_memory = 0
+        self.ranges_in_memory = self._removed_bytes = 0
 
     def step(self, budget_rows: int) -> bool:
         """Walk up to `budget_rows` records, write their removals if due, and return whether the compaction is done.
@@ -220,6 +229,7 @@ class Compaction:
             after.compaction_main, after.compaction_sub = main, sub + 1
         batch.put(rows.STATE, after.encode())
         self._backend.write(batch)
+        self._removed_bytes += self._state.record_bytes - after.record_bytes
         self._state.adopt_compaction(after)
         if is_end:
             self._survivors.clear()

@@ -111,6 +111,19 @@ def test_pending_removals_are_written_at_the_byte_limit(tmp_path: Path) -> None:
     store.backend.close()
 
 
+@pytest.mark.parametrize(("flushed_bytes", "is_wanted"), [(2000, True), (10_000, False)])
+def test_a_compaction_that_removed_many_bytes_wants_one_flush_at_its_end(
+    tmp_path: Path, flushed_bytes: int, is_wanted: bool
+) -> None:
+    store = ten_large_versions(tmp_path, flushed_bytes=flushed_bytes)
+    while not store.compaction_step(2):
+        assert not store.compaction.wants_flush
+    assert store.compaction.wants_flush == is_wanted
+    store.compaction.flushed()
+    assert not store.compaction.wants_flush
+    store.backend.close()
+
+
 def test_removals_of_adjacent_steps_merge_into_one_range_deletion(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
