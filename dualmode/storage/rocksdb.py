@@ -22,9 +22,13 @@ from rocksdict import (
 
 from dualmode import limits
 
-#: A record of at least this size is stored only under its revision, and its head row refers to it. Following the
-#: reference costs about as much as copying this many bytes.
-LARGE_RECORD_BYTES: Final = 16 * 1024
+#: A record of at least this size is stored only under its revision, and its head row refers to it. RocksDB rewrites a
+#: head row about ten times, while following a reference costs about 10 us per read. Readers accept either form at any
+#: size, so changing this needs no migration.
+LARGE_RECORD_BYTES: Final = 2 * 1024
+#: A value of at least this size goes to a blob file. Those are read at half the speed of table files, because the
+#: binding computes their checksums in software.
+BLOB_BYTES: Final = 16 * 1024
 
 #: The names of the column families other than the main one; see `column_families.py`.
 RECORDS: Final = "records"
@@ -52,6 +56,8 @@ STORE_DELETION_WINDOW_ROWS: Final = 1024
 #: The free space that RocksDB waits for before it retries a flush that failed on a full disk.
 STORE_RESUME_SPACE_BYTES: Final = 1024 * 1024
 
+#: The size of a level of the records family relative to the one above it.
+_RECORD_LEVEL_RATIO: Final = 3.0
 _BLOOM_BITS: Final = 10  # 1% false positives
 _MEMTABLE_BLOOM_BYTES: Final = STORE_MEMTABLE_BYTES // 50
 #: The flushes that may be queued before RocksDB stalls writes.
@@ -93,17 +99,34 @@ def open_families(directory: Path, read_only: bool) -> Families:
     path = str(directory)
     names = [name for name in Rdict.list_cf(path) if name != "default"] if (directory / "CURRENT").exists() else []
     cache = Cache(STORE_CACHE_BYTES)
-    options = {RECORDS: options_for(read_only, cache), MARKS: _options_of_marks()}
+    options = {RECORDS: _options_of_records(read_only, cache), MARKS: _options_of_marks()}
     access = AccessType.read_only(False) if read_only else AccessType.read_write()
     main = Rdict(path, options_for(read_only, cache), {name: options[name] for name in names}, access_type=access)
     return Families(main, options, names)
 
 
 def options_for(read_only: bool, cache: Cache | None = None) -> Options:
-    """Return the options of a data family, tuned for low memory use, then for point reads and short scans.
+    """Return the options of the main family. The families of one database share one `cache`."""
+    options = _options_of_data(read_only, cache)
+    options.set_target_file_size_multiplier(2)
+    # Lease churn and queues leave runs of tombstones that slow down scans, so such files are compacted early.
+    options.add_compact_on_deletion_collector_factory(STORE_DELETION_WINDOW_ROWS, STORE_DELETION_WINDOW_ROWS // 2, 0.0)
+    return options
 
-    The families of one database share one `cache`.
+
+def _options_of_records(read_only: bool, cache: Cache) -> Options:
+    """Return the options of the records family.
+
+    Compacted records are scattered over all its files, so removing even a few rewrites the whole store. Their
+    tombstones therefore wait in the levels above the last, which are large enough to collect many.
     """
+    options = _options_of_data(read_only, cache)
+    options.set_max_bytes_for_level_multiplier(_RECORD_LEVEL_RATIO)
+    return options
+
+
+def _options_of_data(read_only: bool, cache: Cache | None) -> Options:
+    """Return the options of both data families, tuned for low memory use, then for point reads and short scans."""
     blocks = BlockBasedOptions()
     blocks.set_block_cache(cache or Cache(STORE_CACHE_BYTES))
     blocks.set_block_size(STORE_BLOCK_BYTES)
@@ -132,19 +155,16 @@ def options_for(read_only: bool, cache: Cache | None = None) -> Options:
     options.set_compression_type(DBCompressionType.lz4())
     options.set_max_bytes_for_level_base(STORE_FIRST_LEVEL_BYTES)
     options.set_target_file_size_base(STORE_FILE_BYTES)
-    options.set_target_file_size_multiplier(2)
     options.set_max_open_files(limits.store_open_files(resource.getrlimit(resource.RLIMIT_NOFILE)[0]))
     options.set_table_cache_num_shard_bits(0)  # each shard rounds its share of the open files up
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(1 << 20)
     options.set_stats_dump_period_sec(0)
     options.set_level_compaction_dynamic_level_bytes(True)
-    # Large records go to blob files, which compactions do not rewrite except to collect garbage.
+    # Compactions do not rewrite blob files, except to collect garbage.
     options.set_enable_blob_files(True)
-    options.set_min_blob_size(LARGE_RECORD_BYTES)
+    options.set_min_blob_size(BLOB_BYTES)
     options.set_enable_blob_gc(True)
-    # Lease churn and queues leave runs of tombstones that slow down scans, so such files are compacted early.
-    options.add_compact_on_deletion_collector_factory(STORE_DELETION_WINDOW_ROWS, STORE_DELETION_WINDOW_ROWS // 2, 0.0)
     return options
 
 

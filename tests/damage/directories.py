@@ -117,10 +117,10 @@ ORIGINS: Final[dict[str, Callable[[Path], None]]] = {
 
 
 def _write(connection: MemberConnection, prefix: str, count: int) -> None:
-    """Put keys with incompressible values, some of them large enough for blob files."""
+    """Put keys with incompressible values, some of them stored by reference or in blob files."""
     random = Random(prefix)
     for number in range(count):
-        value = random.randbytes(20_000 if number % 25 == 0 else 300)
+        value = random.randbytes(20_000 if number % 25 == 0 else 5000 if number % 5 == 2 else 300)
         connection.call("KV", "Put", key=f"{prefix}/{number}".encode(), value=value)
 
 

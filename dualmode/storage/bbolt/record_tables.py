@@ -36,7 +36,7 @@ class RecordRows:
     """The rows for one run of records, read leaf by leaf from the file `data`.
 
     Revision rows are already sorted. The other rows are collected and sorted at the end, which takes about 300 bytes of
-    memory per record, regardless of its size.
+    memory per record, or 500 if it is stored by reference.
     """
 
     def __init__(self, data: Data) -> None:

@@ -73,8 +73,8 @@ def mapped_bytes(file: Path) -> int:
 def test_converting_keeps_little_of_the_file_resident(tmp_path: Path) -> None:
     rng = Random(1)
     records = {
-        rows.revision_row(main, 0)[1:]: keyvalue.encode(rng.randbytes(8), main, main, 1, rng.randbytes(8000), 0)
-        for main in range(2, 3000)
+        rows.revision_row(main, 0)[1:]: keyvalue.encode(rng.randbytes(8), main, main, 1, rng.randbytes(1900), 0)
+        for main in range(2, 12_000)
     }
     file, copy_dir = tmp_path / "snapshot", tmp_path / "copy"
     file.write_bytes(written({b"key": dict(records)}))

@@ -10,7 +10,7 @@ from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
+from dualmode.storage.rocksdb import BLOB_BYTES, LARGE_RECORD_BYTES
 
 LARGE = b"v" * LARGE_RECORD_BYTES
 
@@ -37,6 +37,33 @@ def test_the_head_row_is_small_and_reads_return_the_full_value(backend: Backend)
     assert values(store) == [b"1", LARGE + b"2", b"3"]
     assert values(store, 4) == [b"1", LARGE, b"3"]
     assert write(backend, (b"b", b"small")).get(b"b") == backend.get(b"Kb")
+
+
+def test_a_large_record_that_an_earlier_release_stored_twice_stays_valid(backend: Backend) -> None:
+    store = write(backend, (b"a", LARGE), (b"b", LARGE + b"1"), (b"c", LARGE + b"2"), (b"d", LARGE + b"3"))
+    batch = backend.new_batch()
+    for key in (b"a", b"b", b"c"):
+        batch.put(rows.HEAD + key, store.get(key) or b"")
+    backend.write(batch)
+    assert values(Store(backend)) == [LARGE, LARGE + b"1", LARGE + b"2", LARGE + b"3"]
+    store = write(backend, (b"a", LARGE + b"4"))
+    store.begin_batch()
+    store.delete_range(b"b")
+    store.put(b"d", b"small")
+    store.compact(store.revision)
+    store.end_batch(2, 1)
+    assert store.compaction_step(100)
+    assert values(Store(backend)) == [LARGE + b"4", LARGE + b"2", b"small"]
+    records = backend.rows(*rows.RECORDS)
+    assert store.state.record_count == len(records) == 3
+    assert store.state.record_bytes == sum(len(row) - 1 + len(kv) + rows.RECORD_OVERHEAD_BYTES for row, kv in records)
+
+
+def test_only_records_of_blob_size_count_toward_the_limit_of_a_multi_key_read(backend: Backend) -> None:
+    write(backend, (b"a", LARGE), (b"b", LARGE), (b"c", bytes(BLOB_BYTES)), (b"d", bytes(BLOB_BYTES)))
+    assert all(Store(backend).get_all([b"a", b"b", b"c"], most_large=1))
+    with pytest.raises(large_records.TooManyLargeRecordsError):
+        Store(backend).get_all([b"c", b"d"], most_large=1)
 
 
 def test_a_missing_record_is_reported(backend: Backend) -> None:

@@ -20,15 +20,16 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.changes import Change
 from dualmode.storage.mvcc.keyvalue import Fields, fields
 from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store
-from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
+from dualmode.storage.rocksdb import BLOB_BYTES, LARGE_RECORD_BYTES
 from tests.storage.full_disk import full_disk
 from tests.storage.mvcc.model import ChangeTuple, Model
 
 ALL_KEYS = [b"\x00", b"a", b"a\x00", b"a\x00\xff", b"a\x01", b"ab", b"b", b"b\xff", b"\xff\xff"]
 KEYS = st.sampled_from(ALL_KEYS)
 RANGE_ENDS = st.one_of(st.sampled_from([b"", b"\x00"]), KEYS)
-#: One value is large enough to be stored by reference.
-VALUES = st.one_of(st.binary(max_size=3), st.binary(max_size=3), st.builds(bytes, st.just(LARGE_RECORD_BYTES)))
+#: These are stored by reference, the second one in a blob file.
+LARGE_VALUES = st.builds(bytes, st.sampled_from([LARGE_RECORD_BYTES, BLOB_BYTES]))
+VALUES = st.one_of(st.binary(max_size=3), st.binary(max_size=3), LARGE_VALUES)
 LEASES = st.sampled_from([0, 0, 0, 5, 300])
 ALL = (b"\x00", b"\x00")
 VALUES_BY_KEY = st.dictionaries(KEYS, VALUES, min_size=1, max_size=5)
