@@ -9,13 +9,15 @@ from __future__ import annotations
 
 from enum import IntEnum
 from math import ceil
-from typing import Final
+from typing import Final, TypeVar, cast
 
 #: The suffixes of the names of timeout exceptions in the libraries that dualmode uses.
 _TIMEOUTS: Final = ("Timeout", "TimeoutError", "TooSlowError")
 #: How trio's errors begin when every address of a host has failed, and for each single address.
 _ALL_ADDRESSES: Final = "all attempts to connect to "
 _ONE_ADDRESS: Final = "Error connecting to "
+
+_Error = TypeVar("_Error", bound="RpcError")
 
 
 class DualmodeError(Exception):
@@ -146,6 +148,9 @@ HTTP_STATUS: Final[dict[Code, int]] = {
 class RpcError(DualmodeError):
     """A gRPC status other than OK. `code` and `message` are sent to the client unchanged."""
 
+    code: Code
+    message: str
+
     def __init__(self, code: Code, message: str) -> None:
         super().__init__(message)
         self.code = code
@@ -155,16 +160,10 @@ class RpcError(DualmodeError):
         """Format the error as grpc-go does. etcd uses this text in the cancel reason of a watch."""
         return f"rpc error: code = {CODE_NAMES[self.code]} desc = {self.message}"
 
-    def forget_raising(self) -> RpcError:
-        """Drop the traceback and the context, and return the error. Call this where the error is finally handled.
-
-        Each canonical error below is a single object, and Python appends to its traceback on every raise. Without this,
-        every request that was ever refused would stay in memory.
-        """
-        self.__traceback__ = self.__context__ = None
-        return self
-
     def __eq__(self, other: object) -> bool:
+        """Compare the code and the message with those of another error, or of a class such as `errors.EMPTY_KEY`."""
+        if isinstance(other, _FixedErrorType):
+            other = other()
         return isinstance(other, RpcError) and (self.code, self.message) == (other.code, other.message)
 
     def __hash__(self) -> int:
@@ -185,12 +184,45 @@ class LimitReached(RpcError):  # noqa: N818  # The name matches the message that
         self.retry_after_seconds = retry_after_seconds
 
 
-def _etcd(code: Code, text: str) -> RpcError:
-    return RpcError(code, "etcdserver: " + text)
+def copy_of(error: _Error) -> _Error:
+    """Return `error` without its traceback and context, as a new object.
+
+    Raise a copy of an error that is stored. Python appends to the traceback on every raise, so the stored object
+    would keep each refused request in memory.
+    """
+    copy = type(error).__new__(type(error), *error.args)
+    vars(copy).update(vars(error))
+    return copy
 
 
-# etcd's canonical errors. Clients rebuild typed errors from the code and the text, so both must be exact. They are
-# instances, not classes: `raise errors.EMPTY_KEY`. The codes follow etcd 3.6.
+class FixedError(RpcError):
+    """An error whose class determines its code and message. `fixed_error` creates the subclasses."""
+
+    def __init__(self) -> None:
+        super().__init__(self.code, self.message)
+
+
+class _FixedErrorType(type):
+    """The metaclass that makes a class from `fixed_error` print and hash like its instances, which equal it."""
+
+    def __str__(cls) -> str:
+        return str(cls())
+
+    def __hash__(cls) -> int:
+        return hash(cls())
+
+
+def fixed_error(code: Code, message: str) -> type[FixedError]:
+    """Return a class of errors with this code and message, to be kept in a constant. Each raise creates an instance."""
+    return cast("type[FixedError]", _FixedErrorType("RpcError", (FixedError,), {"code": code, "message": message}))
+
+
+def _etcd(code: Code, text: str) -> type[FixedError]:
+    return fixed_error(code, "etcdserver: " + text)
+
+
+# etcd's canonical errors. Clients rebuild typed errors from the code and the text, so both must be exact. The codes
+# follow etcd 3.6. Use them as in `raise errors.EMPTY_KEY`, `call.fail(errors.STOPPED())` and `error == errors.TIMEOUT`.
 EMPTY_KEY = _etcd(Code.INVALID_ARGUMENT, "key is not provided")
 KEY_NOT_FOUND = _etcd(Code.INVALID_ARGUMENT, "key not found")
 VALUE_PROVIDED = _etcd(Code.INVALID_ARGUMENT, "value is provided")
@@ -235,9 +267,9 @@ INVALID_AUTH_TOKEN = _etcd(Code.UNAUTHENTICATED, "invalid auth token")
 INVALID_AUTH_MANAGEMENT = _etcd(Code.INVALID_ARGUMENT, "invalid auth management")
 AUTH_OLD_REVISION = _etcd(Code.INVALID_ARGUMENT, "revision of auth store is old")
 # These are not canonical errors, so etcd returns them as Unknown with the text of the underlying library.
-NO_PASSWORD_USER = RpcError(Code.UNKNOWN, "auth: authentication failed, password was given for no password user")
-TOKENS_NOT_SIGNED_HERE = RpcError(Code.UNKNOWN, "auth: token signing attempted with verify-only key")
-PASSWORD_TOO_LONG = RpcError(Code.UNKNOWN, "bcrypt: password length exceeds 72 bytes")
+NO_PASSWORD_USER = fixed_error(Code.UNKNOWN, "auth: authentication failed, password was given for no password user")
+TOKENS_NOT_SIGNED_HERE = fixed_error(Code.UNKNOWN, "auth: token signing attempted with verify-only key")
+PASSWORD_TOO_LONG = fixed_error(Code.UNKNOWN, "bcrypt: password length exceeds 72 bytes")
 NO_LEADER = _etcd(Code.UNAVAILABLE, "no leader")
 NOT_LEADER = _etcd(Code.FAILED_PRECONDITION, "not leader")
 LEADER_CHANGED = _etcd(Code.UNAVAILABLE, "leader changed")

@@ -7,7 +7,7 @@ from typing import Final
 
 import structlog
 
-from dualmode.errors import Code, DualmodeError, RpcError
+from dualmode.errors import Code, DualmodeError, RpcError, copy_of
 from dualmode.http.interface import ErrorCode
 from dualmode.http.routing import Link
 
@@ -21,7 +21,7 @@ def status_of(exception: BaseException, method: str) -> RpcError:
     etcd. Any other exception becomes INTERNAL, without details.
     """
     if isinstance(exception, RpcError):
-        return exception.forget_raising()
+        return copy_of(exception)  # The traceback would form a cycle with the frame that keeps the status.
     _log.error("a call failed; this is a bug in dualmode, please report it", method=method, exc_info=exception)
     if isinstance(exception, DualmodeError):
         return RpcError(Code.UNKNOWN, str(exception))

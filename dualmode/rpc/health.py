@@ -5,12 +5,12 @@ from __future__ import annotations
 import trio
 
 from dualmode.api import healthpb
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, fixed_error
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
 
 _SERVICE = "grpc.health.v1.Health"
-_UNKNOWN_SERVICE = RpcError(Code.NOT_FOUND, "unknown service")
+_UNKNOWN_SERVICE = fixed_error(Code.NOT_FOUND, "unknown service")
 
 
 class HealthService:

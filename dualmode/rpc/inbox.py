@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 import trio
 
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, RpcError, copy_of, fixed_error
 from dualmode.http.routing import Link
 from dualmode.rpc.connection_budget import ConnectionBudget
 from dualmode.runtime.waking import Signal
@@ -22,7 +22,7 @@ LARGE_MESSAGE_BYTES: Final = 4 * 1024
 #: The limit per connection on large, partly received stream messages, which flow control does not cover.
 PARTIAL_MESSAGES_BYTES: Final = 64 * 1024 * 1024
 
-_TOO_MANY_PARTIAL: Final = RpcError(Code.RESOURCE_EXHAUSTED, "grpc: too many unfinished messages on this connection")
+_TOO_MANY_PARTIAL: Final = fixed_error(Code.RESOURCE_EXHAUSTED, "grpc: too many unfinished messages on this connection")
 
 
 class Splitter(Protocol):
@@ -121,7 +121,7 @@ class Inbox:
         """Wait for and return the next message, or None after the last one. Raises `RpcError`."""
         while True:
             if self.failure is not None:
-                raise self.failure
+                raise copy_of(self.failure)
             message = self._left.pop(0) if self._left else self._take()
             if message is not None:
                 await self._let_others_run(len(message))

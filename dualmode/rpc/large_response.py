@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 import trio
 
 from dualmode import limits
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, RpcError, fixed_error
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import Link
 from dualmode.rpc.calls import Turn
@@ -26,7 +26,7 @@ READER_TIMEOUT_SECONDS: Final = 60.0
 LARGE_MESSAGE_BYTES: Final = 1024 * 1024
 _CHUNK_BYTES: Final = 256 * 1024
 
-UNREAD: Final = RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: the client is not reading its response")
+UNREAD: Final = fixed_error(Code.RESOURCE_EXHAUSTED, "etcdserver: the client is not reading its response")
 
 
 @contextmanager

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import trio
 
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, RpcError, copy_of
 from dualmode.http.routing import PeerIdentity
 from dualmode.rpc.calls import Metadata, Turn
 from dualmode.rpc.metadata import CallMetadata
@@ -36,7 +36,7 @@ class AwaitableReply:
         self._done.set()
 
     def fail(self, error: RpcError) -> None:
-        self._outcome = error.forget_raising()
+        self._outcome = copy_of(error)
         self._done.set()
 
     async def result(self) -> bytes:
@@ -47,7 +47,7 @@ class AwaitableReply:
             self.is_awaited = False
             raise
         if isinstance(self._outcome, RpcError):
-            raise self._outcome
+            raise copy_of(self._outcome)
         return self._outcome
 
 

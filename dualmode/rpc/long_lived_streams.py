@@ -46,4 +46,4 @@ class LongLivedStreams:
         """End all registered streams, and refuse new ones from now on."""
         self._are_over = True
         for stream in list(self._streams):
-            stream.end(errors.STOPPED)
+            stream.end(errors.STOPPED())

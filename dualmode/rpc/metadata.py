@@ -63,7 +63,7 @@ class CallMetadata:
         try:
             return value.decode("utf-8")
         except UnicodeDecodeError:
-            self.refusal = errors.INVALID_CLIENT_API_VERSION
+            self.refusal = errors.INVALID_CLIENT_API_VERSION()
             return UNKNOWN_API_VERSION
 
     def _timeout_seconds(self, value: bytes | None) -> float | None:
@@ -75,7 +75,7 @@ class CallMetadata:
             self.refusal = RpcError(Code.INTERNAL, f"malformed grpc-timeout: {error}")
             return None
         if seconds < SHORTEST_TIMEOUT_SECONDS:
-            self.refusal = errors.DEADLINE_EXCEEDED
+            self.refusal = errors.DEADLINE_EXCEEDED()
         return seconds
 
 

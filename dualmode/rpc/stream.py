@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, cast
 
 from dualmode import errors, limits
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, RpcError, copy_of
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import Link, PeerIdentity
 from dualmode.rpc.calls import StreamHandler
@@ -77,7 +77,7 @@ class StreamBase:
         """
         try:
             if self.metadata.refusal is not None:
-                raise self.metadata.refusal
+                raise copy_of(self.metadata.refusal)
             self.entry.shared.before_call(self.metadata, self.entry.method)
         except RpcError as error:
             self._finish(error)
@@ -91,11 +91,9 @@ class StreamBase:
         try:
             self._finish(await run_call(self._scope, f"{method.service}/{method.name}", handler, self))
         finally:
-            self._finish(errors.STOPPED)  # cancelled because the connection or server is closing
+            self._finish(errors.STOPPED())  # cancelled because the connection or server is closing
 
     def _finish(self, error: RpcError | None) -> None:
-        if error is not None:
-            error.forget_raising()
         if not self.is_open:
             return
         self._close(Code.OK if error is None else error.code)
@@ -111,7 +109,7 @@ class StreamBase:
 
     def _close(self, code: Code) -> None:
         self.is_open = False
-        self.inbox.fail(errors.REQUEST_CANCELED)
+        self.inbox.fail(errors.REQUEST_CANCELED())
         self.entry.counters.ended(code)
 
     # --- ServerStream -----------------------------------------------------------------------------------------

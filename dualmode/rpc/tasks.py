@@ -35,5 +35,5 @@ async def run_call(
         error = status_of_group(group, method)
     if error is None:
         is_late = trio.current_time() >= scope.deadline
-        error = errors.DEADLINE_EXCEEDED if is_late else errors.REQUEST_CANCELED
+        error = errors.DEADLINE_EXCEEDED() if is_late else errors.REQUEST_CANCELED()
     return error

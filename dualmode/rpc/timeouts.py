@@ -26,7 +26,7 @@ def error_when_late(path: bytes) -> RpcError:
     etcd's client retries DEADLINE_EXCEEDED on another member, even for writes, so only reads get that code. A write may
     still be applied, so it gets etcd's error for a proposal that timed out.
     """
-    return errors.DEADLINE_EXCEEDED if path in READING else errors.TIMEOUT
+    return errors.DEADLINE_EXCEEDED() if path in READING else errors.TIMEOUT()
 
 
 class Parked(Protocol):

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from dualmode import errors
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, RpcError, fixed_error
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import Link, PeerIdentity
 from dualmode.rpc.calls import Turn
@@ -21,7 +21,7 @@ from dualmode.rpc.tasks import run_call, scope_for
 if TYPE_CHECKING:
     from dualmode.edge.connection import Connection
 
-_NO_RESPONSE: Final = RpcError(Code.INTERNAL, "the handler returned without a response")
+_NO_RESPONSE: Final = fixed_error(Code.INTERNAL, "the handler returned without a response")
 
 
 class UnaryBase:
@@ -75,7 +75,6 @@ class UnaryBase:
         raise NotImplementedError
 
     def fail(self, error: RpcError) -> None:
-        error.forget_raising()
         if not self.is_over:
             self.end()
             self.entry.counters.ended(error.code)
@@ -92,7 +91,7 @@ class UnaryBase:
 
     def _error_when_late(self) -> RpcError:
         """Return the error to send when the deadline has passed."""
-        return errors.DEADLINE_EXCEEDED
+        return errors.DEADLINE_EXCEEDED()
 
     def end(self) -> None:
         """Mark the call as over, so that later responses have no effect."""
@@ -128,7 +127,7 @@ class UnaryBase:
             error = await run_call(scope, f"{method.service}/{method.name}", function, *args)
             if error == errors.DEADLINE_EXCEEDED:
                 error = self._error_when_late()
-            self.fail(_NO_RESPONSE if error is None else error)
+            self.fail(_NO_RESPONSE() if error is None else error)
 
         self.link.spawn(run)
 

@@ -7,8 +7,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from dualmode.errors import RpcError
-
 #: Allocations between collections of the youngest generation. The request path creates no reference cycles.
 COLLECTOR_THRESHOLD: Final = 50_000
 
@@ -43,9 +41,6 @@ def freeze_memory() -> None:
 
 
 def collect_all_garbage() -> None:
-    """Free everything that is no longer used, even if it was frozen or only a shared error's traceback refers to it."""
+    """Free everything that is no longer used, even if it was frozen."""
     gc.unfreeze()
-    for one in gc.get_objects():
-        if issubclass(type(one), RpcError):  # isinstance would evaluate lazy modules
-            one.forget_raising()
     gc.collect()

@@ -87,7 +87,7 @@ class HealthPage:
             try:
                 await (self._facts.serializable_read() if is_serializable else self._facts.linearizable_read())
             except RpcError as error:
-                reason = f"RANGE ERROR:{error.forget_raising().message}"
+                reason = f"RANGE ERROR:{error.message}"
         if reason:
             self.failures += 1
         else:
@@ -163,5 +163,5 @@ async def _read(read: Callable[[], Awaitable[None]]) -> str:
     try:
         await read()
     except RpcError as error:
-        return error.forget_raising().message
+        return error.message
     return ""

@@ -154,7 +154,7 @@ class CallerPageRoute(BodylessRoute):
         try:
             self._check(PageCall(json_metadata(head), link.peer))
         except RpcError as error:
-            refuse(link, stream_id, error.forget_raising())
+            refuse(link, stream_id, error)
         else:
             link.spawn(respond)
         return None

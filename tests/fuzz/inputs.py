@@ -24,8 +24,7 @@ def outcome(declared: Any, parse: Callable[..., Any], *arguments: Any) -> Any:
     """Return what `parse` returns, or REFUSED if it raises an error of the type or types `declared`."""
     try:
         return parse(*arguments)
-    except declared as error:
-        error.__traceback__ = None  # Some errors are constants, whose tracebacks would grow with each raise.
+    except declared:
         return REFUSED
 
 

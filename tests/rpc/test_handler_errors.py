@@ -56,8 +56,6 @@ def nothing_held() -> None:
 def assert_let_go() -> None:
     assert held
     assert not any(one() for one in held)
-    for error in (errors.EMPTY_KEY, errors.REQUEST_CANCELED):
-        assert error.__traceback__ is error.__context__ is None
 
 
 def test_a_unary_call() -> None:

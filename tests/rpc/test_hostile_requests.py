@@ -46,8 +46,8 @@ def error_of(function: Any, *args: Any) -> RpcError:
 @pytest.mark.parametrize(
     ("kind", "filler", "error"),
     [
-        (pb.TxnRequest, b"{},", errors.TOO_MANY_OPERATIONS),
-        (pb.TxnRequest, b"[", errors.TOO_MANY_OPERATIONS),
+        (pb.TxnRequest, b"{},", errors.TOO_MANY_OPERATIONS()),
+        (pb.TxnRequest, b"[", errors.TOO_MANY_OPERATIONS()),
         (pb.PutRequest, b"1,", TOO_MANY_VALUES),
     ],
 )
@@ -144,7 +144,7 @@ def test_an_exception_in_a_late_response_does_not_reach_its_sender(is_json: bool
     head, body = (JSON_HEAD, b"{}") if is_json else (grpc_head(PATH), frame(b""))
     routes(lambda call, _: calls.append(call))[is_json].serve(link, 1, head, body)
     if fails:
-        calls[0].fail(errors.TIMEOUT)
+        calls[0].fail(errors.TIMEOUT())
     else:
         calls[0].reply(b"")
     assert link.answer().reset_code == ErrorCode.INTERNAL_ERROR

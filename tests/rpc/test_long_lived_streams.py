@@ -44,4 +44,4 @@ async def test_a_watch_ends_with_the_member_and_a_snapshot_does_not() -> None:
         nursery.cancel_scope.cancel()
     with pytest.raises(RpcError) as refused:
         await handler(Stream())
-    assert refused.value is errors.STOPPED
+    assert refused.value == errors.STOPPED

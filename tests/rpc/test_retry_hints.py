@@ -34,5 +34,5 @@ def test_a_rate_limit_error_has_retry_headers(
 
 
 def test_other_errors_have_no_retry_headers() -> None:
-    assert error_only(errors.NO_SPACE).get(b"grpc-retry-pushback-ms") is None
-    assert error_head(errors.NO_SPACE).get(b"retry-after") is None
+    assert error_only(errors.NO_SPACE()).get(b"grpc-retry-pushback-ms") is None
+    assert error_head(errors.NO_SPACE()).get(b"retry-after") is None

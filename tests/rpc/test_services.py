@@ -133,7 +133,7 @@ async def test_reflection_lists_services_and_returns_their_descriptors(
 
 
 async def test_an_awaitable_reply_returns_its_result_or_raises_its_error() -> None:
-    for outcome in (b"fine", errors.STOPPED):
+    for outcome in (b"fine", errors.STOPPED()):
         reply = AwaitableReply()
         assert not reply.is_over
         if isinstance(outcome, bytes):

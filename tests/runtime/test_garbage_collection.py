@@ -3,7 +3,6 @@
 import gc
 import weakref
 
-from dualmode import errors
 from dualmode.runtime.garbage_collection import collect_all_garbage, collector_paused
 
 
@@ -22,17 +21,15 @@ def test_the_collector_does_not_scan_imported_objects() -> None:
     assert gc.get_freeze_count() == 0
 
 
-def test_a_shared_error_keeps_nothing_alive_after_a_full_collection():
+def test_a_full_collection_frees_frozen_cycles():
     class Cursor:
         pass
 
-    def fail(cursor):
-        try:
-            raise errors.STOPPED
-        except errors.RpcError:
-            return weakref.ref(cursor)
-
-    reference = fail(Cursor())
+    cursor = Cursor()
+    cursor.itself = cursor
+    reference = weakref.ref(cursor)
+    gc.freeze()
+    del cursor
     gc.collect()
     assert reference() is not None
     collect_all_garbage()

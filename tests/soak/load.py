@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
@@ -94,10 +95,8 @@ class Load:
         await self.call("DeleteRange", key=self._key())
         branch = [pb.RequestOp(request_put=pb.PutRequest(key=self._key(), value=b"in a transaction"))]
         await self.call("Txn", success=branch, compare=[pb.Compare(key=self._key(), target=1, result=1)])
-        try:
+        with suppress(RpcError):  # the revision is sometimes compacted
             await self.call("Range", key=b"\0", range_end=b"\0", limit=10, revision=self._old_revision())
-        except RpcError as error:  # the revision is sometimes compacted
-            error.forget_raising()
 
     def _watches(self, number: int) -> None:
         for _ in range(NEW_STREAMS):

@@ -80,8 +80,7 @@ class Access:
         """Return the name of a call's user, or "" if the call is anonymous or its token is invalid."""
         try:
             return self.caller_of(call).username
-        except RpcError as error:
-            error.forget_raising()
+        except RpcError:
             return ""
 
     def is_root(self, call: ClientCall) -> bool:
@@ -126,8 +125,7 @@ class Access:
             return True
         try:
             self._permissions.check_read(Caller(username, self._accounts.revision), key, range_end)
-        except RpcError as error:
-            error.forget_raising()
+        except RpcError:
             return False
         return True
 
@@ -178,7 +176,6 @@ class Access:
         caller = self.caller_of(call)
         try:
             self._permissions.check_root(caller)
-        except RpcError as error:
+        except RpcError:
             if not is_own(caller):
                 raise
-            error.forget_raising()

@@ -115,7 +115,7 @@ class Admissions:
             async with self._one_at_a_time:
                 added = await self._admit(applicant)
         except RpcError as error:
-            return 409, error.forget_raising().message.encode(), TEXT
+            return 409, error.message.encode(), TEXT
         members = [member.to_json() for member in self._cluster.members]
         return 200, json.dumps({"id": added.id, "members": members}).encode(), JSON
 

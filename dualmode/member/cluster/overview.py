@@ -82,7 +82,7 @@ class Overview:
             try:
                 await self._replica.pending.wait_until_readable()
             except RpcError as error:
-                problems.append(error.forget_raising().message)
+                problems.append(error.message)
         if timeout.cancelled_caught:
             problems.append("a linearizable read was not confirmed by a quorum")
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dualmode.api import etcdserverpb
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, RpcError, copy_of, fixed_error
 from dualmode.member.replica.pending_requests import PendingRequests
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT
@@ -22,7 +22,7 @@ from dualmode.member.state.quota import cost_bytes
 from dualmode.rpc.calls import Reply
 
 #: etcd 3.5 panics when it applies an alarm of an unknown type.
-_UNKNOWN_ALARM: Final = RpcError(
+_UNKNOWN_ALARM: Final = fixed_error(
     Code.INVALID_ARGUMENT, "etcdserver: unknown type of alarm, which would crash etcd members before 3.6"
 )
 
@@ -42,10 +42,10 @@ class PrecheckingProposer:
             return
         try:
             self._check(kind, request, caller)
-        except RpcError as error:
+        except RpcError:
             if self._pending.can_read_now:
                 raise
-            error.forget_raising()  # This member may lag, so check again after a linearizable read.
+            # This member may lag, so check again after a linearizable read.
             self._pending.when_readable(lambda: self._check_again(kind, message, request, reply, caller), reply)
         else:
             self._propose(kind, message, request, reply, caller)
@@ -65,7 +65,7 @@ class PrecheckingProposer:
         if not applier.alarms.is_quiet:
             refusal = applier.alarms.refusal(kind, grows=cost_bytes(kind, request) > 0)
             if refusal is not None:
-                raise refusal
+                raise copy_of(refusal)
 
     def _propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller) -> None:
         applier = self._applier

@@ -8,7 +8,7 @@ from typing import Final
 import trio
 
 from dualmode.api import concurrency, etcdserverpb, mvccpb, v3electionpb
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, RpcError, fixed_error
 from dualmode.member.concurrency.local_client import LocalClient
 from dualmode.member.concurrency.queue import enqueue
 from dualmode.member.replica.leader_streams import LeaderStreams
@@ -17,9 +17,9 @@ from dualmode.rpc.decode import decode
 
 _SERVICE: Final = "v3electionpb.Election"
 _DELETE: Final = 1
-_NO_LEADER: Final = RpcError(Code.UNKNOWN, "election: no leader")
-_NOT_LEADER: Final = RpcError(Code.UNKNOWN, "election: not leader")
-_MISSING_LEADER_KEY: Final = RpcError(Code.UNKNOWN, '"leader" field must be provided')
+_NO_LEADER: Final = fixed_error(Code.UNKNOWN, "election: no leader")
+_NOT_LEADER: Final = fixed_error(Code.UNKNOWN, "election: not leader")
+_MISSING_LEADER_KEY: Final = fixed_error(Code.UNKNOWN, '"leader" field must be provided')
 
 
 class ElectionService:

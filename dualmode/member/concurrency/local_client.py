@@ -115,7 +115,7 @@ class LocalClient:
         except LimitReached:
             raise  # etcd has no such error, so there is no status code to imitate
         except RpcError as error:
-            raise RpcError(Code.UNKNOWN, error.forget_raising().message) from None
+            raise RpcError(Code.UNKNOWN, error.message) from None
 
     async def range(self, request: etcdserverpb.RangeRequest) -> etcdserverpb.RangeResponse:
         """Call Range and return the RangeResponse."""

@@ -8,14 +8,14 @@ from typing import Final
 import trio
 
 from dualmode.api import concurrency, etcdserverpb, v3lockpb
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, fixed_error
 from dualmode.member.concurrency.local_client import LocalClient
 from dualmode.member.concurrency.queue import QueueEntry, enqueue
 from dualmode.rpc.calls import Kind, Method, UnaryCall
 from dualmode.rpc.decode import decode
 
 _SERVICE: Final = "v3lockpb.Lock"
-_SESSION_EXPIRED: Final = RpcError(Code.UNKNOWN, "mutex: session is expired")
+_SESSION_EXPIRED: Final = fixed_error(Code.UNKNOWN, "mutex: session is expired")
 
 
 class LockService:

@@ -52,7 +52,6 @@ class QueueEntry:
             except RpcError as error:
                 if error != errors.COMPACTED:  # after a compaction, the caller reads the queue again
                     raise
-                error.forget_raising()
 
     def abandon(self) -> None:
         """Delete the key of a departed caller, without waiting for the result."""

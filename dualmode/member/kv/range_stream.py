@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from dualmode.api import etcdserverpb
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, fixed_error
 from dualmode.member.kv import checks
 from dualmode.member.kv.large_responses import LargeResponses, stream_response
 from dualmode.member.replica.replica import Replica
@@ -18,8 +18,8 @@ from dualmode.member.state.kv import ranges
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
 
-_SORTED: Final = RpcError(Code.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
-_FILTERED: Final = RpcError(Code.UNIMPLEMENTED, "RangeStream does not support revision filters")
+_SORTED: Final = fixed_error(Code.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
+_FILTERED: Final = fixed_error(Code.UNIMPLEMENTED, "RangeStream does not support revision filters")
 _NONE, _ASCEND = 0, 1
 _BY_KEY: Final = 0
 

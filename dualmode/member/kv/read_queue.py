@@ -106,7 +106,7 @@ class ReadQueue:
         finally:
             for line in self._lines.values():
                 for read in line:
-                    read.call.fail(errors.STOPPED)
+                    read.call.fail(errors.STOPPED())
 
     async def _wait_for_work(self) -> None:
         if self._stalled and not self._ready:
@@ -134,12 +134,12 @@ class ReadQueue:
         line = self._lines[party]
         read = line.popleft()
         if not read.call.is_awaited:
-            read.call.fail(errors.REQUEST_CANCELED)
+            read.call.fail(errors.REQUEST_CANCELED())
         elif read.call.unread_bytes <= UNREAD_BYTES:
             self._pause_seconds = _SHORTEST_PAUSE_SECONDS
             read.serve()
         elif now >= read.deadline:
-            read.call.fail(UNREAD)
+            read.call.fail(UNREAD())
         else:
             line.append(read)  # At the back, because all Unix socket clients share one line.
             self._stalled.append(party)

@@ -72,7 +72,7 @@ class _FailIfSelected:
 
     def reply(self, message: bytes) -> None:
         if self._is_disabled[pb.TxnResponse.FromString(message).succeeded]:
-            self._reply.fail(errors.KEY_NOT_FOUND)
+            self._reply.fail(errors.KEY_NOT_FOUND())
         else:
             self._reply.reply(message)
 

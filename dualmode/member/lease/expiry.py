@@ -93,7 +93,7 @@ class LeaseExpiry:
             await self._revoke_expired()
             self._propose_checkpoints()
         except RpcError as error:
-            _log.warning("failed to revoke expired leases; retrying", reason=error.forget_raising().message)
+            _log.warning("failed to revoke expired leases; retrying", reason=error.message)
 
     async def _revoke_expired(self) -> None:
         while self._lessor.has_expired(self._now()):

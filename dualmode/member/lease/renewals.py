@@ -105,8 +105,7 @@ class RenewalQueue:
         with trio.move_on_at(min([renewal.deadline for renewal in batch])):
             try:
                 results = await self._renew([renewal.response.lease_id for renewal in batch])
-            except RpcError as error:
-                error.forget_raising()
+            except RpcError:
                 return
             for position, renewal in enumerate(batch):
                 renewal.ttl_seconds = results[position]
@@ -180,5 +179,5 @@ class StreamRenewals:
             self._sent.set()
         if unsent and unsent[0].has_timed_out:
             unsent.clear()
-            self._stream.end(errors.TIMEOUT)
+            self._stream.end(errors.TIMEOUT())
             self._sent.set()

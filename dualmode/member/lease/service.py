@@ -13,7 +13,7 @@ import trio
 
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb
-from dualmode.errors import RpcError
+from dualmode.errors import RpcError, copy_of
 from dualmode.member.lease.interface import Guard, Leader, NoGuard, ProposeFor
 from dualmode.member.lease.keep_alive_responses import KeepAliveResponses
 from dualmode.member.lease.lessor import Lease, Lessor
@@ -137,7 +137,7 @@ class LeaseService:
             if stream.is_open:
                 await renewals.wait_until_sent()
             if failure is not None:
-                raise failure
+                raise copy_of(failure)
 
     def _accept(self, stream: ServerStream, renewals: StreamRenewals, messages: list[bytes], raises: bool) -> int:
         """Serve or queue keep-alive requests and return how many were accepted, counting from the first.
@@ -165,10 +165,9 @@ class LeaseService:
                 else:
                     break
                 accepted += 1
-        except RpcError as error:
+        except RpcError:
             if raises:
                 raise
-            error.forget_raising()
         if frames:
             stream.send_frames(b"".join(frames), len(frames))
         return accepted
@@ -217,8 +216,8 @@ class LeaseService:
                     await self._leader.confirm_term()
                 is_current = True
                 await self._clear_checkpoints(remaining)
-            except RpcError as error:
-                error.forget_raising()  # the affected leases get RETRY
+            except RpcError:
+                pass  # the affected leases get RETRY
         self._check_primary()
         now = self._now()
         for position, lease_id in enumerate(lease_ids):
@@ -323,7 +322,7 @@ class LeaseService:
                 return await self.time_to_live_as_leader(request.ID, request.keys)
             return await self._leader.time_to_live(request.ID, request.keys)
         except RpcError as error:
-            is_missing = error.forget_raising() == errors.LEASE_NOT_FOUND
+            is_missing = error == errors.LEASE_NOT_FOUND
         return etcdserverpb.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1) if is_missing else None
 
     def _send_time_to_live(
@@ -345,8 +344,7 @@ class LeaseService:
     def _may_see(self, call: UnaryCall, lease: Lease) -> bool:
         try:
             self._guard.check_readable(call, self._attached.keys_of(lease.lease_id))
-        except RpcError as error:
-            error.forget_raising()
+        except RpcError:
             return False
         return True
 

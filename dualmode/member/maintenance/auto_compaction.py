@@ -156,7 +156,6 @@ class AutoCompactor:
             self._propose(requests.COMPACTION, request.SerializeToString(), request, reply)
             await reply.result()
         except RpcError as error:
-            error.forget_raising()
             if error != errors.COMPACTED:  # Already compacted by a client, which counts as success.
                 _log.warning(
                     f"failed auto {plan.name} compaction",

@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 from dualmode import errors
 from dualmode.api import etcdserverpb, membershippb
 from dualmode.config.durations import format_duration
-from dualmode.errors import Code, NoSpaceError, RpcError
+from dualmode.errors import Code, NoSpaceError, RpcError, fixed_error
 from dualmode.member.lease.interface import ProposeFor
 from dualmode.member.maintenance.facts import alarm_text
 from dualmode.member.maintenance.hashes import Hasher
@@ -35,7 +35,7 @@ _log = log.get("maintenance")
 
 _SERVICE: Final = "etcdserverpb.Maintenance"
 _VALIDATE, _ENABLE, _CANCEL = 0, 1, 2
-_UNKNOWN_ACTION: Final = RpcError(Code.UNKNOWN, "etcdserver: unknown method")
+_UNKNOWN_ACTION: Final = fixed_error(Code.UNKNOWN, "etcdserver: unknown method")
 
 
 class MaintenanceService:

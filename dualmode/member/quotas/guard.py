@@ -17,7 +17,7 @@ from typing import Any, Final
 import trio
 
 from dualmode.config.settings import PrefixLimit
-from dualmode.errors import RpcError
+from dualmode.errors import RpcError, copy_of
 from dualmode.member.quotas.usage import Usage, Usages, size_of
 from dualmode.member.state import requests
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, TXN, Operation, Transaction
@@ -150,7 +150,7 @@ class PrefixQuotas:
             if refusal is not None:
                 self.refusals[refusal.option] += 1
                 self._met.record(refusal.option, prefix=usage.limit.prefix.decode("utf-8", "backslashreplace"))
-                raise refusal
+                raise copy_of(refusal)
         grows = any(keys > 0 or size_bytes > 0 for keys, size_bytes in growth.values())
         if not grows and not estimate.deleted:
             return reply

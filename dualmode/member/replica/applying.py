@@ -114,7 +114,7 @@ class BatchApplier:
         """Fail the local proposal at this index, if any, because another leader's entry was committed there."""
         lost = self._waiting.displaced(entry.index)
         if lost is not None:
-            responses.append((lost.reply, errors.LEADER_CHANGED))
+            responses.append((lost.reply, errors.LEADER_CHANGED()))
 
     def _apply_change(self, entry: Entry, responses: Responses) -> None:
         applied = apply_conf_change(self._node, self._applier.membership, entry)

@@ -42,4 +42,4 @@ class LeaderStreams:
         """Close all tracked streams with the error "no leader"."""
         streams, self._streams = self._streams, {}
         for stream in streams:
-            stream.end(errors.NO_LEADER)
+            stream.end(errors.NO_LEADER())

@@ -88,7 +88,7 @@ class Leadership:
     def timeout(self, began_at: float) -> RpcError:
         """Return the error for a request that began at `began_at` and has timed out."""
         if self._lost_at >= began_at and self._elected_at >= self._lost_at:
-            return errors.TIMEOUT_LEADER_FAIL
+            return errors.TIMEOUT_LEADER_FAIL()
         if self.leader and not self._is_connected_since(began_at):
-            return errors.TIMEOUT_CONNECTION_LOST
-        return errors.TIMEOUT
+            return errors.TIMEOUT_CONNECTION_LOST()
+        return errors.TIMEOUT()

@@ -138,7 +138,7 @@ class PendingRequests:
         if len(data) >= LARGE_WRITE_BYTES:
             charged = self.large_writes.charge(origin, reply, len(data))
             if charged is None:
-                reply.fail(errors.TOO_MANY_REQUESTS)  # Unlike raising, this releases what `admit` has reserved.
+                reply.fail(errors.TOO_MANY_REQUESTS())  # Unlike raising, this releases what `admit` has reserved.
                 return
             reply = charged
         self._enter(data, request_id, kind, request, reply, caller)
@@ -246,7 +246,7 @@ class PendingRequests:
         given_up: list[Proposal] = []
         for proposal in batch:
             (awaited if proposal.reply.is_awaited else given_up).append(proposal)
-        self.fail(given_up, errors.REQUEST_CANCELED)
+        self.fail(given_up, errors.REQUEST_CANCELED())
         return awaited
 
     def take_back(self, term: int, entries: Sequence[Entry]) -> None:
@@ -263,7 +263,7 @@ class PendingRequests:
             self._requeue(lost)
             self._wake()
         # A snapshot may have included these, so they get the error of a timeout, which clients do not retry.
-        self.fail(self.waiting.take_abandoned(term), errors.TIMEOUT_LEADER_FAIL)
+        self.fail(self.waiting.take_abandoned(term), errors.TIMEOUT_LEADER_FAIL())
 
     def _requeue(self, proposals: list[Proposal]) -> None:
         self.incoming.put_back(proposals)
@@ -296,10 +296,10 @@ class PendingRequests:
     def stop(self) -> None:
         """Fail all waiting and future requests with STOPPED."""
         self._is_stopped = True
-        self.fail(self.incoming.all() + self.waiting.all(), errors.STOPPED)
+        self.fail(self.incoming.all() + self.waiting.all(), errors.STOPPED())
         others: list[_Waiting] = [*self.changes.all(), *self.reads.all()]
         for waiting in others:
-            waiting.reply.fail(errors.STOPPED)
+            waiting.reply.fail(errors.STOPPED())
         self._flush()
 
     def _timeout(self, deadline: float) -> RpcError:

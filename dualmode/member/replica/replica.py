@@ -379,7 +379,7 @@ class Replica:
         node, pending = self.node, self.pending
         if pending.incoming.has_bound:
             term = node.term if node.state is StateType.LEADER else -1
-            pending.fail(pending.incoming.take_outdated(term), errors.LEADER_CHANGED)
+            pending.fail(pending.incoming.take_outdated(term), errors.LEADER_CHANGED())
         batch = pending.incoming.take_batch()
         if pending.incoming.may_be_given_up:
             batch = pending.without_given_up(batch)

@@ -83,9 +83,9 @@ class Alarms:
         """
         types = self.types if types is None else types
         if kind in _CHANGES_DATA and CORRUPT in types:
-            return errors.CORRUPT
+            return errors.CORRUPT()
         if grows and NOSPACE in types:
-            return errors.NO_SPACE
+            return errors.NO_SPACE()
         return None
 
     def apply(self, request: etcdserverpb.AlarmRequest) -> list[etcdserverpb.AlarmMember]:

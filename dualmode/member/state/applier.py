@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from dualmode import errors
 from dualmode.api import etcdserverpb, membershippb
-from dualmode.errors import RpcError
+from dualmode.errors import RpcError, copy_of
 from dualmode.member.state import leases as lease_apply
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import Alarms
@@ -320,7 +320,7 @@ class Applier:
         try:
             self._check(kind, request, caller)
         except RpcError as error:
-            return error.forget_raising()
+            return copy_of(error)
         return None
 
     def _check(self, kind: int, request: Any, caller: Caller) -> None:
@@ -332,7 +332,7 @@ class Applier:
             grows = cost_bytes(kind, request, not disabled_checks & NESTED_SPACE) > 0
             refusal = alarms.refusal(kind, grows, types)
             if refusal is not None:
-                raise refusal
+                raise copy_of(refusal)
         if self.accounts.is_enabled and not (types and is_before_3_6):
             self._authorizer.check(kind, request, caller)
 
@@ -352,8 +352,8 @@ class Applier:
                 self._check(kind, request, caller)
             response = effect(request)
         except RpcError as error:
-            return error.forget_raising()
+            return copy_of(error)
         if had_capacity:
             return response
         self.on_quota_exceeded()
-        return errors.NO_SPACE
+        return errors.NO_SPACE()

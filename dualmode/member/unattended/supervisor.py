@@ -155,7 +155,7 @@ class Supervisor:
                 with cluster.counting_decision("removal"):
                     await cluster.remove_member(change.member_id)
         except RpcError as error:
-            _log.warning("failed to change the member list; retrying", error=error.forget_raising().message)
+            _log.warning("failed to change the member list; retrying", error=error.message)
             return False
         return True
 

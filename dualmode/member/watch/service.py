@@ -113,6 +113,6 @@ class WatchService:
             # the request is validated.
             self._authorize(watch_stream.stream, request.key or b"\0", request.range_end)
         except RpcError as error:
-            self.hub.refuse(watch_stream, str(error.forget_raising()))
+            self.hub.refuse(watch_stream, str(error))
         else:
             self.hub.create(watch_stream, request, trio.current_time())

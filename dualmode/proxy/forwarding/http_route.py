@@ -88,7 +88,7 @@ class HttpForwardRoute(BodylessRoute):
                 else:
                     await self._pass_on(exchange)
             except RpcError as error:  # the client has disconnected or half-closed
-                exchange.refuse(HTTP_STATUS[error.code], error.forget_raising().message, error.code)
+                exchange.refuse(HTTP_STATUS[error.code], error.message, error.code)
         if deadline.cancelled_caught:
             exchange.refuse(504, DEADLINE_EXCEEDED.message, Code.DEADLINE_EXCEEDED)
 

@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, fixed_error
 from dualmode.http.routing import PeerIdentity
 
 #: The large responses per client connection that are received or sent at a time.
@@ -21,7 +21,7 @@ PROXY_LARGE_RESPONSES: Final = 2
 #: The further ones that may wait. Each holds up to 2 MiB.
 PROXY_WAITING_RESPONSES: Final = 128
 
-_TOO_MANY: Final = RpcError(
+_TOO_MANY: Final = fixed_error(
     Code.RESOURCE_EXHAUSTED,
     "dualmode: the request was executed, but its response was dropped because too many large responses are unread on "
     "this connection",

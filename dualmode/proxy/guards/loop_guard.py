@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, fixed_error
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 from dualmode.proxy.endpoints.probing import MARK
 from dualmode.proxy.forwarding.refusals import refuse
 
-LOOP_ERROR: Final = RpcError(Code.FAILED_PRECONDITION, "dualmode: this proxy's endpoints lead back to itself")
+LOOP_ERROR: Final = fixed_error(Code.FAILED_PRECONDITION, "dualmode: this proxy's endpoints lead back to itself")
 
 
 class LoopGuard:
@@ -38,7 +38,7 @@ class _MarkedRoute:
         marked = _MarkedLink(link, self._mark)
         if not self._is_loop:
             return self._route.serve(marked, stream_id, head, body)
-        refuse(marked, stream_id, head, LOOP_ERROR)
+        refuse(marked, stream_id, head, LOOP_ERROR())
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:

@@ -15,7 +15,7 @@ from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.api.methods import READING
 from dualmode.edge.mux import is_grpc, plain
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, RpcError, fixed_error
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import BodylessRoute, Link, PeerIdentity, Route, Sink
 from dualmode.proxy.forwarding.buffered_body import check_operations, most_operations, parsed_body, pass_on
@@ -27,7 +27,7 @@ from dualmode.rpc.grpc.status import error_only
 from dualmode.rpc.method_table import RECEIVED_BYTES
 from dualmode.rpc.resolved_paths import resolved
 
-REFUSAL: Final = RpcError(Code.PERMISSION_DENIED, "dualmode: this proxy is read-only")
+REFUSAL: Final = fixed_error(Code.PERMISSION_DENIED, "dualmode: this proxy is read-only")
 #: Logging in changes no data, and a client cannot read without it when authentication is enabled.
 _LOGIN: Final = b"/etcdserverpb.Auth/Authenticate"
 _JSON_LOGINS: Final = frozenset(prefix + b"auth/authenticate" for prefix in GATEWAY_PREFIXES)
@@ -100,7 +100,7 @@ class RefusingRoute(BodylessRoute):
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         if self._is_grpc:
-            link.respond(stream_id, error_only(REFUSAL), b"")
+            link.respond(stream_id, error_only(REFUSAL()), b"")
         else:
             link.respond(stream_id, Fields((b":status", b"501"), (b"content-length", b"0")), b"")
         return None
@@ -120,12 +120,12 @@ class _InspectingRoute:
             if request is None or not self._inspection.only_reads(request, self.body_limit):
                 raise REFUSAL
         except RpcError as error:
-            link.respond(stream_id, error_only(error.forget_raising()), b"")
+            link.respond(stream_id, error_only(error), b"")
             return None
         return pass_on(self._forward, link, stream_id, head, body)
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        link.respond(stream_id, error_only(errors.REQUEST_TOO_LARGE), b"")
+        link.respond(stream_id, error_only(errors.REQUEST_TOO_LARGE()), b"")
 
 
 class _InspectingJsonRoute:
@@ -147,7 +147,7 @@ class _InspectingJsonRoute:
             request = decode(self._inspection.request_class, body)
             only_reads = self._inspection.only_reads(request, self._limit_bytes)
         except RpcError as error:
-            refuse(link, stream_id, error.forget_raising())
+            refuse(link, stream_id, error)
             return None
         if not only_reads:
             return self._refusal.serve(link, stream_id, head, body)

@@ -20,7 +20,7 @@ import trio
 
 from dualmode.client.status import CallError
 from dualmode.config.file_text import decode
-from dualmode.errors import Code, RpcError, StartError
+from dualmode.errors import Code, RpcError, StartError, copy_of
 from dualmode.proxy.endpoints.internal_calls import EndpointCalls
 from dualmode.proxy.forwarding.grpc_messages import client_error
 from dualmode.proxy.forwarding.retry_rule import is_stale_token
@@ -129,7 +129,7 @@ class Logins:
         self.with_login(user, finish)
         await done.wait()
         if logins[0].error is not None:
-            raise logins[0].error.forget_raising()
+            raise copy_of(logins[0].error)
         return logins[0].token
 
     async def _is_stale(self, token: str) -> bool:

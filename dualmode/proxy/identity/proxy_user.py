@@ -15,7 +15,7 @@ from dualmode.client.calls import ClientStream
 from dualmode.client.etcd import Calls
 from dualmode.client.request_heads import Metadata
 from dualmode.client.status import CallError
-from dualmode.errors import Code
+from dualmode.errors import Code, copy_of
 from dualmode.proxy.forwarding.retry_rule import is_stale_token
 
 #: How long the proxy uses a token. Members issue tokens for 300 s by default.
@@ -68,12 +68,12 @@ class ProxyUser:
                 self._token = await log_in(self._calls, self.name, self._password)
             except CallError as error:
                 if is_wrong_password(error):
-                    self._refusal = error
+                    self._refusal = copy_of(error)
                     self._valid_until = now + _REFUSED_SECONDS
                 raise
             self._valid_until = now + PROXY_TOKEN_SECONDS
         if self._refusal is not None:
-            raise self._refusal
+            raise copy_of(self._refusal)
         return self._token
 
     def is_stale(self, error: CallError) -> bool:

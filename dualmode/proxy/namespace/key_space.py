@@ -12,10 +12,10 @@ from __future__ import annotations
 from typing import Final
 
 from dualmode.api.key_range import TO_THE_END, prefix_end
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, fixed_error
 
 #: The error for a response that contains a key outside the namespace.
-OUTSIDE: Final = RpcError(Code.INTERNAL, "dualmode: the member returned a key outside the namespace")
+OUTSIDE: Final = fixed_error(Code.INTERNAL, "dualmode: the member returned a key outside the namespace")
 
 
 class KeySpace:

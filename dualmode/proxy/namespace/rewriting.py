@@ -15,11 +15,11 @@ from dualmode import errors
 from dualmode.api import authpb, etcdserverpb, mvccpb, v3electionpb, v3lockpb
 from dualmode.api.key_range import TO_THE_END
 from dualmode.api.methods import ROWS, Keys
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, fixed_error
 from dualmode.proxy.namespace.key_space import KeySpace
 
 Rewrite = Callable[[KeySpace, Any], None]
-SNAPSHOT_REFUSED: Final = RpcError(
+SNAPSHOT_REFUSED: Final = fixed_error(
     Code.PERMISSION_DENIED,
     "dualmode: this proxy serves a namespace, and a snapshot contains all keys; request it from a member",
 )
@@ -226,5 +226,5 @@ REWRITTEN: Final[dict[str, Rewriting]] = {
     "v3electionpb.Election/Resign": Rewriting(_leader_to_member, _no_keys),
 }
 
-REFUSED: Final[dict[str, RpcError]] = {"etcdserverpb.Maintenance/Snapshot": SNAPSHOT_REFUSED}
+REFUSED: Final = {"etcdserverpb.Maintenance/Snapshot": SNAPSHOT_REFUSED}
 WITHOUT_KEYS: Final = frozenset(row.name for row in ROWS if row.keys is Keys.NONE)

@@ -17,7 +17,7 @@ from dualmode.api.descriptors import POOL
 from dualmode.client.calls import ClientStream
 from dualmode.client.status import CallError
 from dualmode.edge.mux import MuxBuilder
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, FixedError, RpcError
 from dualmode.http.routing import Route
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.buffered_body import check_operations, most_operations
@@ -198,7 +198,7 @@ def _decode_response(message_class: Any, data: bytes) -> Any:
         raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed response: {error}") from None
 
 
-def _refusing(error: RpcError, kind: Kind) -> UnaryHandler | StreamHandler:
+def _refusing(error: type[FixedError], kind: Kind) -> UnaryHandler | StreamHandler:
     def refuse_call(call: UnaryCall, message: bytes) -> None:
         raise error
 

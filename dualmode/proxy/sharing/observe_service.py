@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 
 from dualmode import limits
 from dualmode.api import v3electionpb
-from dualmode.errors import Code, LimitReached, RpcError
+from dualmode.errors import Code, LimitReached, RpcError, copy_of
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.forwarding import headers
@@ -75,7 +75,7 @@ class ObserveService:
         observer.on_reconnect()
         await observer.call.run()
         if observer.error is not None:
-            raise observer.error
+            raise copy_of(observer.error)
 
 
 class _Observer:

@@ -14,7 +14,7 @@ import trio
 from dualmode.client.calls import ClientStream
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, RpcError, fixed_error
 from dualmode.http.interface import ErrorCode, Pairs
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
@@ -38,7 +38,7 @@ _ACCEPTED_SECONDS: Final = 2 * SILENCE_SECONDS
 PROXY_STREAM_PAUSE_SECONDS: Final = 0.1
 
 #: UNAVAILABLE makes clients reopen their streams.
-_BUG: Final = RpcError(Code.UNAVAILABLE, "dualmode: the stream failed because of an internal error in the proxy")
+_BUG: Final = fixed_error(Code.UNAVAILABLE, "dualmode: the stream failed because of an internal error in the proxy")
 
 _log = log.get("proxy")
 
@@ -163,7 +163,7 @@ class ResumableCall:
                         is_lost = await self._resume()
         except Exception:
             _log.exception("a stream failed; this is a bug in dualmode, please report it")
-            error = _BUG
+            error = _BUG()
         finally:
             with contained():
                 self.end(error)

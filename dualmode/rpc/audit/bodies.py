@@ -51,8 +51,7 @@ def describe_grpc_body(
     """Describe the request in a gRPC body, which may be incomplete."""
     try:
         return _describe(message_class.FromString(only_message(body, encoding, limit_bytes)), outcome)
-    except RpcError as error:
-        error.forget_raising()
+    except RpcError:
         data = body[PREFIX_BYTES:] if body[:1] == b"\0" else b""
     except DecodeError:
         data = only_message(body, encoding, limit_bytes)
@@ -76,8 +75,7 @@ def describe_costly_json(message_class: Any, text: bytes, is_refused: bool = Fal
     try:
         operations = _REFUSED_OPERATIONS if is_refused else _POSSIBLY_APPLIED_OPERATIONS
         json_decode.check_value_count(message_class, text, operations)
-    except RpcError as error:
-        error.forget_raising()
+    except RpcError:
         return {**_first_key(text), "truncated": True}
     return None
 

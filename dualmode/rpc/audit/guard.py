@@ -173,8 +173,7 @@ class _AuditedCall(LinkAround):
         try:
             while self._wants_requests and (message := splitter.take()) is not None:
                 self._decode(message)
-        except RpcError as error:
-            error.forget_raising()
+        except RpcError:
             self._give_up()
 
     def _decode(self, message: bytes) -> None:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from json import JSONDecodeError, JSONDecoder, detect_encoding
 from typing import Any, Final, NoReturn
 
-from dualmode.errors import TOO_MANY_OPERATIONS, Code, RpcError
+from dualmode.errors import TOO_MANY_OPERATIONS, Code, RpcError, fixed_error
 from dualmode.rpc.gateway.json_fields import JsonField, Shape, by_json_name
 
 #: The maximum nesting depth, including the outermost message. It equals the limit of protobuf's binary parser.
@@ -20,7 +20,7 @@ _OBJECTS_PER_OPERATION: Final = 3
 _COMMAS_PER_OPERATION: Final = 8
 #: Any request may have this many of each, however low the operation limit is.
 _FEW_VALUES: Final = 1024
-TOO_MANY_VALUES: Final = RpcError(Code.INVALID_ARGUMENT, "json: the request has too many values")
+TOO_MANY_VALUES: Final = fixed_error(Code.INVALID_ARGUMENT, "json: the request has too many values")
 
 #: A number with more digits than this does not fit in 64 bits.
 _BEYOND_DIGITS: Final = 20

@@ -9,7 +9,7 @@ import re
 from codecs import BOM_UTF8
 from typing import Final
 
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, fixed_error
 from dualmode.rpc.gateway.json_decode import TOO_MANY_VALUES
 from dualmode.rpc.grpc.framing import too_large
 
@@ -22,8 +22,8 @@ _INSIDE: Final = re.compile(rb'["\\]')
 #: The quotes, brackets and escapes that one object may have. A key of 2 MiB with escaped line breaks needs a third.
 MOST_SIGNS: Final = 128 * 1024
 
-_UNEXPECTED_END: Final = RpcError(Code.INVALID_ARGUMENT, "unexpected EOF")
-_NO_OBJECT: Final = RpcError(Code.INVALID_ARGUMENT, "json: an object is expected")
+_UNEXPECTED_END: Final = fixed_error(Code.INVALID_ARGUMENT, "unexpected EOF")
+_NO_OBJECT: Final = fixed_error(Code.INVALID_ARGUMENT, "json: an object is expected")
 
 
 class JsonSplitter:

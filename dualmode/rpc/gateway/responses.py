@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
-from dualmode.errors import HTTP_STATUS, Code, RpcError
+from dualmode.errors import HTTP_STATUS, Code, RpcError, fixed_error
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link
 from dualmode.rpc.gateway.json_encode import encode
@@ -26,8 +26,8 @@ _GRPC_CONTENT_TYPE: Final = (b"grpc-metadata-content-type", b"application/grpc")
 _CLIENT_CLOSED_REQUEST: Final = 499
 
 OK_HEAD: Final = Fields((b":status", b"200"), _CONTENT_TYPE, _GRPC_CONTENT_TYPE)
-NOT_FOUND: Final = RpcError(Code.NOT_FOUND, "Not Found")
-METHOD_NOT_ALLOWED: Final = RpcError(Code.UNIMPLEMENTED, "Method Not Allowed")
+NOT_FOUND: Final = fixed_error(Code.NOT_FOUND, "Not Found")
+METHOD_NOT_ALLOWED: Final = fixed_error(Code.UNIMPLEMENTED, "Method Not Allowed")
 
 _ERROR_HEADS: Final = {
     status: Fields((b":status", b"%d" % status), _CONTENT_TYPE) for status in sorted(set(HTTP_STATUS.values()))

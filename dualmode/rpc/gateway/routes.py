@@ -47,4 +47,4 @@ class JsonNotFoundRoute(BodylessRoute):
     body_limit = 0
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        refuse(link, stream_id, NOT_FOUND)
+        refuse(link, stream_id, NOT_FOUND())

@@ -84,7 +84,7 @@ class JsonStreamRoute:
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         if head.method != b"POST":
-            refuse(link, stream_id, METHOD_NOT_ALLOWED)
+            refuse(link, stream_id, METHOD_NOT_ALLOWED())
             return None
         stream = JsonStream(self.entry, link, stream_id, json_metadata(head))
         if self._takes_one:

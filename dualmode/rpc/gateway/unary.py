@@ -6,7 +6,7 @@ from time import perf_counter
 from typing import Final, cast
 
 from dualmode import limits
-from dualmode.errors import RpcError
+from dualmode.errors import RpcError, copy_of
 from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.http.routing import Link, Sink
 from dualmode.rpc.calls import UnaryHandler
@@ -89,7 +89,7 @@ class JsonUnaryRoute:
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         if head.method != b"POST":
-            refuse(link, stream_id, METHOD_NOT_ALLOWED)
+            refuse(link, stream_id, METHOD_NOT_ALLOWED())
             return None
         entry = self.entry
         metadata = json_metadata(head)
@@ -97,7 +97,7 @@ class JsonUnaryRoute:
         call = JsonCall(entry, link, stream_id, metadata)
         try:
             if metadata.refusal is not None:
-                raise metadata.refusal
+                raise copy_of(metadata.refusal)
             if len(body) >= _UNIDENTIFIED_BYTES:
                 entry.shared.check_identity(call, entry.method)
             began = perf_counter()

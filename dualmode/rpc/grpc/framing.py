@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import Final
 
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, RpcError, fixed_error
 
 PREFIX_BYTES: Final = 5
 _PREFIX: Final = struct.Struct(">BI")
@@ -20,12 +20,14 @@ _PREFIX: Final = struct.Struct(">BI")
 _read_prefix: Final[Callable[[bytes | bytearray, int], tuple[int, int]]] = _PREFIX.unpack_from
 _GZIP_WINDOW: Final = 16 + zlib.MAX_WBITS
 
-_INCOMPLETE: Final = RpcError(Code.INTERNAL, "grpc: the request ends in the middle of a message")
-_NO_MESSAGE: Final = RpcError(Code.UNIMPLEMENTED, "grpc: the request contains no message, but the method requires one")
-_SECOND_MESSAGE: Final = RpcError(
+_INCOMPLETE: Final = fixed_error(Code.INTERNAL, "grpc: the request ends in the middle of a message")
+_NO_MESSAGE: Final = fixed_error(
+    Code.UNIMPLEMENTED, "grpc: the request contains no message, but the method requires one"
+)
+_SECOND_MESSAGE: Final = fixed_error(
     Code.UNIMPLEMENTED, "grpc: the request contains more than the one message that the method accepts"
 )
-_FLAG_WITHOUT_ENCODING: Final = RpcError(Code.INTERNAL, "grpc: compressed flag set with identity or empty encoding")
+_FLAG_WITHOUT_ENCODING: Final = fixed_error(Code.INTERNAL, "grpc: compressed flag set with identity or empty encoding")
 
 
 def prefix(size_bytes: int) -> bytes:
@@ -103,7 +105,7 @@ def too_large(size_bytes: int, limit_bytes: int) -> RpcError:
 def refusal_of_size(start: bytes, limit_bytes: int) -> RpcError:
     """Return the error for an oversized unary body, given its first bytes, which hold the message length."""
     length = _read_prefix(start, 0)[1] if len(start) >= PREFIX_BYTES else limit_bytes + 1
-    return too_large(length, limit_bytes) if length > limit_bytes else _SECOND_MESSAGE
+    return too_large(length, limit_bytes) if length > limit_bytes else _SECOND_MESSAGE()
 
 
 def check_encoding(encoding: bytes | None) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from time import perf_counter
 from typing import Final, cast
 
-from dualmode.errors import RpcError
+from dualmode.errors import RpcError, copy_of
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link, Sink
 from dualmode.rpc.calls import UnaryHandler
@@ -97,7 +97,7 @@ class GrpcUnaryRoute:
         call = GrpcCall(entry, link, stream_id, metadata)
         try:
             if metadata.refusal is not None:
-                raise metadata.refusal
+                raise copy_of(metadata.refusal)
             # For an uncompressed message the flag is 0, so all five prefix bytes equal the length.
             if metadata.encoding is None and int.from_bytes(body[:5], "big") == len(body) - 5:
                 message = body[5:]

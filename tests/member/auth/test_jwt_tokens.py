@@ -90,7 +90,7 @@ def test_a_member_with_only_the_public_key_verifies_but_does_not_sign(key_dir: P
     token = make_tokens(token_options(key_dir, method, public=False)).sign("alice", 7)
     verifier = make_tokens(token_options(key_dir, method, private=False))
     assert verifier.caller_of(token, 7) == Caller("alice", 7)
-    with pytest.raises(type(errors.TOKENS_NOT_SIGNED_HERE)) as caught:
+    with pytest.raises(errors.TOKENS_NOT_SIGNED_HERE) as caught:
         verifier.sign("alice", 7)
     assert caught.value == errors.TOKENS_NOT_SIGNED_HERE
 

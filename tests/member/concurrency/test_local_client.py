@@ -44,7 +44,7 @@ async def test_calls_carry_the_identity_of_the_caller() -> None:
 async def test_errors_keep_their_message_and_get_code_unknown(fails_asynchronously: bool) -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         if fails_asynchronously:
-            call.fail(errors.PERMISSION_DENIED)
+            call.fail(errors.PERMISSION_DENIED())
         else:
             raise errors.PERMISSION_DENIED
 

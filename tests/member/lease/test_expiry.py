@@ -83,7 +83,7 @@ async def test_a_lost_proposal_is_retried(autojump_clock: Any) -> None:
     leases.rows.save(1, 5)
     async with running_expiry(leases):
         await trio.sleep(5.6)
-        leases.proposed.popleft()[2].fail(errors.TIMEOUT)
+        leases.proposed.popleft()[2].fail(errors.TIMEOUT())
         await trio.sleep(LEASE_REVOKE_RETRY_SECONDS + limits.LEASE_EXPIRY_INTERVAL_SECONDS)
         ((kind, request, _),) = leases.proposed
         assert (kind, request.ID) == (requests.LEASE_REVOKE, 1)

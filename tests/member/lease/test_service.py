@@ -241,7 +241,7 @@ async def test_keep_alive_fails_when_the_checkpoint_cannot_be_cleared(autojump_c
 
     async def fail_proposal() -> None:
         await trio.testing.wait_all_tasks_blocked()
-        leases.proposed.popleft()[2].fail(errors.TIMEOUT)
+        leases.proposed.popleft()[2].fail(errors.TIMEOUT())
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(fail_proposal)

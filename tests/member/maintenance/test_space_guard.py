@@ -66,7 +66,7 @@ def test_only_one_alarm_proposal_is_in_flight(guard: SpaceGuard, log: FakeLog) -
 
 def test_a_failed_alarm_proposal_is_retried(guard: SpaceGuard, log: FakeLog) -> None:
     assert_put_is_rejected(guard)
-    log.replies[0].fail(errors.TIMEOUT)
+    log.replies[0].fail(errors.TIMEOUT())
     log.propose_error = errors.NO_LEADER
     assert_put_is_rejected(guard)
     log.propose_error = None

@@ -106,7 +106,7 @@ def test_fields_of_later_releases_are_dropped() -> None:
 def test_a_key_outside_the_namespace_is_never_forwarded(kv: dict[str, bytes]) -> None:
     with pytest.raises(RpcError) as caught:
         rewrite_incrementally(large_responses.RANGE, pb.RangeResponse(kvs=[{"key": b"ns/a"}, kv]).SerializeToString())
-    assert caught.value is OUTSIDE
+    assert caught.value == OUTSIDE
 
 
 @pytest.mark.parametrize("data", [b"\x12", b"\x12\x05\x0a\x04ns", b"\x12\x80", b"\x15abcd", b"\xff" * 20])

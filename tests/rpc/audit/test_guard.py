@@ -112,7 +112,7 @@ def test_a_refused_transaction_has_a_small_record_with_its_first_key(transport: 
     ("padding", "response"),
     [
         ({"compare": [{"key": b"a"}] * 1100}, APPLIED_TXN),
-        ({"compare": [{"key": b"a"}] * 1100}, errors.TIMEOUT),
+        ({"compare": [{"key": b"a"}] * 1100}, errors.TIMEOUT()),
         ({"compare": [{"key": b"a"}] * 1100}, RpcError(Code.RESOURCE_EXHAUSTED, "the transaction was applied")),
         ({"failure": [put(b"decoy")] * 1100}, APPLIED_TXN),
     ],
@@ -160,11 +160,11 @@ def test_a_forwarded_write_beyond_the_size_limit_is_named(transport: str) -> Non
 
 def test_no_key_is_taken_from_a_malformed_value() -> None:
     body = b'{"value": {"key": "%b"}}' % base64.b64encode(b"secret")
-    assert "key" not in AuditedCall("json", "KV/Put", errors.EMPTY_KEY).send(body)
+    assert "key" not in AuditedCall("json", "KV/Put", errors.EMPTY_KEY()).send(body)
 
 
 def test_a_route_that_ignores_the_body_is_recorded_with_the_key(transport: str) -> None:
-    call = AuditedCall(transport, "KV/Put", errors.PERMISSION_DENIED, body_limit=0)
+    call = AuditedCall(transport, "KV/Put", errors.PERMISSION_DENIED(), body_limit=0)
     assert call.route.body_limit >= LIMIT_BYTES
     assert call.send(pb.PutRequest(key=b"k"))["key"] == "k"
 
@@ -172,7 +172,7 @@ def test_a_route_that_ignores_the_body_is_recorded_with_the_key(transport: str) 
 @pytest.mark.parametrize("ending", ["end", "reset", "more"])
 @pytest.mark.parametrize("body_limit", [STREAMED, WHOLE_OR_STREAMED])
 def test_a_refusal_before_the_body_is_recorded_with_the_key(transport: str, body_limit: int, ending: str) -> None:
-    call = AuditedCall(transport, "KV/Put", errors.PERMISSION_DENIED, body_limit)
+    call = AuditedCall(transport, "KV/Put", errors.PERMISSION_DENIED(), body_limit)
     sink = present(call.route.serve(call.link, 1, call.head, b""))
     body = call.body(pb.PutRequest(key=b"k", value=bytes(100_000 if ending == "more" else 1)))[:50_000]
     sink.on_data(body, len(body))
@@ -190,7 +190,7 @@ def test_a_lease_is_recorded_with_the_id_that_the_member_chose(transport: str) -
 
 
 def test_an_oversized_request_is_recorded_with_its_key(transport: str) -> None:
-    call = AuditedCall(transport, "KV/Put", errors.REQUEST_TOO_LARGE)
+    call = AuditedCall(transport, "KV/Put", errors.REQUEST_TOO_LARGE())
     start = call.body(pb.PutRequest(key=b"k" * 1000, value=bytes(100_000)))[:BODY_START_BYTES]
     call.route.refuse_body(call.link, 1, call.head, start)
     assert [record["key"] for record in call.records] == ["k" * 1000]

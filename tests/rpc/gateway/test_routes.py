@@ -130,7 +130,7 @@ def test_only_the_first_response_counts() -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         call.reply(b"")
         call.reply(b"")
-        call.fail(errors.STOPPED)
+        call.fail(errors.STOPPED())
 
     assert call(handler, b"{}").answer().body == b"{}"
 
@@ -289,9 +289,9 @@ async def test_an_error_after_messages_is_the_last_line(nursery: trio.Nursery) -
 @pytest.mark.parametrize(
     ("error", "status", "phrase"),
     [
-        (errors.COMPACTED, b"400", "Bad Request"),
-        (errors.REQUEST_CANCELED, b"499", ""),
-        (errors.CORRUPT, b"500", "Internal Server Error"),
+        (errors.COMPACTED(), b"400", "Bad Request"),
+        (errors.REQUEST_CANCELED(), b"499", ""),
+        (errors.CORRUPT(), b"500", "Internal Server Error"),
     ],
 )
 async def test_an_error_before_messages(nursery: trio.Nursery, error: RpcError, status: bytes, phrase: str) -> None:

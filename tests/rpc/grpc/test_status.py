@@ -35,7 +35,7 @@ def test_a_badly_encoded_message_is_taken_as_it_is(wire: bytes) -> None:
 
 
 def test_an_error_without_messages_is_one_block() -> None:
-    fields = error_only(errors.EMPTY_KEY)
+    fields = error_only(errors.EMPTY_KEY())
     assert fields.pairs == (
         (b":status", b"200"),
         (b"content-type", b"application/grpc"),
@@ -48,4 +48,4 @@ def test_an_error_without_messages_is_one_block() -> None:
 def test_trailers() -> None:
     assert error_trailers(None) is OK_TRAILERS
     assert error_trailers(RpcError(Code.UNKNOWN, "")).pairs == ((b"grpc-status", b"2"),)
-    assert error_trailers(errors.NO_LEADER).get(b"grpc-message") == b"etcdserver: no leader"
+    assert error_trailers(errors.NO_LEADER()).get(b"grpc-message") == b"etcdserver: no leader"

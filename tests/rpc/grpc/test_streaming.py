@@ -190,7 +190,7 @@ async def test_a_handler_exception_becomes_the_status(nursery: trio.Nursery) -> 
     async def in_nursery(stream: ServerStream) -> None:
         async with trio.open_nursery() as inner:
             inner.start_soon(trio.sleep_forever)
-            inner.start_soon(raises, errors.COMPACTED)
+            inner.start_soon(raises, errors.COMPACTED())
 
     async def raises(fault: Exception) -> None:
         await trio.lowlevel.checkpoint()
@@ -310,7 +310,7 @@ async def test_a_stream_may_be_ended_from_outside(nursery: trio.Nursery) -> None
     await settle()
     route.serve(link, 3, grpc_head(PATH), b"")
     await settle()
-    streams[0].end(errors.NO_LEADER)
+    streams[0].end(errors.NO_LEADER())
     streams[1].end()
     await settle()
     assert link.answer(1).grpc_status == (14, "etcdserver: no leader")

@@ -82,7 +82,7 @@ def test_only_the_first_outcome_counts() -> None:
     call = handler.calls[0]
     call.reply(b"first")
     call.reply(b"second")
-    call.fail(errors.STOPPED)
+    call.fail(errors.STOPPED())
     assert link.answer().messages == [b"first"]
     assert route.entry.counters.failed == {}
 
@@ -105,7 +105,7 @@ def raising(fault: Exception) -> UnaryHandler:
 @pytest.mark.parametrize(
     ("fault", "status"),
     [
-        (errors.EMPTY_KEY, (3, "etcdserver: key is not provided")),
+        (errors.EMPTY_KEY(), (3, "etcdserver: key is not provided")),
         (StorageError("wal is full"), (2, "wal is full")),
         (ZeroDivisionError("secret"), (13, "internal error")),
     ],
@@ -204,7 +204,7 @@ def test_an_answered_call_needs_no_deadline() -> None:
     route.serve(FakeLink(), 1, head, frame(b""))
     assert len(shared.deadlines) == 2
     handler.calls[0].reply(b"")
-    handler.calls[1].fail(errors.STOPPED)
+    handler.calls[1].fail(errors.STOPPED())
     assert len(shared.deadlines) == 0
 
 
@@ -239,7 +239,7 @@ async def test_a_task_that_raises_or_forgets_to_answer(nursery: trio.Nursery) ->
             raise fault
 
     link = FakeLink(nursery)
-    for stream_id, fault in ((1, errors.NO_LEADER), (3, KeyError("x")), (5, None)):
+    for stream_id, fault in ((1, errors.NO_LEADER()), (3, KeyError("x")), (5, None)):
         route = route_of(lambda call, message, fault=fault: call.spawn(work, fault))  # type: ignore[misc]
         route.serve(link, stream_id, grpc_head(PATH), frame(b""))
     await trio.testing.wait_all_tasks_blocked()

@@ -80,15 +80,15 @@ def change_members(membership: Membership, change: ConfChange) -> RpcError | Non
     """Apply a change to the membership, or return the error that rejects it."""
     member_id = change.node_id
     if membership.is_removed(member_id):
-        return errors.MEMBER_NOT_FOUND
+        return errors.MEMBER_NOT_FOUND()
     if change.type == ConfChangeType.REMOVE_NODE:
         if membership.get(member_id) is None:
-            return errors.MEMBER_NOT_FOUND
+            return errors.MEMBER_NOT_FOUND()
         membership.remove(member_id)
         return None
     described = _context_of(change)
     if described is None:
-        return errors.BAD_MEMBER_URLS
+        return errors.BAD_MEMBER_URLS()
     (fields, member), known = described, membership.get(member_id)
     if change.type == ConfChangeType.UPDATE_NODE:
         return _update(membership, known, member)
@@ -112,29 +112,29 @@ def _context_of(change: ConfChange) -> tuple[dict[str, Any], Member] | None:
 
 def _add(membership: Membership, known: Member | None, member: Member) -> RpcError | None:
     if known is not None:
-        return errors.MEMBER_EXISTS
+        return errors.MEMBER_EXISTS()
     if membership.uses_any(member.peer_urls):
-        return errors.PEER_URL_EXISTS
+        return errors.PEER_URL_EXISTS()
     if member.is_learner and membership.learners >= membership.max_learners:
-        return errors.TOO_MANY_LEARNERS
+        return errors.TOO_MANY_LEARNERS()
     membership.put(member)
     return None
 
 
 def _promote(membership: Membership, known: Member | None) -> RpcError | None:
     if known is None:
-        return errors.MEMBER_NOT_FOUND
+        return errors.MEMBER_NOT_FOUND()
     if not (known.is_learner and known.is_promotable):
-        return errors.MEMBER_NOT_LEARNER
+        return errors.MEMBER_NOT_LEARNER()
     membership.put(replace(known, is_learner=False))
     return None
 
 
 def _update(membership: Membership, known: Member | None, member: Member) -> RpcError | None:
     if known is None:
-        return errors.MEMBER_NOT_FOUND
+        return errors.MEMBER_NOT_FOUND()
     if membership.uses_any(member.peer_urls, but=member.id):
-        return errors.PEER_URL_EXISTS
+        return errors.PEER_URL_EXISTS()
     is_promotable = known.is_promotable
     if known.is_learner and membership.forgets_learners():
         is_promotable = member.is_learner
