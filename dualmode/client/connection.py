@@ -70,7 +70,7 @@ class SharedRounds:
     """Lets a proxy's upstream connections take part in the read rounds of its server.
 
     A forwarded call then needs no pass through trio's scheduler, and the requests of one round share one write.
-    `polling` must run for as long as the connections are open, and nothing else may use `flusher.call_after_round`.
+    `polling` must run for as long as the connections are open.
     """
 
     def __init__(self, polling: Polling, flusher: Flusher) -> None:

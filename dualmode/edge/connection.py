@@ -333,18 +333,17 @@ class Connection(FlusherMember):
         """Handle every event in `data` and write the responses together. None means that the peer has half-closed."""
         http, flusher = self._http, self._flusher
         assert http is not None
-        flusher.is_gathering = True
-        try:
-            self._streams.handle(self, http.receive(data or b"", now))
-            if self._http1 is not None and self._polling.has_peer_ended:
-                self._server.options.on_reset()  # the client may be gone, so queued work should check first
-            flusher.mark(self)
-        finally:
-            # Ending the connection and pausing HTTP/1.1 input both depend on what a flush has done.
-            if data is None or self._http1 is not None:
-                flusher.flush()
-            else:
-                flusher.flush_soon()
+        # Ending the connection and pausing HTTP/1.1 input both depend on what a flush has done.
+        if data is None or self._http1 is not None:
+            with flusher:
+                self._streams.handle(self, http.receive(data or b"", now))
+                if self._http1 is not None and self._polling.has_peer_ended:
+                    self._server.options.on_reset()  # the client may be gone, so queued work should check first
+                flusher.mark(self)
+        else:
+            with flusher.one_read:
+                self._streams.handle(self, http.receive(data, now))
+                flusher.mark(self)
         if data is None and (self._http1 is None or self._http1.is_finished):
             self._end()
 

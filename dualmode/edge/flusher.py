@@ -3,7 +3,7 @@
 A connection that has output is only marked here. All marked connections are flushed together:
 
 * at the end of a `with flusher:` block;
-* after every few reads of a round, and at its end (`flush_soon`);
+* after every few `with flusher.one_read:` blocks of a round of reads, and at the end of the round;
 * at the end of an apply batch, which responds to parked calls on many connections;
 * otherwise by the flusher's own task, which the first mark wakes. A task can therefore send many messages without
   awaiting anything.
@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol
 import trio
 from outcome import Value
 
-#: The connections whose output `flush_soon` collects. Waking the client is most of the cost of a small write, and a
+#: The connections whose output `one_read` collects. Waking the client is most of the cost of a small write, and a
 #: client process with several connections is still awake if the writes follow each other directly.
 CONNECTIONS_PER_FLUSH: Final = 16
 
@@ -51,14 +51,19 @@ class Flusher:
     def __init__(self) -> None:
         self._dirty: list[FlusherMember | Flushable] = []
         self._sleeper: trio.lowlevel.Task | None = None
-        #: While true, `mark` does not wake the flusher's task. Code that sets this must call `flush` or
-        #: `flush_soon`.
-        self.is_gathering = False
+        self._is_gathering = False
         self._is_running = False
         self._is_in_round = False
-        self._after_round: Callable[[], None] | None = None
+        self._after_round: list[Callable[[], None]] = []
+        #: A block like `with flusher:`, except that its output may wait for that of the round's next reads.
+        self.one_read: Final = _OneRead(self)
         #: The number of rounds of socket reads so far.
         self.rounds = 0
+
+    @property
+    def is_gathering(self) -> bool:
+        """Whether a block is holding back output, so that `mark` need not wake the flusher's task."""
+        return self._is_gathering
 
     def mark(self, connection: Flushable) -> None:
         """Schedule `connection` to be flushed."""
@@ -66,7 +71,7 @@ class Flusher:
             return
         connection.is_dirty = True
         self._dirty.append(connection)
-        if self._sleeper is not None and not self.is_gathering:
+        if self._sleeper is not None and not self._is_gathering:
             sleeper, self._sleeper = self._sleeper, None
             trio.lowlevel.reschedule(sleeper, Value(None))
 
@@ -76,18 +81,18 @@ class Flusher:
             dirty, self._dirty = self._dirty, []
             for connection in dirty:
                 connection.flush()
-        self.is_gathering = False
+        self._is_gathering = False
 
-    def flush_soon(self) -> None:
+    def _flush_soon(self) -> None:
         """Flush the marked connections by the end of the current round of reads, or now if there is no round."""
         if self._is_in_round and len(self._dirty) < CONNECTIONS_PER_FLUSH:
-            self.is_gathering = False
+            self._is_gathering = False
         else:
             self.flush()
 
     def __enter__(self) -> None:
         """Hold back output until the block ends. The block must not await."""
-        self.is_gathering = True
+        self._is_gathering = True
 
     def __exit__(self, *_: object) -> None:
         self.flush()
@@ -100,20 +105,18 @@ class Flusher:
     def call_after_round(self, callback: Callable[[], None]) -> bool:
         """Have `callback` called once at the end of the current round; return False if no round is in progress.
 
-        There is room for one callback, the replica's. It must not raise.
+        Requesting the same callback again in that round has no effect. It must not raise.
         """
-        if self._is_in_round:
-            self._after_round = callback
+        if self._is_in_round and callback not in self._after_round:
+            self._after_round.append(callback)
         return self._is_in_round
 
     def end_round(self) -> None:
-        """End a round of socket reads: flush, then run the callback that was deferred to this point."""
+        """End a round of socket reads: flush, then run the callbacks that were deferred to this point."""
         self.flush()  # within the round, because flushing may serve pipelined requests
         self._is_in_round = False
-        callback = self._after_round
-        if callback is not None:
-            self._after_round = None
-            callback()
+        while self._after_round:
+            self._after_round.pop(0)()
 
     def start(self, nursery: trio.Nursery) -> None:
         """Start the flusher's task in `nursery`, unless it is already running.
@@ -142,3 +145,16 @@ class Flusher:
             return
         self._sleeper = trio.lowlevel.current_task()
         await trio.lowlevel.wait_task_rescheduled(abort)
+
+
+class _OneRead:
+    """The context manager `Flusher.one_read`."""
+
+    def __init__(self, flusher: Flusher) -> None:
+        self._flusher = flusher
+
+    def __enter__(self) -> None:
+        self._flusher.__enter__()
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        self._flusher._flush_soon()

@@ -316,7 +316,7 @@ async def test_an_unsent_call_is_reported_as_unsent() -> None:
             errors.append(raised.value)
 
         async with trio.open_nursery() as nursery:
-            connection._flusher.is_gathering = True  # so that the request is not sent
+            connection._flusher.__enter__()  # so that the request is not sent
             nursery.start_soon(call)
             await until(lambda: connection.open_streams == 1)
             connection.abort()

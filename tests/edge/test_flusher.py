@@ -116,11 +116,20 @@ def test_a_deferred_callback_runs_once_at_the_end_of_the_round() -> None:
     assert calls == ["inside"]
 
 
-def test_flush_soon_flushes_immediately_outside_a_round() -> None:
+def test_each_deferred_callback_runs_once_however_often_it_was_requested() -> None:
+    flusher, first, second = Flusher(), [1, 2, 3], [1, 2, 3]
+    flusher.begin_round()
+    for callback in (first.pop, second.pop, first.pop):
+        flusher.call_after_round(callback)
+    flusher.end_round()
+    assert first == second == [1, 2]
+
+
+def test_the_output_of_a_read_is_flushed_immediately_outside_a_round() -> None:
     notes: list[str] = []
     flusher = Flusher()
-    flusher.mark(Recorder("a", notes))
-    flusher.flush_soon()
+    with flusher.one_read:
+        flusher.mark(Recorder("a", notes))
     assert notes == ["a"]
 
 
@@ -132,9 +141,8 @@ def test_a_round_flushes_connections_in_groups_and_the_rest_before_its_callback(
     flusher.begin_round()
     flusher.call_after_round(lambda: notes.append("callback"))
     for count, name in enumerate(names, 1):
-        flusher.is_gathering = True
-        flusher.mark(Recorder(name, notes))
-        flusher.flush_soon()
+        with flusher.one_read:
+            flusher.mark(Recorder(name, notes))
         assert not flusher.is_gathering
         assert notes == ([] if count < CONNECTIONS_PER_FLUSH else names[:CONNECTIONS_PER_FLUSH])
     flusher.end_round()
