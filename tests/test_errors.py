@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
 
-from dualmode.errors import reason_of
+from dualmode import errors
+from dualmode.errors import RpcError, reason_of
 
 
 def raised_from(cause: Exception, *text: str) -> Exception:
@@ -32,3 +36,32 @@ NO_ADDRESS = "all attempts to connect to 127.0.0.1:2380 failed"
 )
 def test_the_reason_is_the_message_of_the_innermost_cause(error: BaseException, expected: str) -> None:
     assert reason_of(error) == expected
+
+
+def raised(error: RpcError | type[RpcError]) -> RpcError:
+    with pytest.raises(RpcError) as caught:
+        raise error
+    return caught.value
+
+
+def test_each_raise_of_a_canonical_error_creates_a_new_object() -> None:
+    first, second = raised(errors.STOPPED), raised(errors.STOPPED)
+    assert first is not second
+    assert first == second == errors.STOPPED == RpcError(errors.Code.UNAVAILABLE, "etcdserver: server stopped")
+    assert first != errors.TIMEOUT
+    assert first in {errors.STOPPED, errors.TIMEOUT}
+    assert str(first) == str(errors.STOPPED)
+
+
+def test_a_copy_has_the_details_of_an_error_but_not_its_traceback() -> None:
+    error = raised(errors.LimitReached("max-watches", "too many watches", 2.0))
+    copy = errors.copy_of(error)
+    assert (type(copy), vars(copy), copy.args) == (type(error), vars(error), error.args)
+    assert copy.__traceback__ is None
+
+
+def test_no_module_keeps_an_error_object_in_a_constant() -> None:
+    """Raising such an object would add to its traceback each time, and so keep every refused request in memory."""
+    constant = re.compile(r"^\w+(: .*)? = \w+(Error|Reached)\(", re.MULTILINE)
+    sources = Path(errors.__file__).parent.rglob("*.py")
+    assert [path.name for path in sources if constant.search(path.read_text())] == []

@@ -5,7 +5,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable
 from functools import partial
-from typing import Any
 
 import trio
 
@@ -45,20 +44,20 @@ from dualmode.member.replica.log_writer import LogWriter
 from dualmode.member.replica.open_member import OpenMember
 from dualmode.member.replica.peers import NoPeers, Peers
 from dualmode.member.replica.raft_node import make_node
-from dualmode.member.replica.replica import Replica
-from dualmode.member.replica.replica_counters import ReplicaCounters
+from dualmode.member.replica.replica import Replica, ReplicaHooks
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.snapshots.file import SnapshotFiles
 from dualmode.member.snapshots.receiver import SnapshotReceiver
 from dualmode.member.snapshots.sender import SnapshotSender
 from dualmode.member.snapshots.service import SnapshotService
 from dualmode.member.state.alarms import Alarms
-from dualmode.member.state.applier import Applier
+from dualmode.member.state.applier import DEFAULT_DELETION_PACE, Applier, DeletionPace
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.state.identity import RequestIds
 from dualmode.member.state.missing_checks import UPDATED_LEARNERS
 from dualmode.member.state.quota import Quota
+from dualmode.member.state.requests import Request
 from dualmode.member.watch.hub import WatchHub
 from dualmode.member.watch.service import WatchService
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds
@@ -86,6 +85,7 @@ class MemberServer:
         peers: Peers | None = None,
         peer_client: PeerClient | None = None,
         watch_bounds: WatchBounds = DEFAULT_BOUNDS,
+        deletion_pace: DeletionPace = DEFAULT_DELETION_PACE,
     ) -> None:
         """`peers` is the transport to the other members. Without it, the member has no peers."""
         self.settings = settings
@@ -97,7 +97,6 @@ class MemberServer:
         self.headers = ResponseHeaders(opened.cluster_id, opened.member_id)
         self.request_ids = RequestIds(opened.member_id, int(self.environment.unix_seconds() * 1000))
         self.wal_sync_seconds = Histogram(exponential_buckets(0.001, 2, 14))
-        self.counters = ReplicaCounters()
         self.disk_sync = self.environment.make_disk_sync(self.wal_sync_seconds.observe)
         checkpoint_seconds = settings.lease_checkpoint_interval_seconds if settings.lease_checkpoint else None
         self.lessor = Lessor(minimum_ttl_seconds(settings.election_seconds), checkpoint_seconds)
@@ -127,7 +126,8 @@ class MemberServer:
         self.space_guard = SpaceGuard(quota, self.store, alarms, opened.member_id, self._propose)
         #: None if no prefix has a quota.
         self.prefix_quotas = PrefixQuotas(settings.prefix_limits, self.store) if settings.prefix_limits else None
-        self.replica = self._make_replica(quota, alarms)
+        self.replica = self._make_replica(quota, alarms, deletion_pace)
+        self.counters = self.replica.counters
         run_blocking = self.environment.run_blocking
         self.compactor = Compactor(
             self.store,
@@ -163,7 +163,7 @@ class MemberServer:
             self.peers.send_snapshot,
         )
 
-    def _make_replica(self, quota: Quota, alarms: Alarms) -> Replica:
+    def _make_replica(self, quota: Quota, alarms: Alarms, deletion_pace: DeletionPace) -> Replica:
         settings, opened = self.settings, self.opened
         applier = Applier(
             self.store,
@@ -174,40 +174,39 @@ class MemberServer:
             self.management,
             quota,
             self.space_guard.raise_alarm,
+            deletion_pace,
         )
-        return Replica(
-            self._make_node(),
-            opened.conf_state,
-            self.store,
-            applier,
-            self.log_writer,
-            self.counters,
-            request_timeout_seconds=settings.request_timeout_seconds,
-            tick_seconds=settings.heartbeat_seconds,
-            max_request_bytes=settings.max_request_bytes,
-            slow_apply_seconds=settings.slow_apply_seconds,
-            commit_notice_delay_seconds=settings.commit_notice_delay_seconds,
+        free_space = FreeSpace(
+            (settings.data_dir, opened.wal.directory),
+            settings.free_space_bytes,
+            self.environment.statvfs,
+            store_is_writable=lambda: self.store.backend.has_recovered,
+            on_short=lambda: self.log_compactor.shorten(),
+        )
+        hooks = ReplicaHooks(
             next_request_id=self.request_ids.next,
-            publish=self.watch_hub.publish if self.prefix_quotas is None else self._publish,
-            flusher=self.flusher,
-            free_space=FreeSpace(
-                (settings.data_dir, opened.wal.directory),
-                settings.free_space_bytes,
-                self.environment.statvfs,
-                store_is_writable=lambda: self.store.backend.has_recovered,
-                on_short=lambda: self.log_compactor.shorten(),
-            ),
-            peers=self.peers,
-            snapshots=self.wanted_snapshots,
             admit=self.space_guard.admit if self.prefix_quotas is None else self._admit,
+            publish=self.watch_hub.publish if self.prefix_quotas is None else self._publish,
             on_applied=self._on_applied,
             install=lambda ready, snapshot: self.snapshot_receiver.install(ready, snapshot),
         )
+        return Replica(
+            settings,
+            self._make_node(),
+            opened.conf_state,
+            applier,
+            self.log_writer,
+            free_space,
+            self.peers,
+            self.wanted_snapshots,
+            self.flusher,
+            hooks,
+        )
 
-    def _admit(self, kind: int, request: Any, reply: Reply) -> Reply:
+    def _admit(self, request: Request, reply: Reply) -> Reply:
         """Check a request against the prefix quotas as well as the store's quota."""
         assert self.prefix_quotas is not None
-        return self.prefix_quotas.admit(kind, request, self.space_guard.admit(kind, request, reply))
+        return self.prefix_quotas.admit(request, self.space_guard.admit(request, reply))
 
     def _publish(self, commits: list[Commit]) -> None:
         assert self.prefix_quotas is not None
@@ -268,9 +267,9 @@ class MemberServer:
         progress = self.replica.node.status().progress
         return self.wanted_snapshots.needed_index(lambda one: progress[one].match if one in progress else 0)
 
-    def _propose(self, kind: int, message: bytes, request: Any, reply: Reply) -> None:
+    def _propose(self, message: bytes, request: Request, reply: Reply) -> None:
         """Propose a request of this member's own. The indirection allows its use before the replica exists."""
-        self.replica.pending.propose(kind, message, request, reply)
+        self.replica.pending.propose(message, request, reply)
 
     def _has_early_members(self) -> bool:
         """Return whether a peer issues simple tokens in the format of etcd before 3.5.3."""

@@ -86,18 +86,15 @@ def _content(value: Any) -> Any:
 def _check_request(data: bytes) -> None:
     put = fast_path.parse_put(data)
     txn = fast_path.parse_txn(data, _MAX_OPERATIONS)
-    keys = fast_path.parse_gets(data, _MAX_OPERATIONS)
-    if (put, txn, keys) == (None, None, None):
+    if put is None and txn is None:
         return
     expected = _library(pb.TxnRequest if put is None else pb.PutRequest, data)
     if expected is REFUSED:
         assert _has_padded_varint(data)
     elif put is not None:
         assert _content(put) == expected
-    elif txn is not None:
-        assert _content(txn) == _content(parse_transaction(expected, _MAX_OPERATIONS))
     else:
-        assert expected == pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=key)) for key in keys])
+        assert _content(txn) == _content(parse_transaction(expected, _MAX_OPERATIONS))
 
 
 def _check_entry(data: bytes) -> None:
@@ -109,9 +106,9 @@ def _check_entry(data: bytes) -> None:
         return
     assert decoded.request_id == (expected.header.ID or expected.ID)
     assert decoded.caller.username == expected.header.username
-    if decoded.kind == requests.PUT:
+    if isinstance(decoded.request, requests.PUT_TYPES):
         assert _content(decoded.request) == _content(expected.put)
-    elif decoded.kind == requests.TXN:
+    elif isinstance(decoded.request, Transaction):
         assert _content(decoded.request) == _content(parse_transaction(expected.txn))
         assert _content(lenient[1]) == _content(decoded.request)
 

@@ -80,9 +80,9 @@ async def running_member(
         opened.close()
 
 
-async def submit(member: MemberServer, kind: int, request: Any) -> bytes:
+async def submit(member: MemberServer, request: Any) -> bytes:
     """Propose a request and return its response, or raise its RpcError."""
     reply = AwaitableReply()
-    member.replica.pending.propose(kind, request.SerializeToString(), request, reply)
+    member.replica.pending.propose(request.SerializeToString(), request, reply)
     with trio.fail_after(20):
         return await reply.result()

@@ -23,7 +23,6 @@ from dualmode.http.interface import ErrorCode, Fields
 from dualmode.http.native import ClientConnection
 from dualmode.limits import TYPICAL_RESPONSE_SECONDS
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.rpc.gateway.routes import json_routes
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.routes import grpc_routes
@@ -135,7 +134,7 @@ async def test_writes_abandoned_while_the_disk_is_full_are_not_applied(tmp_path:
         running_member(tmp_path, disk=disk.calls, disk_full_retry_seconds=0.01) as member,
         serving(member) as port,
     ):
-        await submit(member, requests.PUT, pb.PutRequest(key=b"a"))
+        await submit(member, pb.PutRequest(key=b"a"))
         disk.faults["write"] = no_space_error
         client, closing_client, resetting_client = (GrpcClient(port) for _ in range(3))
         client.put(b"in the log")  # a proposed write cannot be withdrawn

@@ -17,7 +17,6 @@ from dualmode.member.client_calls import MOST_VERSIONS, OTHER_VERSION, ClientCal
 from dualmode.member.kv.read_queue import UNREAD_BYTES
 from dualmode.member.replica.reads import Read
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.member.watch.watcher import WatchBounds
 from dualmode.rpc.local_calls import AwaitableReply, LocalCall
 from dualmode.rpc.metadata import CallMetadata
@@ -55,7 +54,7 @@ class SlowCall(RecordingCall):
 
 
 async def put_large_value(member: MemberServer) -> None:
-    await submit(member, requests.PUT, pb.PutRequest(key=b"a", value=bytes(500_000)))
+    await submit(member, pb.PutRequest(key=b"a", value=bytes(500_000)))
 
 
 @pytest.mark.slow

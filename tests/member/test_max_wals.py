@@ -9,7 +9,6 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.config.load import load
 from dualmode.config.option import Mode
-from dualmode.member.state import requests
 from dualmode.storage.wal.files import list_segments
 from tests.member.harness import running_member, submit
 
@@ -24,7 +23,7 @@ async def test_max_wals_limits_the_number_of_wal_files(tmp_path: Path, max_wals:
     ) as member:
         # The small values move the log snapshot into the last file, so that no other file is needed for recovery.
         for size_bytes in [SEGMENT_BYTES] * 10 + [1] * 4:
-            await submit(member, requests.PUT, pb.PutRequest(key=b"k", value=bytes(size_bytes)))
+            await submit(member, pb.PutRequest(key=b"k", value=bytes(size_bytes)))
             await member.log_compactor.wait_until_taken()
     numbers = [number for number, _, _ in list_segments(tmp_path / "member" / "wal")]
     assert numbers[-1] >= 9

@@ -15,7 +15,6 @@ from dualmode.config.option import Mode
 from dualmode.errors import CorruptionError, InUseError, StartError, StorageError
 from dualmode.member import offline
 from dualmode.member.snapshots.exporting import Exported
-from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
@@ -27,7 +26,7 @@ SMALL_SEGMENTS = 1 << 16
 
 async def put_many(member: object, first: int, last: int) -> None:
     for number in range(first, last):
-        await submit(member, requests.PUT, pb.PutRequest(key=b"%d" % number, value=b"v" * 100))
+        await submit(member, pb.PutRequest(key=b"%d" % number, value=b"v" * 100))
 
 
 @pytest.mark.slow
@@ -70,10 +69,10 @@ async def test_defragmentation_reclaims_deleted_data(tmp_path: Path) -> None:
     datadir.claim(tmp_path, Mode.MEMBER)
     async with running_member(tmp_path) as member:
         for number in range(10):
-            await submit(member, requests.PUT, pb.PutRequest(key=b"%d" % number, value=secrets.token_bytes(100_000)))
+            await submit(member, pb.PutRequest(key=b"%d" % number, value=secrets.token_bytes(100_000)))
         newest = member.store.revision
-        await submit(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"\0", range_end=b"\0"))
-        await submit(member, requests.COMPACTION, pb.CompactionRequest(revision=newest + 1, physical=True))
+        await submit(member, pb.DeleteRangeRequest(key=b"\0", range_end=b"\0"))
+        await submit(member, pb.CompactionRequest(revision=newest + 1, physical=True))
         with pytest.raises(InUseError):
             offline.defragment(tmp_path)
     sizes = offline.defragment(tmp_path)
@@ -117,7 +116,7 @@ async def test_an_export_detects_a_truncated_log(tmp_path: Path) -> None:
     datadir.claim(live_dir, Mode.MEMBER)
     async with running_member(live_dir, segment_bytes=SMALL_SEGMENTS) as member:
         for _ in range(4):
-            await submit(member, requests.PUT, pb.PutRequest(key=b"k", value=bytes(SMALL_SEGMENTS)))
+            await submit(member, pb.PutRequest(key=b"k", value=bytes(SMALL_SEGMENTS)))
         await put_many(member, 0, 3)
         shutil.copytree(live_dir, killed_dir)
     list_segments(killed_dir / "member" / "wal")[-1][2].unlink()

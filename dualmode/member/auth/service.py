@@ -21,11 +21,12 @@ from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.passwords import BCRYPT_PASSWORD_BYTES, Passwords
 from dualmode.member.auth.simple_tokens import LETTERS, PREFIX_LETTERS
 from dualmode.member.replica.replica import Replica
-from dualmode.member.state import names, requests
+from dualmode.member.state import names
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import ROOT
 from dualmode.member.state.auth.management import Tokens, check_grant, token_field
 from dualmode.member.state.auth.user_permissions import READWRITE
+from dualmode.member.state.requests import AuthChange
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
@@ -39,16 +40,16 @@ _log = log.get("auth")
 _SERVICE: Final = "etcdserverpb.Auth"
 #: The limit for user and role names. A longer name crashes etcd members, because bbolt rejects it as a key.
 _LONGEST_NAME_BYTES: Final = 32_768
-#: The methods whose request is proposed unchanged, with the kind of their log entry.
-_CHANGES: Final = {
-    "AuthEnable": requests.AUTH_ENABLE,
-    "AuthDisable": requests.AUTH_DISABLE,
-    "UserDelete": requests.AUTH_USER_DELETE,
-    "UserGrantRole": requests.AUTH_USER_GRANT_ROLE,
-    "UserRevokeRole": requests.AUTH_USER_REVOKE_ROLE,
-    "RoleDelete": requests.AUTH_ROLE_DELETE,
-    "RoleRevokePermission": requests.AUTH_ROLE_REVOKE_PERMISSION,
-}
+#: The methods whose request is proposed unchanged.
+_CHANGES: Final = (
+    "AuthEnable",
+    "AuthDisable",
+    "UserDelete",
+    "UserGrantRole",
+    "UserRevokeRole",
+    "RoleDelete",
+    "RoleRevokePermission",
+)
 
 
 class AuthService:
@@ -89,7 +90,7 @@ class AuthService:
             "RoleList": self.role_list,
             "RoleGrantPermission": self.role_grant_permission,
         }
-        changes = {name: self._change(name, kind) for name, kind in _CHANGES.items()}
+        changes = {name: self._change(name) for name in _CHANGES}
         return [
             Method(_SERVICE, name, Kind.UNARY, *_messages(name), handler)
             for name, handler in (special | changes).items()
@@ -97,29 +98,29 @@ class AuthService:
 
     # --- Changes ---------------------------------------------------------------------------------------------
 
-    def _change(self, name: str, kind: int) -> Callable[[UnaryCall, bytes], None]:
+    def _change(self, name: str) -> Callable[[UnaryCall, bytes], None]:
         request_class, _ = _messages(name)
 
         def change(call: UnaryCall, message: bytes) -> None:
-            self._propose(kind, decode(request_class, message), call)
+            self._propose(decode(request_class, message), call)
 
         return change
 
-    def _propose(self, kind: int, request: Message, call: UnaryCall) -> None:
+    def _propose(self, request: AuthChange, call: UnaryCall) -> None:
         caller = self._access.named_caller_of(call)
-        self._replica.pending.propose(kind, _for_all(request), request, call, caller)
+        self._replica.pending.propose(_for_all(request), request, call, caller)
 
     def role_add(self, call: UnaryCall, message: bytes) -> None:
         """Add a role without permissions."""
         request = decode(etcdserverpb.AuthRoleAddRequest, message)
         _check_length(request.name)
-        self._propose(requests.AUTH_ROLE_ADD, request, call)
+        self._propose(request, call)
 
     def role_grant_permission(self, call: UnaryCall, message: bytes) -> None:
         """Grant a permission to a role. An invalid permission is rejected before it is proposed."""
         request = decode(etcdserverpb.AuthRoleGrantPermissionRequest, message)
         check_grant(request)
-        self._propose(requests.AUTH_ROLE_GRANT_PERMISSION, request, call)
+        self._propose(request, call)
 
     def user_add(self, call: UnaryCall, message: bytes) -> None:
         """Add a user. The log entry carries the password's hash, or nothing for a user without a password."""
@@ -129,9 +130,9 @@ class AuthService:
         request.ClearField("password")
         request.ClearField("hashedPassword")
         if request.options.no_password:
-            self._propose(requests.AUTH_USER_ADD, request, call)
+            self._propose(request, call)
         else:
-            call.spawn(self._with_hash, requests.AUTH_USER_ADD, request, password, call)
+            call.spawn(self._with_hash, request, password, call)
 
     def user_change_password(self, call: UnaryCall, message: bytes) -> None:
         """Change a user's password. As in etcd, an empty password disables password logins."""
@@ -139,13 +140,12 @@ class AuthService:
         password = request.password
         request.ClearField("password")
         if password:
-            call.spawn(self._with_hash, requests.AUTH_USER_CHANGE_PASSWORD, request, password, call)
+            call.spawn(self._with_hash, request, password, call)
         else:
-            self._propose(requests.AUTH_USER_CHANGE_PASSWORD, request, call)
+            self._propose(request, call)
 
     async def _with_hash(
         self,
-        kind: int,
         request: etcdserverpb.AuthUserAddRequest | etcdserverpb.AuthUserChangePasswordRequest,
         password: str,
         call: UnaryCall,
@@ -154,13 +154,13 @@ class AuthService:
         if await self.has_old_members():
             # An etcd 3.4 member ignores the hash and computes its own. Newer members prefer the hash.
             request.password = password
-        await self._propose_and_wait(kind, request, call)
+        await self._propose_and_wait(request, call)
 
-    async def _propose_and_wait(self, kind: int, request: Message, call: UnaryCall) -> None:
+    async def _propose_and_wait(self, request: AuthChange, call: UnaryCall) -> None:
         """Propose a request and wait for its result, because a task that returns without responding fails its call."""
         outcome = AwaitableReply()
         caller = self._access.named_caller_of(call)
-        self._replica.pending.propose(kind, _for_all(request), request, outcome, caller)
+        self._replica.pending.propose(_for_all(request), request, outcome, caller)
         call.reply(await outcome.result())
 
     # --- Logins ----------------------------------------------------------------------------------------------
@@ -217,7 +217,7 @@ class AuthService:
         prefix = "".join(secrets.choice(LETTERS) for _ in range(PREFIX_LETTERS))
         request = etcdserverpb.InternalAuthenticateRequest(name=name, simple_token=prefix)
         outcome = AwaitableReply()
-        self._replica.pending.propose(requests.AUTHENTICATE, names.serialised(request), request, outcome)
+        self._replica.pending.propose(names.serialised(request), request, outcome)
         return await outcome.result()
 
     # --- Queries ---------------------------------------------------------------------------------------------

@@ -12,13 +12,12 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import trio
-from google.protobuf.message import Message
 
 from dualmode.api import etcdserverpb, membershippb
 from dualmode.errors import RpcError
 from dualmode.member.replica.replica import Replica
-from dualmode.member.state import requests
 from dualmode.member.state.cluster.membership import Membership
+from dualmode.member.state.requests import RequestMessage
 from dualmode.peer.identity_headers import is_before
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
@@ -72,19 +71,19 @@ class Announcer:
         if client_urls:
             fields["clientURLs"] = list(client_urls)
         path = f"/0/members/{member_id:x}/attributes"
-        await self._announce(requests.CLUSTER_MEMBER_ATTR_SET, request, path, json.dumps(fields, separators=(",", ":")))
+        await self._announce(request, path, json.dumps(fields, separators=(",", ":")))
 
     async def announce_version(self, version: str) -> None:
         """Set the cluster version and wait until it is applied locally. Raises `RpcError` if the proposal fails."""
         request = membershippb.ClusterVersionSetRequest(ver=version)
-        await self._announce(requests.CLUSTER_VERSION_SET, request, "/0/version", version)
+        await self._announce(request, "/0/version", version)
         _log.info("updated cluster version", cluster_version=version)
 
     async def end_downgrade(self) -> None:
         """Mark the downgrade as finished. Raises `RpcError` if the proposal fails."""
         request = membershippb.DowngradeInfoSetRequest(enabled=False)
         reply = AwaitableReply()
-        self._replica.pending.propose(requests.DOWNGRADE_INFO_SET, request.SerializeToString(), request, reply)
+        self._replica.pending.propose(request.SerializeToString(), request, reply)
         await reply.result()
         _log.info("the downgrade is complete")
 
@@ -95,14 +94,14 @@ class Announcer:
             return membership.has_old_members
         return await is_any_before_3_5(membership, self._replica.node.id, self._server_version)
 
-    async def _announce(self, kind: int, request: Message, path: str, value: str) -> None:
+    async def _announce(self, request: RequestMessage, path: str, value: str) -> None:
         reply = AwaitableReply()
         if await self._needs_v2_request():
             request_id = self._next_request_id()
             data = _v2_request(request_id, path, value)
-            self._replica.pending.propose_encoded(data, request_id, kind, request, reply)
+            self._replica.pending.propose_encoded(data, request_id, request, reply)
         else:
-            self._replica.pending.propose(kind, request.SerializeToString(), request, reply)
+            self._replica.pending.propose(request.SerializeToString(), request, reply)
         await reply.result()
 
     async def _needs_v2_request(self) -> bool:

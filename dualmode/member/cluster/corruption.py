@@ -19,7 +19,6 @@ import trio
 from dualmode.api import etcdserverpb
 from dualmode.errors import DivergedError, PeerError, RpcError, StartError
 from dualmode.member.replica.replica import Replica
-from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT
 from dualmode.peer.client import PeerClient
 from dualmode.peer.interface import KvHash
@@ -300,7 +299,7 @@ class CorruptionChecks:
         )
         request = etcdserverpb.AlarmRequest(action=_ACTIVATE, memberID=member_id, alarm=CORRUPT)
         reply = AwaitableReply()
-        self._replica.pending.propose(requests.ALARM, request.SerializeToString(), request, reply)
+        self._replica.pending.propose(request.SerializeToString(), request, reply)
         await reply.result()
 
 

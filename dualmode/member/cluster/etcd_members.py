@@ -13,7 +13,7 @@ import trio
 
 from dualmode.errors import PeerError, RpcError
 from dualmode.member.replica.replica import Replica
-from dualmode.member.state import missing_checks, requests
+from dualmode.member.state import missing_checks
 from dualmode.member.state.missing_checks import (
     NESTED_PERMISSIONS,
     NESTED_SPACE,
@@ -23,6 +23,7 @@ from dualmode.member.state.missing_checks import (
     RANGES,
     UPDATED_LEARNERS,
 )
+from dualmode.member.state.requests import CheckMask
 from dualmode.peer.client import PeerClient
 from dualmode.peer.identity_headers import is_before
 from dualmode.peer.member import Member
@@ -163,7 +164,7 @@ class EtcdMembers:
         request_id, reply = self._next_request_id(), AwaitableReply()
         data = missing_checks.encode(checks, request_id)
         try:
-            self._replica.pending.propose_encoded(data, request_id, requests.MISSING_CHECKS_SET, checks, reply)
+            self._replica.pending.propose_encoded(data, request_id, CheckMask(checks), reply)
             await reply.result()
         except RpcError as error:
             _log.debug("failed to record the checks that etcd members omit", error=error.message)

@@ -12,6 +12,7 @@ from typing import Final
 
 import trio
 
+from dualmode.api import membershippb
 from dualmode.member.replica.log_compaction import LogCompactor
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.membership import Membership
@@ -33,8 +34,8 @@ def set_version(entry: Entry) -> str:
     data = entry.data
     if entry.type != EntryType.NORMAL or len(data) > _VERSION_BYTES or not (_VERSION_TAG in data or is_legacy(data)):
         return ""
-    decoded = requests.decode(data)
-    return str(decoded.request.ver) if decoded.kind == requests.CLUSTER_VERSION_SET else ""
+    request = requests.decode(data).request
+    return request.ver if isinstance(request, membershippb.ClusterVersionSetRequest) else ""
 
 
 def last_unreadable(entries: Sequence[Entry], version: str) -> int:

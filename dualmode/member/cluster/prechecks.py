@@ -5,7 +5,7 @@ A request that dualmode would refuse but those members would apply must not reac
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError, copy_of, fixed_error
@@ -16,9 +16,10 @@ from dualmode.member.state.applier import Applier
 from dualmode.member.state.auth.authorization import Authorizer
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.kv import nested_ranges
-from dualmode.member.state.kv.transaction import parse_transaction
+from dualmode.member.state.kv.transaction import Transaction, parse_transaction
 from dualmode.member.state.missing_checks import PERMISSIONS_UNDER_ALARM, RANGES
 from dualmode.member.state.quota import cost_bytes
+from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Reply
 
 #: etcd 3.5 panics when it applies an alarm of an unknown type.
@@ -35,49 +36,52 @@ class PrecheckingProposer:
         self._applier = applier
         self._authorizer = Authorizer(applier.accounts, applier.store.leases)
 
-    def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = ANONYMOUS) -> None:
+    def propose(self, message: bytes, request: Request, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         """Propose a request like `PendingRequests.propose`, or raise the error with which it would be refused."""
         if not self._applier.missing_checks.checks:
-            self._pending.propose(kind, message, request, reply, caller)
+            self._pending.propose(message, request, reply, caller)
             return
         try:
-            self._check(kind, request, caller)
+            self._check(request, caller)
         except RpcError:
             if self._pending.can_read_now:
                 raise
             # This member may lag, so check again after a linearizable read.
-            self._pending.when_readable(lambda: self._check_again(kind, message, request, reply, caller), reply)
+            self._pending.when_readable(lambda: self._check_again(message, request, reply, caller), reply)
         else:
-            self._propose(kind, message, request, reply, caller)
+            self._propose(message, request, reply, caller)
 
-    def _check_again(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller) -> None:
-        self._check(kind, request, caller)
-        self._propose(kind, message, request, reply, caller)
+    def _check_again(self, message: bytes, request: Request, reply: Reply, caller: Caller) -> None:
+        self._check(request, caller)
+        self._propose(message, request, reply, caller)
 
-    def _check(self, kind: int, request: Any, caller: Caller) -> None:
+    def _check(self, request: Request, caller: Caller) -> None:
         """Run all permission and alarm checks on the current state, including those that are skipped at apply time."""
         applier = self._applier
-        is_known = kind != requests.ALARM or 0 <= request.alarm <= CORRUPT
+        is_known = not isinstance(request, etcdserverpb.AlarmRequest) or 0 <= request.alarm <= CORRUPT
         if not is_known and applier.missing_checks.checks & PERMISSIONS_UNDER_ALARM:
             raise _UNKNOWN_ALARM
         if applier.accounts.is_enabled:
-            self._authorizer.check(kind, request, caller)
+            self._authorizer.check(request, caller)
         if not applier.alarms.is_quiet:
-            refusal = applier.alarms.refusal(kind, grows=cost_bytes(kind, request) > 0)
+            refusal = applier.alarms.refusal(requests.kind_of(request), grows=cost_bytes(request) > 0)
             if refusal is not None:
                 raise copy_of(refusal)
 
-    def _propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller) -> None:
+    def _propose(self, message: bytes, request: Request, reply: Reply, caller: Caller) -> None:
         applier = self._applier
-        is_txn = kind == requests.TXN and applier.missing_checks.checks & RANGES
-        if is_txn and nested_ranges.may_fail(request, applier.accounts.is_enabled):
+        if (
+            isinstance(request, Transaction)
+            and applier.missing_checks.checks & RANGES
+            and nested_ranges.may_fail(request, applier.accounts.is_enabled)
+        ):
             original = etcdserverpb.TxnRequest.FromString(message)
             nested = nested_ranges.nested(original)
             reader = request.range_reader
             message, request = nested.SerializeToString(), parse_transaction(nested)
             request.range_reader = reader
             reply = _Unnested(reply, original)
-        self._pending.propose(kind, message, request, reply, caller)
+        self._pending.propose(message, request, reply, caller)
 
 
 class _Unnested:

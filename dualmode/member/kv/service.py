@@ -27,22 +27,19 @@ from dualmode.member.kv.txn_reads import BoundedReads, WriteTxnReply
 from dualmode.member.lease.interface import ProposeFor
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import requests
-from dualmode.member.state.applier import Operations
 from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.member.state.kv import fast_path, ranges
 from dualmode.member.state.kv.counts import CountIncompleteError
 from dualmode.member.state.kv.ranges import ReadTooLargeError
 from dualmode.member.state.kv.transaction import Transaction, parse_transaction
+from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.step_scheduler import StepScheduler
-from dualmode.storage.mvcc.large_records import TooManyLargeRecordsError
 
 _SERVICE: Final = "etcdserverpb.KV"
 _KEY_TAG: Final = 0x0A
 _ONE_BYTE_LENGTHS: Final = 0x80
-#: How many large values (about 1 MB each at most) a transaction of single-key reads may fetch inline.
-_LARGE_READS: Final = 4
 #: The estimated cost of reading and sending a value, which saves timing single-key reads.
 _SECONDS_PER_BYTE: Final = 2e-9
 
@@ -187,11 +184,11 @@ class KvService:
             await self.large_responses.range(call, request)
 
     def put(self, call: UnaryCall, message: bytes) -> None:
-        request: Any = fast_path.parse_put(message)
+        request: Request | None = fast_path.parse_put(message)
         if request is None:
-            request = decode(etcdserverpb.PutRequest, message)
-            checks.check_put(request)
-        self._propose(requests.PUT, message, request, call, call)
+            request = put = decode(etcdserverpb.PutRequest, message)
+            checks.check_put(put)
+        self._propose(message, request, call, call)
 
     def delete_range(self, call: UnaryCall, message: bytes) -> None:
         """Propose a deletion.
@@ -201,14 +198,10 @@ class KvService:
         """
         request = decode(etcdserverpb.DeleteRangeRequest, message)
         checks.check_delete_range(request)
-        self._propose(requests.DELETE_RANGE, request.SerializeToString(), request, call, call)
+        self._propose(request.SerializeToString(), request, call, call)
 
     def txn(self, call: UnaryCall, message: bytes) -> None:
         """Propose a transaction that may write, or read it locally like a range if it cannot."""
-        keys = fast_path.parse_gets(message, self._max_txn_operations)
-        if keys is not None:
-            self._replica.pending.when_readable(lambda: self._send_gets(call, message, keys), call)
-            return
         simple = fast_path.parse_txn(message, self._max_txn_operations)
         if simple is not None and not unsafe_branches.is_unsafe(simple.failure):
             checks.check_txn(simple)
@@ -222,7 +215,7 @@ class KvService:
             reply = unsafe_branches.disable(request, transaction, reader)
             transaction = parse_transaction(request)
             transaction.range_reader = reader
-            self._propose(requests.TXN, request.SerializeToString(), transaction, call, reply)
+            self._propose(request.SerializeToString(), transaction, call, reply)
         elif not checks.is_read_only(transaction):
             self._propose_txn(request.SerializeToString(), transaction, call)  # see `delete_range`
         elif checks.is_serializable(transaction):
@@ -232,18 +225,18 @@ class KvService:
 
     def _propose_txn(self, message: bytes, transaction: Transaction, call: UnaryCall) -> None:
         if transaction.puts is not None and not transaction.failure:
-            self._propose(requests.TXN, message, transaction, call, call)
+            self._propose(message, transaction, call, call)
             return
         reply = WriteTxnReply(call, self._store, self._range_limit, self.large_responses.write_txn)
         transaction.range_reader = reply
-        self._propose(requests.TXN, message, transaction, call, reply)
+        self._propose(message, transaction, call, reply)
 
-    def _propose(self, kind: int, message: bytes, request: Any, call: UnaryCall, reply: Reply) -> None:
+    def _propose(self, message: bytes, request: Request, call: UnaryCall, reply: Reply) -> None:
         caller = self._access.named_caller_of(call) if self._accounts.is_enabled else ANONYMOUS
-        if kind != requests.PUT and self._missing_checks.checks:
-            self._propose_prechecked(kind, message, request, reply, caller)
+        if self._missing_checks.checks and not isinstance(request, requests.PUT_TYPES):
+            self._propose_prechecked(message, request, reply, caller)
         else:
-            self._replica.pending.propose(kind, message, request, reply, caller)
+            self._replica.pending.propose(message, request, reply, caller)
 
     def _send_txn(self, call: UnaryCall, message: bytes, transaction: Transaction) -> None:
         if self._queue.is_active and self._queue.defers(call, partial(self._send_txn, call, message, transaction)):
@@ -260,24 +253,6 @@ class KvService:
         finally:
             self._queue.charge(call, time.perf_counter() - began, len(response))
 
-    def _send_gets(self, call: UnaryCall, message: bytes, keys: list[bytes]) -> None:
-        if self._queue.is_active and self._queue.defers(call, partial(self._send_gets, call, message, keys)):
-            return
-        if self._accounts.is_enabled or self._range_limit.is_on:
-            self._send_txn(call, message, parse_transaction(decode(etcdserverpb.TxnRequest, message)))
-            return
-        store, began = self._store, time.perf_counter()
-        try:
-            found = store.get_all(keys, most_large=_LARGE_READS)
-        except TooManyLargeRecordsError:
-            self._send_txn(call, message, parse_transaction(decode(etcdserverpb.TxnRequest, message)))
-            return
-        response = fast_path.gets_response(found, store.revision, self._headers.field(store.revision))
-        self._replica.applier.counts.add(Operations(ranges=len(keys)))
-        self._slow_reads.after_txn(began, message, response)
-        call.reply(response)
-        self._queue.charge(call, time.perf_counter() - began, len(response))
-
     def compact(self, call: UnaryCall, message: bytes) -> None:
         """Propose a compaction, and respond when it is scheduled or, with `physical`, when this member has finished it.
 
@@ -285,4 +260,4 @@ class KvService:
         """
         request = decode(etcdserverpb.CompactionRequest, message)
         reply = self._wait_for_compaction(call, request.revision) if request.physical else call
-        self._replica.pending.propose(requests.COMPACTION, message, request, reply)
+        self._replica.pending.propose(message, request, reply)

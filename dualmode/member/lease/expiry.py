@@ -10,15 +10,14 @@ from collections.abc import Callable
 from typing import Final
 
 import trio
-from google.protobuf.message import Message
 
 from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.lease.interface import Leader, ProposeFor
 from dualmode.member.lease.lessor import Lessor
-from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
+from dualmode.member.state.requests import RequestMessage
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 
@@ -102,19 +101,19 @@ class LeaseExpiry:
                 return
             for lease_id in self._lessor.expired(self._now(), capacity):
                 request = etcdserverpb.LeaseRevokeRequest(ID=lease_id)
-                self._start(requests.LEASE_REVOKE, request)
+                self._start(request)
             await trio.lowlevel.checkpoint()
 
     def _propose_checkpoints(self) -> None:
         due = self._lessor.due_checkpoints(self._now(), LEASE_CHECKPOINTS_PER_BATCH)
         if due:
             checkpoints = [etcdserverpb.LeaseCheckpoint(ID=lease, remaining_TTL=remaining) for lease, remaining in due]
-            self._start(requests.LEASE_CHECKPOINT, etcdserverpb.LeaseCheckpointRequest(checkpoints=checkpoints))
+            self._start(etcdserverpb.LeaseCheckpointRequest(checkpoints=checkpoints))
 
-    def _start(self, kind: int, request: Message) -> None:
+    def _start(self, request: RequestMessage) -> None:
         self._in_flight += 1
         try:
-            self._propose(kind, request.SerializeToString(), request, self, self._propose_for())
+            self._propose(request.SerializeToString(), request, self, self._propose_for())
         except RpcError:
             self._in_flight -= 1
             raise

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol
+from typing import Protocol
 
 from dualmode.api import etcdserverpb
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
+from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Reply, ServerStream, UnaryCall
 
-#: Propose (request kind, serialized request, decoded request, reply). Raises `RpcError` if the proposal is refused.
-Propose = Callable[[int, bytes, Any, Reply], None]
+#: Propose (serialized request, decoded request, reply). Raises `RpcError` if the proposal is refused.
+Propose = Callable[[bytes, Request, Reply], None]
 #: Like `Propose`, on behalf of a user.
-ProposeFor = Callable[[int, bytes, Any, Reply, Caller], None]
+ProposeFor = Callable[[bytes, Request, Reply, Caller], None]
 
 
 class Leader(Protocol):

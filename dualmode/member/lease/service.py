@@ -19,7 +19,6 @@ from dualmode.member.lease.keep_alive_responses import KeepAliveResponses
 from dualmode.member.lease.lessor import Lease, Lessor
 from dualmode.member.lease.renewals import MEMBER_RENEWALS, STREAM_RENEWALS, RenewalQueue, StreamRenewals
 from dualmode.member.replica.leader_streams import LeaderStreams
-from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
@@ -110,13 +109,13 @@ class LeaseService:
             while request.ID == 0 or self._lessor.has(request.ID):
                 request.ID = self._next_lease_id()
             message = request.SerializeToString()
-        self._propose(requests.LEASE_GRANT, message, request, call, caller)
+        self._propose(message, request, call, caller)
 
     def revoke(self, call: UnaryCall, message: bytes) -> None:
         """Propose to revoke a lease. The response is sent once the lease and its keys are deleted."""
         request = decode(etcdserverpb.LeaseRevokeRequest, message)
         caller = self._guard.check_user(call)
-        self._propose(requests.LEASE_REVOKE, message, request, call, caller)
+        self._propose(message, request, call, caller)
 
     # --- Keep-alive ----------------------------------------------------------------------------------------------
 
@@ -242,7 +241,7 @@ class LeaseService:
                 request.checkpoints.add(ID=lease_id)
         if request.checkpoints:
             done = AwaitableReply()
-            self._propose(requests.LEASE_CHECKPOINT, request.SerializeToString(), request, done, ANONYMOUS)
+            self._propose(request.SerializeToString(), request, done, ANONYMOUS)
             await done.result()
 
     # --- Queries -------------------------------------------------------------------------------------------------

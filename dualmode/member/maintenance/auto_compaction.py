@@ -21,7 +21,6 @@ from dualmode.api import etcdserverpb
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.errors import RpcError
 from dualmode.member.lease.interface import Propose
-from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
 
@@ -153,7 +152,7 @@ class AutoCompactor:
         request = etcdserverpb.CompactionRequest(revision=revision)
         reply = AwaitableReply()
         try:
-            self._propose(requests.COMPACTION, request.SerializeToString(), request, reply)
+            self._propose(request.SerializeToString(), request, reply)
             await reply.result()
         except RpcError as error:
             if error != errors.COMPACTED:  # Already compacted by a client, which counts as success.

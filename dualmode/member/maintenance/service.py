@@ -20,7 +20,7 @@ from dualmode.member.lease.interface import ProposeFor
 from dualmode.member.maintenance.facts import alarm_text
 from dualmode.member.maintenance.hashes import Hasher
 from dualmode.member.replica.replica import Replica
-from dualmode.member.state import downgrade, requests
+from dualmode.member.state import downgrade
 from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.rpc.calls import Kind, Method, Turn, UnaryCall
 from dualmode.rpc.decode import decode
@@ -114,7 +114,7 @@ class MaintenanceService:
         Listing also goes through the log, so a client refused for space sees the alarm.
         """
         request = decode(etcdserverpb.AlarmRequest, message)
-        self._propose(requests.ALARM, message, request, call, ANONYMOUS)
+        self._propose(message, request, call, ANONYMOUS)
 
     # --- Hashes ------------------------------------------------------------------------------------------------
 
@@ -245,6 +245,6 @@ class MaintenanceService:
     async def _set_downgrade(self, is_enabled: bool, target_version: str) -> None:
         request = membershippb.DowngradeInfoSetRequest(enabled=is_enabled, ver=target_version)
         reply = AwaitableReply()
-        self._replica.pending.propose(requests.DOWNGRADE_INFO_SET, request.SerializeToString(), request, reply)
+        self._replica.pending.propose(request.SerializeToString(), request, reply)
         await reply.result()
         _log.info("downgrade", enabled=is_enabled, target_version=target_version)

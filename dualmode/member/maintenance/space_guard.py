@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.lease.interface import Propose
-from dualmode.member.state import requests
 from dualmode.member.state.alarms import NOSPACE, Alarms
 from dualmode.member.state.quota import Quota
+from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Reply
 from dualmode.runtime import log
 from dualmode.storage.mvcc.store import Store
@@ -30,12 +30,10 @@ class SpaceGuard:
         self._propose = propose
         self._is_raising = False
 
-    def admit(self, kind: int, request: Any, reply: Reply) -> Reply:
+    def admit(self, request: Request, reply: Reply) -> Reply:
         """Check a request before it is proposed, and return the reply to use. Raises NO_SPACE."""
         size_bytes = self._store.state.record_bytes
-        if size_bytes >= self._quota.always_fits_below_bytes and not self._quota.has_capacity(
-            size_bytes, kind, request
-        ):
+        if size_bytes >= self._quota.always_fits_below_bytes and not self._quota.has_capacity(size_bytes, request):
             self.raise_alarm()
             raise errors.NO_SPACE
         return reply
@@ -54,7 +52,7 @@ class SpaceGuard:
             quota_bytes=self._quota.limit_bytes,
         )
         try:
-            self._propose(requests.ALARM, alarm.SerializeToString(), alarm, self)
+            self._propose(alarm.SerializeToString(), alarm, self)
         except RpcError as error:
             self.fail(error)
 

@@ -12,7 +12,7 @@ the puts do. Range deletions free none.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Final
 
 import trio
 
@@ -21,6 +21,7 @@ from dualmode.errors import RpcError, copy_of
 from dualmode.member.quotas.usage import Usage, Usages, size_of
 from dualmode.member.state import requests
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, TXN, Operation, Transaction
+from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Reply
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.changes import Commit
@@ -50,12 +51,12 @@ class GrowthEstimate:
         #: The keys whose deletion was counted, in any branch.
         self.deleted: set[bytes] = set()
 
-    def of_request(self, kind: int, request: Any) -> Growth:
+    def of_request(self, request: Request) -> Growth:
         """Return the growth of a Put or a Txn. Other requests add nothing."""
         growth: Growth = {}
-        if kind == requests.PUT and not request.ignore_value:
+        if isinstance(request, requests.PUT_TYPES) and not request.ignore_value:
             self._add_put(growth, request.key, request.value, set())
-        elif kind == requests.TXN:
+        elif isinstance(request, Transaction):
             growth = self._of_transaction(request, set())
         return growth
 
@@ -141,10 +142,10 @@ class PrefixQuotas:
         """The current usage of each prefix."""
         return self._usages.all
 
-    def admit(self, kind: int, request: Any, reply: Reply) -> Reply:
+    def admit(self, request: Request, reply: Reply) -> Reply:
         """Check a request before it is proposed, and return the reply to propose it with. Raises `LimitReached`."""
         estimate = GrowthEstimate(self._usages.of, self._store.get, self._claimed)
-        growth = estimate.of_request(kind, request)
+        growth = estimate.of_request(request)
         for usage, (keys, size_bytes) in growth.items():
             refusal = usage.refusal(keys, size_bytes)
             if refusal is not None:

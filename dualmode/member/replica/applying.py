@@ -75,7 +75,7 @@ class BatchApplier:
                 continue
             proposal = waiting.take(index, entry.term)
             if proposal is not None:  # It was proposed here while this member was the leader.
-                outcome = applier.apply(proposal.kind, proposal.request, proposal.caller, index)
+                outcome = applier.apply(proposal.request, proposal.caller, index)
                 responses.append((proposal.reply, outcome))
             else:
                 self._apply_unknown(entry, responses)
@@ -103,10 +103,11 @@ class BatchApplier:
     def _apply_request(self, entry: Entry, responses: Responses) -> None:
         decoded = requests.decode(entry.data)
         forwarded = self._waiting.take_forwarded(decoded.request_id)
-        if decoded.kind == requests.TXN:  # Only the member that responds reads the ranges.
-            proposed = None if forwarded is None or forwarded.kind != requests.TXN else forwarded.request
-            decoded.request.range_reader = proposed.range_reader if isinstance(proposed, Transaction) else SKIP_RANGES
-        outcome = self._applier.apply(decoded.kind, decoded.request, decoded.caller, entry.index)
+        request = decoded.request
+        if isinstance(request, Transaction):  # Only the member that responds reads the ranges.
+            proposed = None if forwarded is None else forwarded.request
+            request.range_reader = proposed.range_reader if isinstance(proposed, Transaction) else SKIP_RANGES
+        outcome = self._applier.apply(request, decoded.caller, entry.index)
         if forwarded is not None:
             responses.append((forwarded.reply, outcome))
 

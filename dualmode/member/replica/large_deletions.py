@@ -18,11 +18,6 @@ from dualmode.raft import Entry
 #: The most entry data applied in one batch. This is about 50 ms of work for transactions of small puts.
 BATCH_BYTES: Final = 512 * 1024
 
-#: The number of keys processed between two checks of the clock.
-_STEP_KEYS: Final = 100
-#: How long one step may hold the event loop.
-_STEP_SECONDS: Final = 0.001
-
 
 class LargeDeletions:
     """The detection and preparation of large deletions, one at a time."""
@@ -49,8 +44,7 @@ class LargeDeletions:
     def _is_large(self, entry: Entry) -> bool:
         if entry.index <= self._applier.store.applied_index:
             return False
-        decoded = requests.decode(entry.data)
-        return self._applier.is_large(decoded.kind, decoded.request)
+        return self._applier.is_large(requests.decode(entry.data).request)
 
     def is_prepared(self, entry: Entry) -> bool:
         """Return whether a large deletion may be applied now, and start preparing it if necessary.
@@ -60,7 +54,7 @@ class LargeDeletions:
         if entry.index == self._prepared_index:
             return not self.is_preparing
         decoded = requests.decode(entry.data)
-        if not self._applier.prepare(decoded.kind, decoded.request, decoded.caller):
+        if decoded.request is None or not self._applier.prepare(decoded.request, decoded.caller):
             return True
         self._prepared_index, self.is_preparing = entry.index, True
         self._waiting.keep(entry.index, entry.term, decoded.request_id)
@@ -70,12 +64,13 @@ class LargeDeletions:
         """Continue the preparation for about a millisecond, and return whether it is complete."""
         deletion = self._applier.prepared
         assert deletion is not None, "nothing is being prepared"
-        until = time.perf_counter() + _STEP_SECONDS
-        while time.perf_counter() < until:
-            if deletion.step(_STEP_KEYS):
-                self.is_preparing = False
-                break
-        return not self.is_preparing
+        pace = self._applier.deletion_pace
+        until = time.perf_counter() + pace.step_seconds
+        while not deletion.step(pace.step_keys):
+            if time.perf_counter() >= until:
+                return False
+        self.is_preparing = False
+        return True
 
     def drop(self) -> None:
         """Abandon the preparation, because an installed snapshot already includes the entry."""

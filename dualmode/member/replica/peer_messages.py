@@ -99,11 +99,18 @@ class PeerMessages:
         wake: Callable[[], None],
         peers: Peers,
         snapshots: WantedSnapshots,
+        *,
+        take_back: Callable[[int, Sequence[Entry]], None],
+        is_backlog_full: Callable[[], bool],
         max_arrived: int = ARRIVED_MESSAGES,
         proposal_ticks: int = HELD_PROPOSAL_TICKS,
         commit_notice_delay_seconds: float = 0.0,
     ) -> None:
-        """Other members' proposals are held for up to `proposal_ticks` while no leader accepts them."""
+        """Other members' proposals are held for up to `proposal_ticks` while no leader accepts them.
+
+        They are also held while `is_backlog_full`, which means that this member leads and its disk is too far behind.
+        `take_back` requeues this member's own entries, given the term in which they were forwarded in vain.
+        """
         self._node = node
         self._wake = wake
         self._max_arrived = max_arrived
@@ -113,10 +120,8 @@ class PeerMessages:
         self._down: list[int] = []
         self._peers = peers
         self._snapshots = snapshots
-        #: Requeues this member's own entries, given the term in which they were forwarded in vain.
-        self.take_back: Callable[[int, Sequence[Entry]], None] = lambda term, entries: None
-        #: Returns whether this member leads and its disk is too far behind for more proposals, which are then held.
-        self.is_backlog_full: Callable[[], bool] = lambda: False
+        self._take_back = take_back
+        self._is_backlog_full = is_backlog_full
         self.dropped = 0
         #: The term and index last acknowledged to each member since the last tick.
         self._acknowledged: dict[int, tuple[int, int]] = {}
@@ -130,7 +135,7 @@ class PeerMessages:
 
     @property
     def _may_retry_held(self) -> bool:
-        return self._held.may_be_tried and self._node.leader != 0 and not self.is_backlog_full()
+        return self._held.may_be_tried and self._node.leader != 0 and not self._is_backlog_full()
 
     # --- Called by the transport --------------------------------------------------------------------------------
 
@@ -145,7 +150,7 @@ class PeerMessages:
     def return_proposal(self, message: Message) -> None:
         """Take back a forwarded proposal that is certain not to have reached the leader."""
         if message.term:  # Only this member's own writes are sent with a term.
-            self.take_back(message.term, message.entries)
+            self._take_back(message.term, message.entries)
         else:
             self._hold(message)
 
@@ -187,7 +192,7 @@ class PeerMessages:
         if self._may_retry_held:
             arrived = self._held.take_all() + arrived
         for message in arrived:
-            if message.type is _PROPOSAL and self.is_backlog_full():
+            if message.type is _PROPOSAL and self._is_backlog_full():
                 self._hold(message)
                 continue
             try:

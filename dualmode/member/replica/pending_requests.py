@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Final
 
 import trio
 
@@ -29,6 +29,7 @@ from dualmode.member.replica.reads import LinearizableReads, Read, TermConfirmat
 from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
+from dualmode.member.state.requests import Request
 from dualmode.raft import ConfChange, Entry
 from dualmode.rpc.calls import ClientCall, Reply
 from dualmode.rpc.fair_queue import Party
@@ -85,7 +86,7 @@ class PendingRequests:
         next_request_id: Callable[[], int],
         flush: Callable[[], None],
         wake: Callable[[], None],
-        admit: Callable[[int, Any, Reply], Reply],
+        admit: Callable[[Request, Reply], Reply],
     ) -> None:
         """`admit` checks a request that may grow the store. It raises `RpcError` or returns the `Reply` to use."""
         self._leadership = leadership
@@ -115,7 +116,7 @@ class PendingRequests:
 
     # --- Called by services ------------------------------------------------------------------------------------
 
-    def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = ANONYMOUS) -> None:
+    def propose(self, message: bytes, request: Request, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         """Propose a request, whose outcome is passed to `reply`. Raises `RpcError` if it is rejected immediately.
 
         `message` is the request as the client serialised it, and `request` is its decoded form. `caller` is the
@@ -126,7 +127,7 @@ class PendingRequests:
         if len(self.incoming.proposals) >= WAITING_PROPOSALS:
             excess = len(self.incoming.proposals) - WAITING_PROPOSALS
             self._proposal_reserve.take(caller.username or self._client_of(reply), excess)
-        request_id = self._next_request_id()
+        kind, request_id = requests.kind_of(request), self._next_request_id()
         data = requests.encode(kind, message, request_id, caller)
         if len(data) > self._max_request_bytes:
             raise errors.REQUEST_TOO_LARGE
@@ -134,24 +135,22 @@ class PendingRequests:
         if kind in requests.NEEDS_SPACE:
             if not self._free_space.has_space:
                 raise errors.NO_SPACE
-            reply = self._admit(kind, request, reply)
+            reply = self._admit(request, reply)
         if len(data) >= LARGE_WRITE_BYTES:
             charged = self.large_writes.charge(origin, reply, len(data))
             if charged is None:
                 reply.fail(errors.TOO_MANY_REQUESTS())  # Unlike raising, this releases what `admit` has reserved.
                 return
             reply = charged
-        self._enter(data, request_id, kind, request, reply, caller)
+        self._enter(data, request_id, request, reply, caller)
 
-    def propose_encoded(self, data: bytes, request_id: int, kind: int, request: Any, reply: Reply) -> None:
-        """Propose an entry whose data is already encoded. Raises STOPPED."""
+    def propose_encoded(self, data: bytes, request_id: int, request: Request | None, reply: Reply) -> None:
+        """Propose an entry whose data is already encoded. An empty entry has no `request`. Raises STOPPED."""
         if self._is_stopped:
             raise errors.STOPPED
-        self._enter(data, request_id, kind, request, reply, ANONYMOUS)
+        self._enter(data, request_id, request, reply, ANONYMOUS)
 
-    def propose_as_leader(
-        self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = ANONYMOUS
-    ) -> None:
+    def propose_as_leader(self, message: bytes, request: Request, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         """Propose a decision that is valid only in the leader's current term. Raises STOPPED or NOT_LEADER.
 
         If the term ends before the entry is appended, `reply` fails with LEADER_CHANGED.
@@ -162,16 +161,17 @@ class PendingRequests:
         if not self._leadership.is_leading:
             raise errors.NOT_LEADER
         request_id = self._next_request_id()
-        self._enter(requests.encode(kind, message, request_id, caller), request_id, kind, request, reply, caller, term)
+        data = requests.encode(requests.kind_of(request), message, request_id, caller)
+        self._enter(data, request_id, request, reply, caller, term)
         self.incoming.has_bound = True
 
     def _enter(
-        self, data: bytes, request_id: int, kind: int, request: Any, reply: Reply, caller: Caller, term: int = 0
+        self, data: bytes, request_id: int, request: Request | None, reply: Reply, caller: Caller, term: int = 0
     ) -> None:
         incoming = self.incoming.proposals
         if not incoming:  # Otherwise the replica has been woken already, or is waiting for a leader.
             self._wake()
-        incoming.append(Proposal(data, kind, request, reply, self._deadlines.deadline, caller, request_id, term))
+        incoming.append(Proposal(data, request, reply, self._deadlines.deadline, caller, request_id, term))
 
     def propose_change(self, change: ConfChange, reply: Reply) -> None:
         """Propose a membership change. Raises `RpcError` if it is rejected immediately.

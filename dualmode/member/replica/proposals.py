@@ -14,9 +14,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
+from dualmode.member.state.requests import Request
 from dualmode.raft import ConfChange, ConfChangeType
 from dualmode.rpc.calls import Reply
 
@@ -39,7 +40,6 @@ class Proposal:
         "data",
         "deadline",
         "forwarded_term",
-        "kind",
         "may_be_repeated",
         "reply",
         "request",
@@ -50,8 +50,7 @@ class Proposal:
     def __init__(
         self,
         data: bytes,
-        kind: int,
-        request: Any,
+        request: Request | None,
         reply: Reply,
         deadline: float,
         caller: Caller = ANONYMOUS,
@@ -60,7 +59,6 @@ class Proposal:
     ) -> None:
         self.data = data
         self.request_id = request_id
-        self.kind = kind
         self.request = request
         self.caller = caller
         self.reply = reply

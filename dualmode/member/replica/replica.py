@@ -19,11 +19,13 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, Final
+from dataclasses import dataclass
+from typing import Final
 
 import trio
 
 from dualmode import errors
+from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import NoSpaceError
 from dualmode.member.replica.applying import ApplyScheduler, BatchApplier
@@ -38,7 +40,7 @@ from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.replica.trace import Trace, log_slow
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.state.applier import Applier
-from dualmode.member.state.requests import is_key_value_request
+from dualmode.member.state.requests import Request, is_key_value_request
 from dualmode.raft import (
     ConfState,
     Entry,
@@ -54,7 +56,6 @@ from dualmode.rpc.calls import Reply
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.changes import Commit
-from dualmode.storage.mvcc.store import Store
 
 #: The minimum interval between warnings about late heartbeats, which a slow disk causes in series.
 LATE_HEARTBEAT_LOG_SECONDS: Final = 60.0
@@ -106,44 +107,44 @@ class LateHeartbeats:
         self._logged_count, self._logged_at = self._counters.late_heartbeats, now
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReplicaHooks:
+    """The functions of the rest of the member that the replica calls."""
+
+    next_request_id: Callable[[], int]
+    #: Checks a request against the quotas. It raises `RpcError` or returns the `Reply` to use.
+    admit: Callable[[Request, Reply], Reply]
+    #: Receives the revisions of each apply batch.
+    publish: Callable[[list[Commit]], None]
+    #: Called after each apply batch.
+    on_applied: Callable[[], None]
+    #: Replaces this member's state with a snapshot from the leader.
+    install: Callable[[Ready, Snapshot], Awaitable[None]]
+
+
 class Replica:
     """Drives consensus for this member. Services submit requests to `pending`, and `run` is its task."""
 
     def __init__(
         self,
+        settings: CoreSettings,
         node: RawNode,
         conf_state: ConfState,
-        store: Store,
         applier: Applier,
         log_writer: LogWriter,
-        counters: ReplicaCounters,
-        *,
-        request_timeout_seconds: float,
-        tick_seconds: float,
-        max_request_bytes: int,
-        slow_apply_seconds: float,
-        commit_notice_delay_seconds: float,
-        next_request_id: Callable[[], int],
-        publish: Callable[[list[Commit]], None],
-        flusher: Flusher,
         free_space: FreeSpace,
         peers: Peers,
         snapshots: WantedSnapshots,
-        admit: Callable[[int, Any, Reply], Reply],
-        on_applied: Callable[[], None],
-        install: Callable[[Ready, Snapshot], Awaitable[None]],
+        flusher: Flusher,
+        hooks: ReplicaHooks,
     ) -> None:
-        """`admit` checks a request against the quotas, and `on_applied` is called after each apply batch.
-
-        `install` replaces this member's state with a snapshot from the leader.
-        """
         self.node = node
-        self.store = store
+        self.store = store = applier.store
         self.applier = applier
-        self.counters = counters
+        self.counters = counters = ReplicaCounters()
+        self._tick_seconds = tick_seconds = settings.heartbeat_seconds
         self._late_heartbeats = LateHeartbeats(tick_seconds, counters)
         self._log_writer = log_writer
-        self._tick_seconds = tick_seconds
         self._flusher = flusher
         self.free_space = free_space
         self._peers = peers
@@ -153,21 +154,21 @@ class Replica:
             self.leadership,
             counters,
             free_space,
-            request_timeout_seconds=request_timeout_seconds,
-            max_request_bytes=max_request_bytes,
-            next_request_id=next_request_id,
+            request_timeout_seconds=settings.request_timeout_seconds,
+            max_request_bytes=settings.max_request_bytes,
+            next_request_id=hooks.next_request_id,
             flush=flusher.flush,
             wake=self._wake_up,
-            admit=admit,
+            admit=hooks.admit,
         )
-        self._batches = BatchApplier(node, conf_state, applier, pending.waiting, pending.changes, publish)
+        self._batches = BatchApplier(node, conf_state, applier, pending.waiting, pending.changes, hooks.publish)
         self.on_term_begun = self._batches.on_term_begun
         #: Entries that must be prepared incrementally before they are applied.
         large_deletions = LargeDeletions(applier, pending.waiting)
         self.applying = ApplyScheduler(
-            store, self._batches, pending.reads, counters, flusher, large_deletions, on_applied
+            store, self._batches, pending.reads, counters, flusher, large_deletions, hooks.on_applied
         )
-        self._slow_apply_seconds = slow_apply_seconds
+        self._slow_apply_seconds = settings.slow_apply_seconds
         #: The Ready that the task has to complete, because it involves waiting. Nothing else is processed until then.
         self._blocked: _BlockedReady | None = None
         self._stalled_ticks = round(STALLED_DISK_ELECTION_TIMEOUTS * node.core.config.election_ticks)
@@ -184,12 +185,12 @@ class Replica:
             self._wake_up,
             peers,
             snapshots,
-            proposal_ticks=max(1, round(request_timeout_seconds / tick_seconds)),
-            commit_notice_delay_seconds=commit_notice_delay_seconds,
+            take_back=pending.take_back,
+            is_backlog_full=self._is_backlog_full,
+            proposal_ticks=max(1, round(settings.request_timeout_seconds / tick_seconds)),
+            commit_notice_delay_seconds=settings.commit_notice_delay_seconds,
         )
-        self.peer_messages.take_back = pending.take_back
-        self.peer_messages.is_backlog_full = self._is_backlog_full
-        self.install = install
+        self.install = hooks.install
         self._ticks_due = 0
         self._ticked_at = 0.0
         self._space_checked_at = -math.inf
@@ -520,7 +521,7 @@ class Replica:
             if self.applying.large_deletions.step():
                 self.node.resume_applying()
                 self._wake.set()
-        await trio.lowlevel.checkpoint()
+        await trio.sleep(self.applier.deletion_pace.pause_seconds)
 
     def _send(self, messages: list[Message], commit_moved: bool, may_delay: bool) -> None:
         with self._flusher:

@@ -106,7 +106,7 @@ def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:
         for entry in entries:
             if entry.type == EntryType.NORMAL and entry.data:
                 decoded = requests.decode(entry.data)
-                applier.apply(decoded.kind, decoded.request, decoded.caller, entry.index)
+                applier.apply(decoded.request, decoded.caller, entry.index)
         store.end_batch(entries[-1].index, entries[-1].term)
         progress("applying the write-ahead log", store.applied_index - first + 1)
 

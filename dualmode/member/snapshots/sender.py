@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, suppress
 from dataclasses import replace
-from typing import IO, Final
+from typing import IO
 
 from dualmode import limits
 from dualmode.errors import RpcError, StorageError
@@ -25,8 +25,6 @@ from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 
 _log = log.get("snapshot")
-#: The request kind of an entry that changes nothing.
-_NO_REQUEST: Final = 0
 
 
 class FileSource:
@@ -112,7 +110,7 @@ class SnapshotSender:
         if self._replica.is_leader and self._replica.store.applied_index == index:
             # An etcd 3.7 that joins by snapshot can hang until the next entry arrives, and an idle cluster sends none.
             with suppress(RpcError):
-                self._replica.pending.propose_encoded(b"", 0, _NO_REQUEST, None, AwaitableReply())
+                self._replica.pending.propose_encoded(b"", 0, None, AwaitableReply())
 
     def _describe(self) -> Snapshot:
         replica = self._replica

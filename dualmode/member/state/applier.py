@@ -30,12 +30,25 @@ from dualmode.member.state.kv.writes import WriteView
 from dualmode.member.state.leases import LeaseRegistry
 from dualmode.member.state.missing_checks import NESTED_SPACE, PERMISSIONS_UNDER_ALARM, PERMITTED_KEYS, MissingChecks
 from dualmode.member.state.quota import UNLIMITED, Quota, cost_bytes
+from dualmode.member.state.requests import Request
 from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.large_deletion import LargeDeletion
 from dualmode.storage.mvcc.store import Store
 
-#: A deletion of at least this many keys is prepared incrementally.
-LARGE_DELETION_KEYS: Final = 1000
+
+class DeletionPace(NamedTuple):
+    """Which deletions are prepared incrementally, and in what steps. Simulations make small ones take that path."""
+
+    #: The fewest keys of a deletion that is prepared.
+    min_keys: int = 1000
+    #: The number of keys processed between two checks of the clock.
+    step_keys: int = 100
+    #: How long one step may hold the event loop, and the pause after it.
+    step_seconds: float = 0.001
+    pause_seconds: float = 0.0
+
+
+DEFAULT_DELETION_PACE: Final = DeletionPace()
 
 
 class Operations(NamedTuple):
@@ -105,6 +118,7 @@ class Applier:
         management: Management,
         quota: Quota = UNLIMITED,
         on_quota_exceeded: Callable[[], None] = lambda: None,
+        deletion_pace: DeletionPace = DEFAULT_DELETION_PACE,
     ) -> None:
         """`on_quota_exceeded` is called within the apply batch, after applying a request that exceeds the quota."""
         self.store = store
@@ -115,6 +129,7 @@ class Applier:
         self.counts = ApplyCounts()
         self.downgrade = Downgrade(store)
         self.quota = quota
+        self.deletion_pace = deletion_pace
         self.on_quota_exceeded = on_quota_exceeded
         self.accounts = management.accounts
         self.missing_checks = MissingChecks(store)
@@ -161,36 +176,34 @@ class Applier:
         header = self.headers.field(store.revision)
         return header if previous is None else header + ranges.field(previous)
 
-    def is_large(self, kind: int, request: Any) -> bool:
+    def is_large(self, request: Request | None) -> bool:
         """Return whether a request may delete so many keys that it should be prepared. Ignores the open batch."""
-        maximum = LARGE_DELETION_KEYS
-        if kind == requests.DELETE_RANGE:
+        maximum = self.deletion_pace.min_keys
+        if isinstance(request, etcdserverpb.DeleteRangeRequest):
             interval = head_rows(request.key, request.range_end)
             return bool(request.range_end) and self.store.backend.count_page(*interval, maximum)[0] >= maximum
-        if kind == requests.TXN:
+        if isinstance(request, Transaction):
             branches = transaction_run.only_deletion(request.success), transaction_run.only_deletion(request.failure)
-            return any(
-                operation is not None and self.is_large(requests.DELETE_RANGE, operation) for operation in branches
-            )
-        return kind == requests.LEASE_REVOKE and self.store.leases.has_many(request.ID, maximum)
+            return any(self.is_large(operation) for operation in branches)
+        return isinstance(request, etcdserverpb.LeaseRevokeRequest) and self.store.leases.has_many(request.ID, maximum)
 
-    def prepare(self, kind: int, request: Any, caller: Caller) -> bool:
+    def prepare(self, request: Request, caller: Caller) -> bool:
         """Start a large deletion between apply batches. Step `prepared` until it is done, then apply the request.
 
         Returns False if the request will be refused or turns out not to be large.
         """
-        if self._refusal(kind, request, caller) is not None:
+        if self._refusal(request, caller) is not None:
             return False
-        if kind == requests.TXN:
-            request = transaction_run.only_deletion(
-                request.success if transaction_run.holds(self.store, request) else request.failure
-            )
-            if request is None or not self.is_large(requests.DELETE_RANGE, request):
+        if isinstance(request, Transaction):
+            branch = request.success if transaction_run.holds(self.store, request) else request.failure
+            deletion = transaction_run.only_deletion(branch)
+            if deletion is None or not self.is_large(deletion):
                 return False
-            kind = requests.DELETE_RANGE
-        if kind == requests.DELETE_RANGE:
+            request = deletion
+        if isinstance(request, etcdserverpb.DeleteRangeRequest):
             self.prepared = self.store.prepare_deletion(request.key, request.range_end, request.prev_kv)
         else:
+            assert isinstance(request, etcdserverpb.LeaseRevokeRequest), "no other request is large"
             self.prepared = self.store.prepare_lease_deletion(request.ID)
         return True
 
@@ -315,41 +328,41 @@ class Applier:
 
         return effect
 
-    def _refusal(self, kind: int, request: Any, caller: Caller) -> RpcError | None:
+    def _refusal(self, request: Request, caller: Caller) -> RpcError | None:
         """Return the error with which `_check` would refuse a request, or None."""
         try:
-            self._check(kind, request, caller)
+            self._check(request, caller)
         except RpcError as error:
             return copy_of(error)
         return None
 
-    def _check(self, kind: int, request: Any, caller: Caller) -> None:
+    def _check(self, request: Request, caller: Caller) -> None:
         """Raise `RpcError` if an alarm or the caller's permissions forbid the request."""
         disabled_checks, alarms = self.missing_checks.checks, self.alarms
         is_before_3_6 = disabled_checks & PERMISSIONS_UNDER_ALARM
         types = alarms.in_force if is_before_3_6 else alarms.types
         if types:
-            grows = cost_bytes(kind, request, not disabled_checks & NESTED_SPACE) > 0
-            refusal = alarms.refusal(kind, grows, types)
+            grows = cost_bytes(request, not disabled_checks & NESTED_SPACE) > 0
+            refusal = alarms.refusal(requests.kind_of(request), grows, types)
             if refusal is not None:
                 raise copy_of(refusal)
         if self.accounts.is_enabled and not (types and is_before_3_6):
-            self._authorizer.check(kind, request, caller)
+            self._authorizer.check(request, caller)
 
-    def apply(self, kind: int, request: Any, caller: Caller = ANONYMOUS, index: int = 0) -> bytes | RpcError:
+    def apply(self, request: Request | None, caller: Caller = ANONYMOUS, index: int = 0) -> bytes | RpcError:
         """Apply the request of the entry at `index` on behalf of `caller`.
 
         Return the serialized response or the error.
         """
-        effect = self.effects.get(kind)
-        if effect is None:
+        if request is None:
             return self._header_field()
+        effect = self.effects[requests.kind_of(request)]
         self._index = index
         quota, size_bytes = self.quota, self.store.state.record_bytes
-        had_capacity = size_bytes < quota.always_fits_below_bytes or quota.has_capacity(size_bytes, kind, request)
+        had_capacity = size_bytes < quota.always_fits_below_bytes or quota.has_capacity(size_bytes, request)
         try:
             if self.accounts.is_enabled or not self.alarms.is_quiet:
-                self._check(kind, request, caller)
+                self._check(request, caller)
             response = effect(request)
         except RpcError as error:
             return copy_of(error)

@@ -8,11 +8,13 @@ raise the NOSPACE alarm, which blocks further growth until an operator frees spa
 from __future__ import annotations
 
 import sys
-from typing import Any, Final
+from typing import Final
 
 from dualmode import limits
+from dualmode.api import etcdserverpb
 from dualmode.member.state import requests
 from dualmode.member.state.kv.transaction import PUT, TXN, Operation, Transaction
+from dualmode.member.state.requests import Request
 
 #: The fraction of the quota at which a warning is logged.
 QUOTA_WARNING_SHARE: Final = 0.8
@@ -24,16 +26,16 @@ _LEASE_BYTES: Final = 64
 _MOST_PER_BYTE: Final = 1 + _PUT_OVERHEAD_BYTES // 4
 
 
-def cost_bytes(kind: int, request: Any, counts_nested: bool = True) -> int:
+def cost_bytes(request: Request, counts_nested: bool = True) -> int:
     """Return the most that a request can add to the store, or 0 if it adds nothing.
 
     etcd counts nested transactions since 3.5.33, 3.6.14 and 3.7.1.
     """
-    if kind == requests.PUT:
+    if isinstance(request, requests.PUT_TYPES):
         return _PUT_OVERHEAD_BYTES + len(request.key) + len(request.value)
-    if kind == requests.TXN:
+    if isinstance(request, Transaction):
         return _txn_cost(request, counts_nested)
-    return _LEASE_BYTES if kind == requests.LEASE_GRANT else 0
+    return _LEASE_BYTES if isinstance(request, etcdserverpb.LeaseGrantRequest) else 0
 
 
 def _txn_cost(transaction: Transaction, counts_nested: bool) -> int:
@@ -45,7 +47,7 @@ def _branch_cost(branch: list[Operation], counts_nested: bool) -> int:
     cost = 0
     for operation in branch:
         if operation.kind == PUT:
-            cost += cost_bytes(requests.PUT, operation.request)
+            cost += cost_bytes(operation.request)
         elif operation.kind == TXN and counts_nested:
             cost += _txn_cost(operation.request, counts_nested)
     return cost
@@ -66,11 +68,11 @@ class Quota:
         #: Whether the store was close to its quota at the last check.
         self.has_warned = False
 
-    def has_capacity(self, size_bytes: int, kind: int, request: Any) -> bool:
+    def has_capacity(self, size_bytes: int, request: Request) -> bool:
         """Return whether a store of `size_bytes` has room for the request."""
         if self.limit_bytes is None or size_bytes < self.always_fits_below_bytes:
             return True
-        cost = cost_bytes(kind, request)
+        cost = cost_bytes(request)
         return cost == 0 or size_bytes + cost < self.limit_bytes
 
     def is_to_warn(self, size_bytes: int) -> bool:

@@ -8,7 +8,7 @@ enabled, the header names the user, whom every member authorizes when it applies
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final, NewType, TypeAlias
 
 from google.protobuf.message import DecodeError
 
@@ -16,7 +16,8 @@ from dualmode.api import etcdserverpb, membershippb
 from dualmode.member.state import legacy_requests, lenient_decoding, missing_checks, names
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.kv import fast_path
-from dualmode.member.state.kv.transaction import have_distinct_keys, parse_transaction
+from dualmode.member.state.kv.fast_path import SimplePut
+from dualmode.member.state.kv.transaction import Transaction, have_distinct_keys, parse_transaction
 from dualmode.runtime.varints import LOW_BITS, read_varint, varint
 
 PUT: Final = 4
@@ -45,6 +46,70 @@ DOWNGRADE_INFO_SET: Final = 1302
 #: The entry that sets the disabled checks (see `missing_checks`). Its request is the bit mask.
 MISSING_CHECKS_SET: Final = missing_checks.FIELD
 
+#: A change to users, roles or the state of authentication.
+AuthChange: TypeAlias = (
+    etcdserverpb.AuthEnableRequest
+    | etcdserverpb.AuthDisableRequest
+    | etcdserverpb.AuthUserAddRequest
+    | etcdserverpb.AuthUserDeleteRequest
+    | etcdserverpb.AuthUserChangePasswordRequest
+    | etcdserverpb.AuthUserGrantRoleRequest
+    | etcdserverpb.AuthUserRevokeRoleRequest
+    | etcdserverpb.AuthRoleAddRequest
+    | etcdserverpb.AuthRoleDeleteRequest
+    | etcdserverpb.AuthRoleGrantPermissionRequest
+    | etcdserverpb.AuthRoleRevokePermissionRequest
+)
+#: A request that is a protobuf message.
+RequestMessage: TypeAlias = (
+    etcdserverpb.PutRequest
+    | etcdserverpb.DeleteRangeRequest
+    | etcdserverpb.CompactionRequest
+    | etcdserverpb.LeaseGrantRequest
+    | etcdserverpb.LeaseRevokeRequest
+    | etcdserverpb.AlarmRequest
+    | etcdserverpb.LeaseCheckpointRequest
+    | etcdserverpb.InternalAuthenticateRequest
+    | membershippb.ClusterVersionSetRequest
+    | membershippb.ClusterMemberAttrSetRequest
+    | membershippb.DowngradeInfoSetRequest
+    | AuthChange
+)
+CheckMask = NewType("CheckMask", int)
+#: Anything that can be proposed. Its type determines the kind of its entry, so the two cannot disagree.
+Request: TypeAlias = RequestMessage | SimplePut | Transaction | CheckMask
+
+#: The kind of each type of request, which is the number of the field that holds it.
+_KINDS: Final[dict[type, int]] = {
+    etcdserverpb.PutRequest: PUT,
+    etcdserverpb.DeleteRangeRequest: DELETE_RANGE,
+    etcdserverpb.CompactionRequest: COMPACTION,
+    etcdserverpb.LeaseGrantRequest: LEASE_GRANT,
+    etcdserverpb.LeaseRevokeRequest: LEASE_REVOKE,
+    etcdserverpb.AlarmRequest: ALARM,
+    etcdserverpb.LeaseCheckpointRequest: LEASE_CHECKPOINT,
+    etcdserverpb.InternalAuthenticateRequest: AUTHENTICATE,
+    etcdserverpb.AuthEnableRequest: AUTH_ENABLE,
+    etcdserverpb.AuthDisableRequest: AUTH_DISABLE,
+    etcdserverpb.AuthUserAddRequest: AUTH_USER_ADD,
+    etcdserverpb.AuthUserDeleteRequest: AUTH_USER_DELETE,
+    etcdserverpb.AuthUserChangePasswordRequest: AUTH_USER_CHANGE_PASSWORD,
+    etcdserverpb.AuthUserGrantRoleRequest: AUTH_USER_GRANT_ROLE,
+    etcdserverpb.AuthUserRevokeRoleRequest: AUTH_USER_REVOKE_ROLE,
+    etcdserverpb.AuthRoleAddRequest: AUTH_ROLE_ADD,
+    etcdserverpb.AuthRoleDeleteRequest: AUTH_ROLE_DELETE,
+    etcdserverpb.AuthRoleGrantPermissionRequest: AUTH_ROLE_GRANT_PERMISSION,
+    etcdserverpb.AuthRoleRevokePermissionRequest: AUTH_ROLE_REVOKE_PERMISSION,
+    membershippb.ClusterVersionSetRequest: CLUSTER_VERSION_SET,
+    membershippb.ClusterMemberAttrSetRequest: CLUSTER_MEMBER_ATTR_SET,
+    membershippb.DowngradeInfoSetRequest: DOWNGRADE_INFO_SET,
+    SimplePut: PUT,
+    Transaction: TXN,
+    int: MISSING_CHECKS_SET,
+}
+
+#: The two forms of a Put, for `isinstance`.
+PUT_TYPES: Final = (SimplePut, etcdserverpb.PutRequest)
 #: Requests that can grow the store and are refused when the disk is full. As in etcd, the others still work.
 NEEDS_SPACE: Final = frozenset((PUT, TXN, LEASE_GRANT))
 
@@ -57,38 +122,14 @@ _COMPARE_TAG: Final = b"\x0a"
 _DELETE_OPERATION_TAG: Final = b"\x1a"
 #: A tag in a DeleteRangeRequest.
 _KEY: Final = 0x0A
-_TAGS: Final = {
-    number: varint(number << 3 | 2)
-    for number in (
-        PUT,
-        DELETE_RANGE,
-        TXN,
-        COMPACTION,
-        LEASE_GRANT,
-        LEASE_REVOKE,
-        ALARM,
-        LEASE_CHECKPOINT,
-        AUTH_ENABLE,
-        AUTH_DISABLE,
-        AUTHENTICATE,
-        AUTH_USER_ADD,
-        AUTH_USER_DELETE,
-        AUTH_USER_CHANGE_PASSWORD,
-        AUTH_USER_GRANT_ROLE,
-        AUTH_USER_REVOKE_ROLE,
-        AUTH_ROLE_ADD,
-        AUTH_ROLE_DELETE,
-        AUTH_ROLE_GRANT_PERMISSION,
-        AUTH_ROLE_REVOKE_PERMISSION,
-        CLUSTER_VERSION_SET,
-        CLUSTER_MEMBER_ATTR_SET,
-        DOWNGRADE_INFO_SET,
-    )
-}
-
-
+_TAGS: Final = {kind: varint(kind << 3 | 2) for kind in _KINDS.values() if kind != MISSING_CHECKS_SET}
 _DELETE_TAG: Final = _TAGS[DELETE_RANGE]
 _REVOKE_TAG: Final = _TAGS[LEASE_REVOKE]
+
+
+def kind_of(request: Request) -> int:
+    """Return the kind of the entry that carries `request`."""
+    return _KINDS[type(request)]
 
 
 def is_key_value_request(data: bytes) -> bool:
@@ -172,18 +213,13 @@ def encode(kind: int, message: bytes, request_id: int, caller: Caller = ANONYMOU
 
 @dataclass(slots=True, init=False)
 class Decoded:
-    """A request read from the log.
+    """A request read from the log. `request` is None for an entry without effect."""
 
-    `request` is the protobuf message for `kind`, or a `Transaction` for TXN. Kind 0 is an entry without effect.
-    """
-
-    kind: int
-    request: Any
+    request: Request | None
     request_id: int
     caller: Caller
 
-    def __init__(self, kind: int, request: Any, request_id: int, caller: Caller = ANONYMOUS) -> None:
-        self.kind = kind
+    def __init__(self, request: Request | None, request_id: int, caller: Caller = ANONYMOUS) -> None:
         self.request = request
         self.request_id = request_id
         self.caller = caller
@@ -199,9 +235,9 @@ def decode(data: bytes) -> Decoded:
         return simple
     recorded_checks = missing_checks.read(data)
     if recorded_checks is not None:
-        return Decoded(MISSING_CHECKS_SET, *recorded_checks)
+        return Decoded(CheckMask(recorded_checks[0]), recorded_checks[1])
     if legacy_requests.is_legacy(data):
-        return _of_legacy(*legacy_requests.translate(data))
+        return Decoded(*legacy_requests.translate(data))
     transaction = None
     try:
         message = etcdserverpb.InternalRaftRequest.FromString(data)
@@ -211,12 +247,12 @@ def decode(data: bytes) -> Decoded:
     request_id = header.ID or message.ID
     caller = _caller_of(header)
     if transaction is not None:
-        return Decoded(TXN, transaction, request_id, caller)
+        return Decoded(transaction, request_id, caller)
     for descriptor, value in message.ListFields():
         if descriptor.number in _TAGS:
             request = parse_transaction(value) if descriptor.number == TXN else value
-            return Decoded(descriptor.number, request, request_id, caller)
-    return Decoded(0, None, request_id, caller)
+            return Decoded(request, request_id, caller)
+    return Decoded(None, request_id, caller)
 
 
 def _decode_simple(data: bytes) -> Decoded | None:
@@ -233,15 +269,15 @@ def _decode_simple(data: bytes) -> Decoded | None:
         request_id, caller = _read_header(data, end + 3)
         content = data[start:end]
         if tag == _PUT_TAG:
-            put: Any = fast_path.parse_put(content) or etcdserverpb.PutRequest.FromString(content)
-            return Decoded(PUT, put, request_id, caller)
+            put = fast_path.parse_put(content) or etcdserverpb.PutRequest.FromString(content)
+            return Decoded(put, request_id, caller)
     except (IndexError, DecodeError):
         return None
     transaction = fast_path.parse_txn(content)
     # A transaction that puts a key twice is invalid, but its proposer may not have validated it.
     if transaction is None or not have_distinct_keys(transaction.puts or []):
         return None
-    return Decoded(TXN, transaction, request_id, caller)
+    return Decoded(transaction, request_id, caller)
 
 
 #: The high bits of the request ID and the caller, by the header's bytes after the ID's first two.
@@ -272,10 +308,3 @@ def _read_header(data: bytes, position: int) -> tuple[int, Caller]:
 
 def _caller_of(header: etcdserverpb.RequestHeader) -> Caller:
     return Caller(header.username, header.auth_revision) if header.username or header.auth_revision else ANONYMOUS
-
-
-def _of_legacy(request: Any | None, request_id: int) -> Decoded:
-    if request is None:
-        return Decoded(0, None, request_id)
-    sets_version = isinstance(request, membershippb.ClusterVersionSetRequest)
-    return Decoded(CLUSTER_VERSION_SET if sets_version else CLUSTER_MEMBER_ATTR_SET, request, request_id)

@@ -12,7 +12,6 @@ from dualmode.config.settings import MemberSettings
 from dualmode.errors import OtherHistoryError, RpcError
 from dualmode.member.peering import Peering
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT
 from dualmode.member.unattended.decision import Start, decide, find_defect, is_outvoted
 from dualmode.member.unattended.progress_record import merge_progress, read_progress, write_progress
@@ -163,5 +162,5 @@ class Supervisor:
         _log.info("disarming the CORRUPT alarm of a member that was removed", member_id=f"{member_id:x}")
         request = etcdserverpb.AlarmRequest(action="DEACTIVATE", memberID=member_id, alarm=CORRUPT)
         reply = AwaitableReply()
-        self._member.replica.pending.propose(requests.ALARM, request.SerializeToString(), request, reply)
+        self._member.replica.pending.propose(request.SerializeToString(), request, reply)
         await reply.result()

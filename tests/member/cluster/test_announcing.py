@@ -19,7 +19,6 @@ from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor, set_ver
 from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.replica.open_member import Bootstrap, open_member
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.member.state.legacy_requests import is_legacy
 from dualmode.peer.client import PeerClient
 from tests.member.cluster.group import running_group, until
@@ -139,7 +138,7 @@ async def test_the_log_is_compacted_past_entries_that_the_newest_etcd_rejects(tm
             await compactor.check()
             assert has_legacy_entries(), "3.4 members may still need legacy entries"
             await leader.announcer.announce_version("3.6.0")
-            await submit(leader, requests.PUT, put(b"k"))
+            await submit(leader, put(b"k"))
             await compactor.check()
         assert not has_legacy_entries()
         assert (await group.start(stopped)).store.get(b"k") is None
@@ -166,7 +165,7 @@ async def test_the_log_is_compacted_past_versions_from_before_a_downgrade(tmp_pa
             await compactor.check()
             assert versions() == ["3.6.0"], "a joining member can still read this version"
             await leader.announcer.announce_version("3.5.0")
-            await submit(leader, requests.PUT, put(b"k"))
+            await submit(leader, put(b"k"))
             await compactor.check()
         assert "3.6.0" not in versions()
         await group.start(stopped)
@@ -212,7 +211,7 @@ async def test_leadership_confirmation_requires_a_quorum_and_expires(tmp_path: P
 async def test_force_new_cluster_recovers_a_member_that_lost_its_quorum(tmp_path: Path) -> None:
     async with running_group(tmp_path, snapshot_count=10) as group:
         for number in range(25):
-            await submit(await group.leader(), requests.PUT, put(b"k%d" % number))
+            await submit(await group.leader(), put(b"k%d" % number))
         await group.assert_converged()
     member_dir = tmp_path / "two" / "member"
     no_bootstrap = Bootstrap("", {}, "")
@@ -224,7 +223,7 @@ async def test_force_new_cluster_recovers_a_member_that_lost_its_quorum(tmp_path
             async with trio.open_nursery() as nursery:
                 await nursery.start(member.run)
                 await until(lambda member=member: member.replica.is_leader)
-                await submit(member, requests.PUT, put(b"alone"))
+                await submit(member, put(b"alone"))
                 assert member.replica.has_sole_voter
                 assert [other.id for other in member.replica.applier.membership.members()] == [opened.member_id]
                 assert len(member.replica.applier.membership.removed) == 2

@@ -24,7 +24,6 @@ from dualmode.member.cluster import corruption
 from dualmode.member.cluster.corruption import UNKNOWN_MEMBER, CorruptionChecks, differing_members, members_ahead
 from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.peer.client import PeerClient
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member_state import MemberState
@@ -104,7 +103,7 @@ class Cluster:
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
-        await submit(leader, requests.PUT, PUT)
+        await submit(leader, PUT)
         await group.assert_converged()
         yield Cluster(group, leader, follower)
 
@@ -117,8 +116,8 @@ def corrupt_hash(found: KvHash) -> KvHash:
 async def test_consistent_members_pass_the_periodic_and_compaction_checks(cluster: Cluster) -> None:
     for member in (cluster.leader, cluster.follower):
         member.compactor.before_deletion = member.maintenance.hasher.keep_compaction_hash
-    await submit(cluster.leader, requests.PUT, PUT)
-    await submit(cluster.leader, requests.COMPACTION, pb.CompactionRequest(revision=3))
+    await submit(cluster.leader, PUT)
+    await submit(cluster.leader, pb.CompactionRequest(revision=3))
     await until(lambda: all(member.store.state.compaction_finished == 3 for member in cluster.group.members.values()))
     assert await cluster.checks.check()
     assert await cluster.checks.check_compaction()
@@ -133,16 +132,16 @@ async def test_a_different_hash_raises_the_alarm_and_stops_writes(cluster: Clust
     await cluster.group.assert_converged()
     for member in cluster.group.members.values():
         with pytest.raises(RpcError) as caught:
-            await submit(member, requests.PUT, PUT)
+            await submit(member, PUT)
         assert caught.value == errors.CORRUPT
 
 
 async def test_a_compaction_is_compared_after_the_next_write(cluster: Cluster) -> None:
-    await submit(cluster.leader, requests.COMPACTION, pb.CompactionRequest(revision=2))
+    await submit(cluster.leader, pb.CompactionRequest(revision=2))
     cluster.peers.tampered[cluster.follower] = corrupt_hash
     await cluster.checks.check_compaction()
     assert cluster.alarmed == []
-    await submit(cluster.leader, requests.PUT, PUT)
+    await submit(cluster.leader, PUT)
     await cluster.group.assert_converged()
     await cluster.checks.check_compaction()
     assert cluster.alarmed == [cluster.follower]
@@ -231,9 +230,9 @@ async def test_a_different_auth_revision_is_detected(cluster: Cluster, is_etcd: 
     ]
     assert cluster.alarmed == [], "no alarm is raised while authentication is disabled"
     change = partial(submit, leader)
-    await change(requests.AUTH_USER_ADD, pb.AuthUserAddRequest(name="root", options={"no_password": True}))
-    await change(requests.AUTH_USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user="root", role="root"))
-    await change(requests.AUTH_ENABLE, pb.AuthEnableRequest())
+    await change(pb.AuthUserAddRequest(name="root", options={"no_password": True}))
+    await change(pb.AuthUserGrantRoleRequest(user="root", role="root"))
+    await change(pb.AuthEnableRequest())
     await cluster.group.assert_converged()
     await cluster.checks.check()
     assert cluster.alarmed == [follower]

@@ -89,7 +89,7 @@ class FakeCluster:
         )
         self.monitor = EtcdMembers(replica, SimpleNamespace(version=self.version), self.versions.get, lambda: 9)  # type: ignore[arg-type]
 
-    def propose(self, data: bytes, request_id: int, kind: int, checks: int, reply: Any) -> None:
+    def propose(self, data: bytes, request_id: int, checks: int, reply: Any) -> None:
         assert read(data) == (checks, request_id) == (checks, 9)
         self.proposed.append(checks)
         self.missing_checks.set(checks)

@@ -11,7 +11,6 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.config.settings import AutopilotSettings
 from dualmode.member.cluster.autopilot import AutopilotTask
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.peer.member import Member
 from dualmode.raft import Message, MessageType
@@ -46,7 +45,7 @@ async def test_a_learner_needs_90_of_100_entries(tmp_path: Path, promote) -> Non
         leader.replica.pending.propose_change(add_change(1, learner), added)
         await added.result()
         while leader.store.applied_index < 100:
-            await submit(leader, requests.PUT, pb.PutRequest(key=b"k"))
+            await submit(leader, pb.PutRequest(key=b"k"))
         for match, voters in ((89, {node.id}), (90, {node.id, LEARNER})):
             response = Message(MessageType.APPEND_RESPONSE, to=node.id, sender=LEARNER, term=node.term, index=match)
             leader.replica.peer_messages.receive(response)

@@ -35,7 +35,7 @@ async def member(tmp_path: Path) -> AsyncIterator[MemberServer]:
     async with running_member(tmp_path) as running:
         missing, reply = sum((1, 2, 4, 8, 16)), AwaitableReply()
         data = missing_checks.encode(missing, 5)
-        running.replica.pending.propose_encoded(data, 5, requests.MISSING_CHECKS_SET, missing, reply)
+        running.replica.pending.propose_encoded(data, 5, missing, reply)
         await reply.result()
         yield running
 
@@ -56,7 +56,7 @@ async def rejection_of(member: MemberServer, request: Any, token: str = "") -> R
 
 async def test_a_nested_put_is_rejected_under_a_nospace_alarm(member: MemberServer) -> None:
     await txn(member, NESTED_PUT)
-    await submit(member, requests.ALARM, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
+    await submit(member, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
     assert await rejection_of(member, NESTED_PUT) == errors.NO_SPACE
 
 
@@ -80,7 +80,7 @@ async def test_a_nested_put_without_permission_is_rejected(member: MemberServer)
         (requests.AUTH_USER_ADD, {"name": "guest", "hashedPassword": password_hash("pw")}),
         (requests.AUTH_ENABLE, {}),
     ):
-        await submit(member, kind, getattr(pb, MESSAGE_NAMES[kind] + "Request")(**fields))
+        await submit(member, getattr(pb, MESSAGE_NAMES[kind] + "Request")(**fields))
     root, guest = [await log_in(member, name) for name in ("root", "guest")]
     assert await rejection_of(member, NESTED_PUT, guest) == errors.PERMISSION_DENIED
     assert (await txn(member, NESTED_PUT, root)).header.revision == 2
@@ -112,12 +112,12 @@ async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member:
 async def test_a_lagging_member_rechecks_before_rejecting(member: MemberServer) -> None:
     """The member may not have applied the entry that disarms the alarm yet."""
     alarms, pending = member.replica.applier.alarms, member.replica.pending
-    await submit(member, requests.ALARM, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
+    await submit(member, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
     pending.can_read_now = False
     waiting: list[Any] = []
     pending.when_readable = lambda respond, reply: waiting.append(respond)  # type: ignore[method-assign]
     reply = AwaitableReply()
-    arguments = requests.TXN, NESTED_PUT.SerializeToString(), parse_transaction(NESTED_PUT), reply
+    arguments = NESTED_PUT.SerializeToString(), parse_transaction(NESTED_PUT), reply
     member.prechecks.propose(*arguments)
     [recheck] = waiting
     with pytest.raises(RpcError, match="space"):

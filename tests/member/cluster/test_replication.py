@@ -15,7 +15,6 @@ from dualmode.api import mvccpb
 from dualmode.errors import RpcError
 from dualmode.member.concurrency.local_client import LocalWatch
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change, promote_change, remove_change
 from dualmode.peer.member import Member
 from dualmode.raft import ConfChange, ConfChangeType, Message, MessageType
@@ -33,7 +32,7 @@ def put(key: bytes, value: bytes = b"v") -> pb.PutRequest:
 def start_put(member: MemberServer, key: bytes) -> AwaitableReply:
     """Propose a put without waiting for its result."""
     reply, request = AwaitableReply(), put(key)
-    member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
+    member.replica.pending.propose(request.SerializeToString(), request, reply)
     return reply
 
 
@@ -49,7 +48,7 @@ async def test_a_proposal_on_any_member_is_applied_on_all(tmp_path: Path) -> Non
         revisions = []
         for number in range(5):
             for member in group.members.values():
-                response = await submit(member, requests.PUT, put(b"k%d" % number, group.name_of(member).encode()))
+                response = await submit(member, put(b"k%d" % number, group.name_of(member).encode()))
                 revisions.append(pb.PutResponse.FromString(response).header.revision)
         assert revisions == list(range(2, 17))
         await group.assert_converged()
@@ -59,7 +58,7 @@ async def test_a_read_on_any_member_sees_all_acknowledged_writes(tmp_path: Path)
     async with running_group(tmp_path) as group:
         members = list(group.members.values())
         for number in range(10):
-            await submit(members[number % 3], requests.PUT, put(b"k", b"%d" % number))
+            await submit(members[number % 3], put(b"k", b"%d" % number))
             for reader in members:
                 with trio.fail_after(20):
                     await reader.replica.pending.wait_until_readable()
@@ -108,14 +107,14 @@ async def test_a_read_is_retried_if_its_response_is_lost(tmp_path: Path) -> None
 async def test_a_partitioned_leader_serves_no_reads_and_loses_uncommitted_writes(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         former = await group.leader()
-        await submit(former, requests.PUT, put(b"before"))
+        await submit(former, put(b"before"))
         group.isolate(former)
         lost = [start_put(former, b"lost%d" % number) for number in range(3)]
         read = AwaitableReply()
         former.replica.pending.when_readable(lambda: read.reply(b"stale"), read)
         leader = await group.leader(excluding=former)
         for number in range(5):
-            await submit(leader, requests.PUT, put(b"new%d" % number))
+            await submit(leader, put(b"new%d" % number))
         group.heal()
         outcomes = [await outcome(reply) for reply in lost]
         assert all(isinstance(result, RpcError) for result in outcomes), outcomes
@@ -206,7 +205,7 @@ async def test_invalid_membership_changes_have_no_effect_and_block_nothing(tmp_p
         with pytest.raises(RpcError) as caught:
             await change_membership(leader, add_change(23, learner))
         assert caught.value == errors.MEMBER_NOT_FOUND  # its id is never used again
-        await submit(follower, requests.PUT, put(b"a"))
+        await submit(follower, put(b"a"))
         await group.assert_converged()
 
 
@@ -246,14 +245,14 @@ async def test_refused_changes_are_refused_again_after_a_restart(tmp_path: Path)
 async def write_and_compact_log(group: Group, leader: MemberServer, count: int) -> None:
     """Write `count` keys and compact the log, so that a disconnected member needs a snapshot."""
     for number in range(count):
-        await submit(leader, requests.PUT, put(b"away/%d" % number))
+        await submit(leader, put(b"away/%d" % number))
         await leader.log_compactor.wait_until_taken()
 
 
 async def test_a_follower_installs_a_snapshot_while_serving_a_watch(tmp_path: Path) -> None:
     async with running_group(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
         leader, follower = await group.leader(), await group.follower()
-        await submit(leader, requests.PUT, put(b"here"))
+        await submit(leader, put(b"here"))
         await group.assert_converged()
         create = pb.WatchCreateRequest(key=b"away/", range_end=b"away0")
         with LocalWatch(follower.watch_hub, create) as watch:
@@ -266,7 +265,7 @@ async def test_a_follower_installs_a_snapshot_while_serving_a_watch(tmp_path: Pa
                     seen += [event.kv.key for event in (await watch.next()).events]
             assert seen == [b"away/%d" % number for number in range(40)]
             await until(lambda: group.snapshots_sent)
-            await submit(follower, requests.PUT, put(b"away/after"))
+            await submit(follower, put(b"away/after"))
             with trio.fail_after(30):
                 assert [event.kv.key for event in (await watch.next()).events] == [b"away/after"]
         await group.assert_converged()
@@ -286,7 +285,7 @@ async def test_a_member_that_restarts_far_behind_gets_a_snapshot(tmp_path: Path)
         await group.start(name)
         await group.assert_converged()
         assert group.snapshots_sent
-        await submit(group.members[name], requests.PUT, put(b"after"))
+        await submit(group.members[name], put(b"after"))
         await group.assert_converged()
 
 
@@ -302,7 +301,7 @@ async def test_a_returning_member_needs_only_one_snapshot_under_write_load(tmp_p
         async def write() -> None:
             nonlocal written
             while True:
-                await submit(leader, requests.PUT, put(b"k"))
+                await submit(leader, put(b"k"))
                 written += 1
 
         async with trio.open_nursery() as writers:

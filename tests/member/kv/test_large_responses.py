@@ -15,7 +15,6 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Route
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.rpc.gateway.json_encode import encode
 from dualmode.rpc.gateway.routes import json_routes
 from dualmode.rpc.grpc.framing import frame
@@ -53,7 +52,7 @@ class CountingLink(FakeLink):
 
 async def fill(member: MemberServer) -> None:
     for number in range(KEYS):
-        await submit(member, requests.PUT, pb.PutRequest(key=b"a%02d" % number, value=bytes([number]) * VALUE_BYTES))
+        await submit(member, pb.PutRequest(key=b"a%02d" % number, value=bytes([number]) * VALUE_BYTES))
 
 
 async def until_ended(link: FakeLink) -> None:
@@ -76,9 +75,7 @@ async def test_a_large_response_is_consistent_and_does_not_block_writes(tmp_path
         route.serve(link, 1, grpc_head(b"/etcdserverpb.KV/Range"), frame(request))
         written = 0
         while not link.answer().is_ended:
-            await submit(
-                member, requests.PUT, pb.PutRequest(key=b"a%02d" % (KEYS - 1 - written % KEYS), value=b"later")
-            )
+            await submit(member, pb.PutRequest(key=b"a%02d" % (KEYS - 1 - written % KEYS), value=b"later"))
             written += 1
         assert link.answer().grpc_status == (0, "")
         [message] = link.answer().messages

@@ -11,7 +11,6 @@ import trio.testing
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.kv.pinned_views import MAX_PINNED_VIEWS, PAGE_KEYS, PINNED_VIEW_SECONDS, PinnedViews
-from dualmode.member.state import requests
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 from tests.member.harness import running_member, submit
@@ -91,7 +90,7 @@ async def test_a_member_releases_its_store_after_paginated_reads(tmp_path: Path)
     """Pinned views would keep the store's directory locked."""
     for number in range(2):
         async with running_member(tmp_path) as member:
-            await submit(member, requests.PUT, pb.PutRequest(key=b"%d" % number))
+            await submit(member, pb.PutRequest(key=b"%d" % number))
             views = member.kv._caches.views
             views.begin(PAGE_KEYS)
             assert len(views.read(b"0", None, 5, member.store.revision) or []) == number + 1

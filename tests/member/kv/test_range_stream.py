@@ -11,7 +11,6 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code, RpcError
 from dualmode.member.kv.range_stream import check
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.member.state.kv.counts import CountBounds, KeyBlocks
 from dualmode.rpc.local_calls import LocalCall
 from tests.member.harness import running_member, submit
@@ -25,7 +24,7 @@ async def member(tmp_path: Path) -> AsyncIterator[MemberServer]:
     """300 keys of growing values: revisions 2 to 301."""
     async with running_member(tmp_path, max_request_bytes=20_000) as running:
         for number in range(KEYS):
-            await submit(running, requests.PUT, pb.PutRequest(key=b"%03d" % number, value=b"v" * number))
+            await submit(running, pb.PutRequest(key=b"%03d" % number, value=b"v" * number))
         yield running
 
 
@@ -105,8 +104,8 @@ async def test_keys_count_and_header_share_one_revision(member: MemberServer, fi
 
     async def write(number: int) -> None:
         for key in (b"000", b"150", b"299", b"2999%d" % number):
-            await submit(member, requests.PUT, pb.PutRequest(key=key))
-        await submit(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"298"))
+            await submit(member, pb.PutRequest(key=key))
+        await submit(member, pb.DeleteRangeRequest(key=b"298"))
 
     assert together(await stream(member, request, write)) == expected
     assert (expected.count, expected.header.revision) == (KEYS, KEYS + 1)
@@ -130,7 +129,7 @@ async def test_a_count_and_its_header_share_one_revision(member: MemberServer, m
     async with trio.open_nursery() as nursery:
         nursery.start_soon(count)
         while not answers:
-            await submit(member, requests.PUT, pb.PutRequest(key=b"new%d" % written))
+            await submit(member, pb.PutRequest(key=b"new%d" % written))
             written += 1
     [[answer]] = answers
     assert answer.count == answer.header.revision - 1
@@ -139,8 +138,8 @@ async def test_a_count_and_its_header_share_one_revision(member: MemberServer, m
 async def test_a_compaction_does_not_affect_a_started_stream(member: MemberServer) -> None:
     async def compact(number: int) -> None:
         if number == 1:
-            await submit(member, requests.PUT, pb.PutRequest(key=b"a"))
-            await submit(member, requests.COMPACTION, pb.CompactionRequest(revision=member.opened.store.revision))
+            await submit(member, pb.PutRequest(key=b"a"))
+            await submit(member, pb.CompactionRequest(revision=member.opened.store.revision))
 
     answer = together(await stream(member, pb.RangeRequest(key=b"\0", range_end=b"\0"), compact))
     assert (answer.count, len(answer.kvs), answer.header.revision) == (KEYS, KEYS, KEYS + 1)
@@ -163,6 +162,6 @@ def test_unsupported_stream_requests_are_rejected(fields: dict[str, Any], code: 
 
 
 async def test_a_sort_target_without_an_order_sorts_ascending(member: MemberServer) -> None:
-    await submit(member, requests.PUT, pb.PutRequest(key=b"000"))
+    await submit(member, pb.PutRequest(key=b"000"))
     chunks = await stream(member, pb.RangeRequest(key=b"\0", range_end=b"\0", sort_target=pb.RangeRequest.MOD))
     assert [kv.key for kv in together(chunks).kvs] == [b"%03d" % number for number in (*range(1, KEYS), 0)]

@@ -13,7 +13,6 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.member.state.kv.counts import CountBounds, KeyBlocks
 from dualmode.raft import ConfState
 from tests.member.harness import running_member, submit
@@ -29,7 +28,7 @@ async def read(member: MemberServer, **fields: Any) -> Any:
 
 
 async def put(member: MemberServer, key: bytes) -> None:
-    await submit(member, requests.PUT, pb.PutRequest(key=key, value=b"v"))
+    await submit(member, pb.PutRequest(key=key, value=b"v"))
 
 
 async def test_cached_records_get_a_current_header(tmp_path: Path) -> None:

@@ -8,7 +8,6 @@ import pytest
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.state import requests
 from tests.member.harness import running_member, submit
 from tests.member.kv.operations import delete, nested, put
 from tests.rpc.calling import call_unary
@@ -26,7 +25,7 @@ HOLDS, FAILS = [pb.Compare(key=b"k", version=1)], [pb.Compare(key=b"k", version=
 async def test_an_unsafe_branch_fails_only_if_it_is_taken(tmp_path: Path, unsafe: list[pb.RequestOp]) -> None:
     safe = [put(b"other")]
     async with running_member(tmp_path) as member:
-        await submit(member, requests.PUT, pb.PutRequest(key=b"k", value=b"v"))
+        await submit(member, pb.PutRequest(key=b"k", value=b"v"))
         before = member.store.get(b"k")
         for request in (
             pb.TxnRequest(compare=HOLDS, success=unsafe, failure=safe),

@@ -162,13 +162,13 @@ class FakeLeader:
     async def keep_alive(self, lease_ids: list[int]) -> list[int]:
         self.batches.append(lease_ids)
         await trio.sleep(self.delay_seconds)
-        if isinstance(self.keep_alive_result, RpcError):
+        if not isinstance(self.keep_alive_result, int):
             raise self.keep_alive_result
         return [self.keep_alive_result] * len(lease_ids)
 
     async def time_to_live(self, lease_id: int, with_keys: bool) -> Any:
         await trio.lowlevel.checkpoint()
-        if isinstance(self.time_to_live_result, RpcError):
+        if isinstance(self.time_to_live_result, type):
             raise self.time_to_live_result
         return self.time_to_live_result
 
@@ -219,11 +219,11 @@ class LeaseHarness:
     def header_field(self) -> bytes:
         return HEADERS.field(self.revision)
 
-    def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = ANONYMOUS) -> None:
+    def propose(self, message: bytes, request: Any, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         if self.propose_error is not None:
             raise self.propose_error
         assert type(request).FromString(message) == request
-        self.proposed.append((kind, request, reply))
+        self.proposed.append((requests.kind_of(request), request, reply))
         if self.applies_immediately:
             self.apply()
 

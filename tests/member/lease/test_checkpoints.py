@@ -7,7 +7,6 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from tests.member.harness import running_member, submit
 
 LEASE = 7
@@ -15,7 +14,7 @@ LEASE = 7
 
 async def grant_lease(member: MemberServer) -> None:
     member.replica.applier.membership.cluster_version = "3.5.0"  # from 3.6 on checkpoints are kept in any case
-    await submit(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=LEASE, TTL=500))
+    await submit(member, pb.LeaseGrantRequest(ID=LEASE, TTL=500))
 
 
 def remaining_seconds(member: MemberServer) -> int:

@@ -16,7 +16,6 @@ from dualmode.config.settings import AuthSettings
 from dualmode.errors import RpcError
 from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
 from tests.member.cluster.group import InMemoryPeers, running_group, until
@@ -63,10 +62,10 @@ async def test_a_lease_that_a_new_leader_applies_late_is_extended_too(tmp_path: 
     """The former leader may still renew it, although its successor learns of the grant only after the election."""
     async with running_group(tmp_path) as group:
         former, successor = await group.leader(), await group.follower()
-        await submit(successor, requests.PUT, pb.PutRequest(key=b"a"))
+        await submit(successor, pb.PutRequest(key=b"a"))
         index = former.replica.node.last_index + 1
         group.should_deliver = lambda message: message.commit < index or message.sender != former.replica.node.id
-        await submit(former, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
+        await submit(former, pb.LeaseGrantRequest(ID=7, TTL=60))
         group.isolate(former)
         leader = await group.leader(excluding=former)
         await until(lambda: leader.lessor.has(7) and leader.lessor.is_primary)
@@ -75,9 +74,9 @@ async def test_a_lease_that_a_new_leader_applies_late_is_extended_too(tmp_path: 
         assert leader.lessor.expiry(late) == leader.lessor._promoted_until + 60
 
 
-async def submit_as_root(member: MemberServer, kind: int, request: Any) -> None:
+async def submit_as_root(member: MemberServer, request: Any) -> None:
     reply = AwaitableReply()
-    member.replica.pending.propose(kind, request.SerializeToString(), request, reply, member.access.root())
+    member.replica.pending.propose(request.SerializeToString(), request, reply, member.access.root())
     await reply.result()
 
 
@@ -98,17 +97,15 @@ async def test_keep_alives_read_the_keys_only_when_keys_or_permissions_have_chan
     async with running_member(tmp_path, auth=AuthSettings(trusts_certificates=True)) as member:
         no_password = authpb.UserAddOptions(no_password=True)
         for name in ("root", "alice", "bob"):
-            await submit_as_root(member, requests.AUTH_USER_ADD, pb.AuthUserAddRequest(name=name, options=no_password))
-            await submit_as_root(member, requests.AUTH_ROLE_ADD, pb.AuthRoleAddRequest(name=name))
-            await submit_as_root(
-                member, requests.AUTH_USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=name, role=name)
-            )
+            await submit_as_root(member, pb.AuthUserAddRequest(name=name, options=no_password))
+            await submit_as_root(member, pb.AuthRoleAddRequest(name=name))
+            await submit_as_root(member, pb.AuthUserGrantRoleRequest(user=name, role=name))
         permission = authpb.Permission(permType=authpb.Permission.WRITE, key=b"a")
         grant = pb.AuthRoleGrantPermissionRequest(name="alice", perm=permission)
-        await submit_as_root(member, requests.AUTH_ROLE_GRANT_PERMISSION, grant)
-        await submit_as_root(member, requests.AUTH_ENABLE, pb.AuthEnableRequest())
-        await submit_as_root(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=600))
-        await submit_as_root(member, requests.PUT, pb.PutRequest(key=b"a", lease=7))
+        await submit_as_root(member, grant)
+        await submit_as_root(member, pb.AuthEnableRequest())
+        await submit_as_root(member, pb.LeaseGrantRequest(ID=7, TTL=600))
+        await submit_as_root(member, pb.PutRequest(key=b"a", lease=7))
 
         reads, keys_of = list[int](), member.store.leases.keys_of
 
@@ -120,10 +117,10 @@ async def test_keep_alives_read_the_keys_only_when_keys_or_permissions_have_chan
         assert [await renew_as(member, "alice") for _ in range(3)] == [600] * 3
         assert reads == [7]
         assert await renew_as(member, "bob") == errors.PERMISSION_DENIED
-        await submit_as_root(member, requests.PUT, pb.PutRequest(key=b"b", lease=7))
+        await submit_as_root(member, pb.PutRequest(key=b"b", lease=7))
         assert await renew_as(member, "alice") == errors.PERMISSION_DENIED
-        await submit_as_root(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"b"))
+        await submit_as_root(member, pb.DeleteRangeRequest(key=b"b"))
         assert await renew_as(member, "alice") == 600
         revoke = pb.AuthRoleRevokePermissionRequest(role="alice", key=b"a")
-        await submit_as_root(member, requests.AUTH_ROLE_REVOKE_PERMISSION, revoke)
+        await submit_as_root(member, revoke)
         assert await renew_as(member, "alice") == errors.PERMISSION_DENIED

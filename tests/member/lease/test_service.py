@@ -12,7 +12,6 @@ import trio.testing
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code, RpcError
-from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import Caller
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.lease.fakes import FakeCall, FakeStream, LeaseHarness
@@ -167,7 +166,7 @@ async def test_keep_alive_fails_after_the_request_timeout(autojump_clock: Any) -
 
 @pytest.mark.parametrize(
     ("leader_result", "expected"),
-    [(30, [(9, 30)]), (0, [(9, 0)]), (errors.NO_LEADER, errors.TIMEOUT)],
+    [(30, [(9, 30)]), (0, [(9, 0)]), (errors.NO_LEADER, errors.TIMEOUT())],
 )
 async def test_keep_alive_on_a_follower_is_forwarded_to_the_leader(
     autojump_clock: Any, leader_result: Any, expected: Any
@@ -221,7 +220,7 @@ async def test_keep_alive_clears_an_in_flight_checkpoint(autojump_clock: Any) ->
     lease = leases.lessor.grant(9, 1000, trio.current_time())
     lease.is_checkpoint_pending = True
     checkpoint = pb.LeaseCheckpointRequest(checkpoints=[pb.LeaseCheckpoint(ID=9, remaining_TTL=600)])
-    leases.propose(requests.LEASE_CHECKPOINT, checkpoint.SerializeToString(), checkpoint, AwaitableReply())
+    leases.propose(checkpoint.SerializeToString(), checkpoint, AwaitableReply())
 
     async def apply_soon() -> None:
         await trio.testing.wait_all_tasks_blocked()
@@ -285,7 +284,7 @@ async def test_a_replaced_leader_does_not_report_a_ttl(autojump_clock: Any, reas
     [
         (pb.LeaseTimeToLiveResponse(ID=9, TTL=3, grantedTTL=60, keys=[b"a"]), (9, 3, 60)),
         (errors.LEASE_NOT_FOUND, (9, -1, 0)),
-        (errors.NO_LEADER, errors.TIMEOUT),
+        (errors.NO_LEADER, errors.TIMEOUT()),
     ],
 )
 async def test_time_to_live_on_a_follower_is_forwarded_to_the_leader(

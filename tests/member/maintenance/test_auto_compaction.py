@@ -109,8 +109,8 @@ class FakeStore:
         self.error: RpcError | None = None
         self.compacted: list[int] = []
 
-    def propose(self, kind: int, message: bytes, request: Any, reply: Reply) -> None:
-        assert kind == requests.COMPACTION
+    def propose(self, message: bytes, request: Any, reply: Reply) -> None:
+        assert requests.kind_of(request) == requests.COMPACTION
         self.compacted.append(request.revision)
         if self.error is None:
             reply.reply(b"")
@@ -150,7 +150,9 @@ async def test_a_follower_proposes_nothing_until_it_leads(autojump_clock: MockCl
 @pytest.mark.parametrize(
     ("error", "proposed"), [(errors.TIMEOUT, [500, 500, 500]), (errors.COMPACTED, [500]), (errors.NO_LEADER, [500] * 3)]
 )
-async def test_a_failed_compaction_is_retried(autojump_clock: MockClock, error: RpcError, proposed: list[int]) -> None:
+async def test_a_failed_compaction_is_retried(
+    autojump_clock: MockClock, error: type[RpcError], proposed: list[int]
+) -> None:
     store = FakeStore()
-    store.error = error
+    store.error = error()
     assert await run_compactor(RevisionPlan(1000), store, 1000) == proposed

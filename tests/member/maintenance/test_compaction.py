@@ -12,7 +12,6 @@ import trio.testing
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.maintenance.compaction import COMPACTION_STEP_SECONDS, CompactionPace, Compactor
-from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
@@ -25,16 +24,16 @@ async def test_a_physical_compaction_during_a_pause_completes_before_responding(
         store, compactor = member.store, member.compactor
         for _ in range(3):
             for number in range(20):
-                await submit(member, requests.PUT, pb.PutRequest(key=b"k", value=b"%d" % number))
+                await submit(member, pb.PutRequest(key=b"k", value=b"%d" % number))
             target = store.revision - 10
-            await submit(member, requests.COMPACTION, pb.CompactionRequest(revision=target))
+            await submit(member, pb.CompactionRequest(revision=target))
             with trio.fail_after(20):
                 while store.state.compaction_finished < target:
                     await trio.lowlevel.checkpoint()
             assert compactor.is_busy
             outcome, request = AwaitableReply(), pb.CompactionRequest(revision=store.revision)
             physical = compactor.physical(outcome, request.revision)
-            member.replica.pending.propose(requests.COMPACTION, request.SerializeToString(), request, physical)
+            member.replica.pending.propose(request.SerializeToString(), request, physical)
             with trio.fail_after(20):
                 await outcome.result()
             assert store.state.record_count == 1
@@ -47,9 +46,9 @@ async def test_compaction_hashes_match_etcd(tmp_path: Path) -> None:
         for step in ("+a", "+b", "+c", "+a", "-b", "@6", "+c", "+d", "-a", "+d", "@9"):
             action, key = step[0], step[1:].encode()
             if action == "+":
-                await submit(member, requests.PUT, pb.PutRequest(key=key, value=b"v"))
+                await submit(member, pb.PutRequest(key=key, value=b"v"))
             elif action == "-":
-                await submit(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
+                await submit(member, pb.DeleteRangeRequest(key=key))
             else:
                 request = pb.CompactionRequest(revision=int(key), physical=True)
                 await call_unary(member.kv.compact, request.SerializeToString())

@@ -12,7 +12,6 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.maintenance.facts import MemberFacts
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.harness import running_member
 from tests.rpc.calling import call_unary
@@ -94,7 +93,7 @@ async def test_a_batch_that_exceeds_the_quota_is_applied_but_returns_no_space(tm
         replies = [AwaitableReply() for _ in range(4)]
         for number, reply in enumerate(replies):
             put = pb.PutRequest(key=b"%d" % number, value=b"v" * 1000)
-            member.replica.pending.propose(requests.PUT, put.SerializeToString(), put, reply)
+            member.replica.pending.propose(put.SerializeToString(), put, reply)
         for reply in replies[:2]:
             await reply.result()
         # All were admitted while the store was empty. Those past the quota were applied but returned NO_SPACE.

@@ -26,10 +26,10 @@ class FakeLog:
         self.replies: list[Reply] = []
         self.propose_error: RpcError | None = None
 
-    def propose(self, kind: int, message: bytes, request: Any, reply: Reply) -> None:
+    def propose(self, message: bytes, request: Any, reply: Reply) -> None:
         if self.propose_error is not None:
             raise self.propose_error
-        assert kind == requests.ALARM
+        assert requests.kind_of(request) == requests.ALARM
         assert pb.AlarmRequest.FromString(message) == request
         self.alarms.append(request)
         self.replies.append(reply)
@@ -47,13 +47,13 @@ def guard(store: Store, log: FakeLog) -> SpaceGuard:
 
 def assert_put_is_rejected(guard: SpaceGuard) -> None:
     with pytest.raises(RpcError) as caught:
-        guard.admit(requests.PUT, PUT, guard)
+        guard.admit(PUT, guard)
     assert caught.value == errors.NO_SPACE
 
 
 def test_a_request_within_the_quota_is_admitted(guard: SpaceGuard, log: FakeLog) -> None:
-    guard.admit(requests.PUT, pb.PutRequest(key=b"k"), guard)
-    guard.admit(requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k"), guard)
+    guard.admit(pb.PutRequest(key=b"k"), guard)
+    guard.admit(pb.DeleteRangeRequest(key=b"k"), guard)
     assert log.alarms == []
 
 

@@ -19,7 +19,6 @@ import trio.testing
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import NoSpaceError
-from dualmode.member.state import requests
 from tests.member.harness import running_member, submit
 
 #: RocksDB tries to recover every 5 seconds.
@@ -34,14 +33,14 @@ async def main(disk: Path) -> None:
     others = disk / "others"
     others.mkdir()
     async with running_member(disk / "data", segment_bytes=1 << 20) as member:
-        await submit(member, requests.PUT, put(b"before"))
+        await submit(member, put(b"before"))
         with contextlib.suppress(OSError):
             for number in range(100):
                 (others / str(number)).touch()
         member.replica._space_checked_at = math.inf  # disable the check that would detect the condition later
         with pytest.raises(NoSpaceError):
             member.store.backend.flush()  # as the log compactor and others do
-        await submit(member, requests.PUT, put(b"then"))
+        await submit(member, put(b"then"))
         assert member.store.get(b"then") is not None
         assert len(member.store.select(b"a", b"z", 3)) == 2
         for other in others.iterdir():
@@ -49,7 +48,7 @@ async def main(disk: Path) -> None:
         with trio.fail_after(RECOVERY_SECONDS):
             while not member.store.backend.has_recovered:  # noqa: ASYNC110  # recovery sets no event
                 await trio.sleep(0.05)
-        await submit(member, requests.PUT, put(b"after"))
+        await submit(member, put(b"after"))
     async with running_member(disk / "data", segment_bytes=1 << 20) as member:
         assert member.store.count(b"a", b"z") == 3
 

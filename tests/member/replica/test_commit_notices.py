@@ -11,7 +11,6 @@ import trio
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.replica.commit_notices import CommitNotices
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import NAMES, Group, outcome, until
@@ -53,21 +52,21 @@ def test_a_later_notice_does_not_extend_the_deadline():
 
 
 @pytest.mark.parametrize("kind", [MessageType.READ_INDEX_RESPONSE, MessageType.HEARTBEAT, MessageType.TIMEOUT_NOW])
-def test_any_other_message_takes_the_notice_along(kind):
+def test_a_held_commit_notice_is_sent_with_any_other_message(kind):
     notices = after_two_writes()
     notices.filter([append(2, 2), append(3, 2)], True, 10)
     assert notices.filter([Message(kind, to=2)], False, 10) == [append(2, 2), Message(kind, to=2)]
     assert notices.release() == [append(3, 2)]
 
 
-def test_a_follower_is_told_immediately_until_its_write_is_committed():
+def test_notices_to_a_follower_are_not_held_until_its_forwarded_write_is_committed():
     notices = after_two_writes()
     notices.note_forwarded(2, 3)
     sent = [notices.filter([append(2, commit), append(3, commit)], True, 10) for commit in (2, 3, 4)]
     assert sent == [[append(2, 2)], [append(2, 3)], []]
 
 
-def test_a_probe_is_not_held():
+def test_an_empty_append_without_a_new_commit_index_is_sent_immediately():
     assert after_two_writes().filter([append(2, 1)], False, 10) == [append(2, 1)]
 
 
@@ -88,7 +87,7 @@ async def without_heartbeats(directory: Path, delay_seconds: float) -> AsyncIter
         members[0].replica.hurry(0)
         leader = await group.leader()
         for _ in range(3):
-            await submit(leader, requests.PUT, PUT)
+            await submit(leader, PUT)
         yield group, leader
         for name in NAMES:
             await group.stop(name)
@@ -102,7 +101,7 @@ async def test_clients_of_a_follower_never_wait_for_a_held_notice(tmp_path):
         read = AwaitableReply()
         reader.replica.pending.when_readable(lambda: read.reply(b"%d" % reader.store.revision), read)
         assert await outcome(read) == b"4"
-        assert pb.PutResponse.FromString(await submit(writer, requests.PUT, PUT)).header.revision == 5
+        assert pb.PutResponse.FromString(await submit(writer, PUT)).header.revision == 5
 
 
 async def test_followers_apply_the_last_write_after_the_delay(tmp_path):
@@ -112,5 +111,5 @@ async def test_followers_apply_the_last_write_after_the_delay(tmp_path):
 
 async def test_followers_learn_immediately_of_anything_but_key_value_writes(tmp_path):
     async with without_heartbeats(tmp_path, delay_seconds=1000) as (group, leader):
-        await submit(leader, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
+        await submit(leader, pb.LeaseGrantRequest(ID=7, TTL=60))
         await group.assert_converged()

@@ -15,10 +15,10 @@ from dualmode.member.replica.disk_sync import DiskSync
 
 
 async def test_let_finish_waits_for_the_sync_thread() -> None:
-    sync, may_end, order = DiskSync(lambda _: None), threading.Event(), list[str]()
+    sync, may_finish, order = DiskSync(lambda _: None), threading.Event(), list[str]()
 
     async def work() -> None:
-        await sync.run(may_end.wait)
+        await sync.run(may_finish.wait)
         order.append("thread")
 
     async def let_finish() -> None:
@@ -33,7 +33,7 @@ async def test_let_finish_waits_for_the_sync_thread() -> None:
             await trio.testing.wait_all_tasks_blocked()
             nursery.start_soon(let_finish)
             await trio.testing.wait_all_tasks_blocked()
-            may_end.set()
+            may_finish.set()
     sync.close()
     assert order == ["thread", "others"]
 

@@ -12,13 +12,13 @@ from dualmode.member.replica.disk_watch import DiskWatch
 
 def test_a_disk_stall_and_its_recovery_are_each_logged_once() -> None:
     since = 0.0
-    said: list[str] = []
+    logged: list[str] = []
 
     def wait_for(text: str) -> None:
         until = time.monotonic() + 10
-        while not (said and text in said[-1]):
-            assert time.monotonic() < until, said
-            said[:] = [line["event"] for line in lines]
+        while not (logged and text in logged[-1]):
+            assert time.monotonic() < until, logged
+            logged[:] = [line["event"] for line in lines]
             threading.Event().wait(0.005)
 
     with capture_logs() as lines:
@@ -28,4 +28,4 @@ def test_a_disk_stall_and_its_recovery_are_each_logged_once() -> None:
         since = time.perf_counter() + 100  # other work, which has just begun
         wait_for("the disk is responding again")
         watch.close()
-    assert len(said) == 2
+    assert len(logged) == 2

@@ -11,7 +11,6 @@ import trio.testing
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import Group, outcome, running_group, until
@@ -22,7 +21,7 @@ PUT = pb.PutRequest(key=b"a")
 
 def propose(member: MemberServer) -> AwaitableReply:
     reply = AwaitableReply()
-    member.replica.pending.propose(requests.PUT, PUT.SerializeToString(), PUT, reply)
+    member.replica.pending.propose(PUT.SerializeToString(), PUT, reply)
     return reply
 
 
@@ -35,7 +34,7 @@ async def response(reply: AwaitableReply) -> bytes:
 async def test_a_lost_write_and_a_lost_read_succeed_once_there_is_a_new_leader(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
-        await submit(follower, requests.PUT, PUT)
+        await submit(follower, PUT)
         leader_id, lost = leader.replica.node.id, list[MessageType]()
 
         def passes(message: Message) -> bool:
@@ -58,7 +57,7 @@ async def test_a_lost_write_and_a_lost_read_succeed_once_there_is_a_new_leader(t
 async def test_a_write_that_was_forwarded_during_a_transfer_succeeds(tmp_path: Path) -> None:
     async with running_group(tmp_path, election_seconds=2.0) as group:
         leader, follower = await group.leader(), await group.follower()
-        await submit(follower, requests.PUT, PUT)
+        await submit(follower, PUT)
         delayed: list[Message] = []
 
         def passes(message: Message) -> bool:
@@ -75,17 +74,21 @@ async def test_a_write_that_was_forwarded_during_a_transfer_succeeds(tmp_path: P
             await until(lambda: follower.store.applied_term > term)
         leader.replica.peer_messages.receive(delayed[0])
         assert pb.PutResponse.FromString(await response(write)).header.revision == 3
-        await submit(leader, requests.PUT, PUT)
+        await submit(leader, PUT)
         assert leader.store.revision == 4
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("moves", [["failure"], ["transfer"], ["restart"], ["transfer", "failure"], ["restart"] * 2])
-async def test_a_delayed_write_is_applied_once_and_before_its_response(tmp_path: Path, moves: list[str]) -> None:
+@pytest.mark.parametrize(
+    "leader_changes", [["failure"], ["transfer"], ["restart"], ["transfer", "failure"], ["restart"] * 2]
+)
+async def test_a_delayed_write_is_applied_once_and_before_its_response(
+    tmp_path: Path, leader_changes: list[str]
+) -> None:
     """All forwarded copies are held up until leadership has moved, and reach their recipients after a newer write."""
     async with running_group(tmp_path) as group:
         follower, delayed = await group.follower(), list[Message]()
-        await submit(follower, requests.PUT, PUT)
+        await submit(follower, PUT)
 
         def passes(message: Message) -> bool:
             if message.type is MessageType.PROPOSAL and not delayed:
@@ -96,30 +99,30 @@ async def test_a_delayed_write_is_applied_once_and_before_its_response(tmp_path:
         group.should_deliver = passes
         write = propose(follower)
         await until(lambda: delayed)
-        for move in moves:
-            await move_leadership(group, move, follower)
+        for leader_change in leader_changes:
+            await move_leadership(group, leader_change, follower)
         await response(write)
-        await submit(follower, requests.PUT, pb.PutRequest(key=b"a", value=b"new"))
+        await submit(follower, pb.PutRequest(key=b"a", value=b"new"))
         recipient = group.by_id(delayed[0].to)
         assert recipient is not None
-        await submit(recipient, requests.PUT, pb.PutRequest(key=b"before"))
+        await submit(recipient, pb.PutRequest(key=b"before"))
         recipient.replica.peer_messages.receive(delayed[0])
-        await submit(recipient, requests.PUT, pb.PutRequest(key=b"after"))
+        await submit(recipient, pb.PutRequest(key=b"after"))
         assert recipient.store.revision == 6
         assert b"new" in (recipient.store.get(b"a") or b"")
 
 
-async def move_leadership(group: Group, move: str, follower: MemberServer) -> None:
+async def move_leadership(group: Group, leader_change: str, follower: MemberServer) -> None:
     """Replace the leader, by the member that is not `follower` unless the leader fails."""
     leader = await group.leader()
-    if move == "failure":
+    if leader_change == "failure":
         group.isolate(leader)
     else:
         successor = next(one for one in group.members.values() if one not in (leader, follower))
         leader.replica.transfer_leadership(successor.replica.node.id)
     await group.leader(excluding=leader)
     group.heal()
-    if move == "restart":
+    if leader_change == "restart":
         name = group.name_of(leader)
         await group.stop(name)
         await group.start(name)
@@ -130,7 +133,7 @@ async def move_leadership(group: Group, move: str, follower: MemberServer) -> No
 async def test_a_write_that_arrives_in_a_snapshot_is_not_repeated(tmp_path: Path) -> None:
     async with running_group(tmp_path, snapshot_count=5, snapshot_catch_up_entries=1) as group:
         leader, follower = await group.leader(), await group.follower()
-        await submit(follower, requests.PUT, PUT)
+        await submit(follower, PUT)
         group.should_deliver = lambda message: message.to != follower.replica.node.id
         write = propose(follower)
         await until(lambda: leader.store.revision == 3)
@@ -139,9 +142,9 @@ async def test_a_write_that_arrives_in_a_snapshot_is_not_repeated(tmp_path: Path
         leader.replica.transfer_leadership(successor.replica.node.id)
         successor, index = await group.leader(excluding=leader), leader.store.applied_index
         while successor.opened.raft_storage.first_index() <= index + 2:
-            await submit(successor, requests.PUT, pb.PutRequest(key=b"other"))
+            await submit(successor, pb.PutRequest(key=b"other"))
         revision, group.should_deliver = successor.store.revision, lambda message: True
         group.heal()
         assert await outcome(write) in (errors.TIMEOUT_LEADER_FAIL, errors.TIMEOUT)
-        await submit(follower, requests.PUT, pb.PutRequest(key=b"other"))
+        await submit(follower, pb.PutRequest(key=b"other"))
         assert (group.snapshots_sent > 0, follower.store.revision) == (True, revision + 1)

@@ -12,25 +12,25 @@ def disk(size: int, free: int) -> os.statvfs_result:
 
 def test_has_space_tracks_the_free_disk_space(tmp_path: Path) -> None:
     free_blocks = iter((50, 10, 11))
-    answers, told = [], []
+    has_space, reported = [], []
     space = FreeSpace(
-        [tmp_path], 10, lambda _: disk(500, next(free_blocks)), on_short=lambda: told.append(space.has_space)
+        [tmp_path], 10, lambda _: disk(500, next(free_blocks)), on_short=lambda: reported.append(space.has_space)
     )
     for _ in range(3):
         space.check()
-        answers.append(space.has_space)
-    assert answers == [True, False, True]
-    assert told == [False]
+        has_space.append(space.has_space)
+    assert has_space == [True, False, True]
+    assert reported == [False]
 
 
 def test_the_store_must_resume_before_writes_are_accepted(tmp_path: Path) -> None:
-    answers_of_store = iter((True, False, True))
-    space = FreeSpace([tmp_path], 10, lambda _: disk(500, 50), lambda: next(answers_of_store))
-    answers = []
+    store_is_writable = iter((True, False, True))
+    space = FreeSpace([tmp_path], 10, lambda _: disk(500, 50), lambda: next(store_is_writable))
+    has_space = []
     for _ in range(3):
         space.check()
-        answers.append(space.has_space)
-    assert answers == [True, False, True]
+        has_space.append(space.has_space)
+    assert has_space == [True, False, True]
 
 
 def test_free_space_is_read_from_the_real_file_system(tmp_path: Path) -> None:
@@ -42,12 +42,12 @@ def test_free_space_is_read_from_the_real_file_system(tmp_path: Path) -> None:
 def test_either_of_two_disks_may_be_full() -> None:
     free_blocks = {"/": 50, "/proc": 50}
     space = FreeSpace(map(Path, free_blocks), 10, lambda path: disk(500, free_blocks[str(path)]))
-    answers = []
+    has_space = []
     for path, free in (("/", 50), ("/", 10), ("/", 50), ("/proc", 10), ("/proc", 50)):
         free_blocks[path] = free
         space.check()
-        answers.append(space.has_space)
-    assert answers == [True, False, True, False, True]
+        has_space.append(space.has_space)
+    assert has_space == [True, False, True, False, True]
 
 
 def test_a_small_disk_has_a_small_reserve_and_small_segments(tmp_path: Path) -> None:

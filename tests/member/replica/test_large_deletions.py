@@ -12,25 +12,24 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.concurrency.local_client import LocalWatch
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
-from dualmode.member.state.applier import LARGE_DELETION_KEYS
+from dualmode.member.state.applier import DEFAULT_DELETION_PACE
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import outcome, running_group, until
 from tests.member.harness import running_member, submit
 
-COUNT = LARGE_DELETION_KEYS + 500
+COUNT = DEFAULT_DELETION_PACE.min_keys + 500
 LEASE = 7
 
 
 async def fill(member: MemberServer, lease: int = 0, keys: int = COUNT) -> None:
     if lease:
-        await submit(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease, TTL=1000))
+        await submit(member, pb.LeaseGrantRequest(ID=lease, TTL=1000))
     for start in range(0, keys, 100):
         puts = [pb.PutRequest(key=b"k%05d" % number, value=b"v", lease=lease) for number in range(start, start + 100)]
         txn = pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts])
         call = AwaitableReply()
-        member.replica.pending.propose(requests.TXN, txn.SerializeToString(), parse_transaction(txn), call)
+        member.replica.pending.propose(txn.SerializeToString(), parse_transaction(txn), call)
         with trio.fail_after(20):
             await call.result()
 
@@ -39,9 +38,9 @@ def count(member: MemberServer) -> int:
     return member.store.count(b"k", b"l")
 
 
-def propose(member: MemberServer, kind: int, request: object) -> AwaitableReply:
+def propose(member: MemberServer, request: object) -> AwaitableReply:
     reply = AwaitableReply()
-    member.replica.pending.propose(kind, request.SerializeToString(), request, reply)  # type: ignore[attr-defined]
+    member.replica.pending.propose(request.SerializeToString(), request, reply)  # type: ignore[attr-defined]
     return reply
 
 
@@ -49,18 +48,18 @@ async def test_a_large_deletion_is_atomic_and_does_not_block_reads(tmp_path: Pat
     async with running_member(tmp_path) as member:
         await fill(member)
         before = member.store.revision
-        reply = propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True))
-        behind = propose(member, requests.PUT, pb.PutRequest(key=b"k1", value=b"v"))
-        seen: list[int] = []
+        reply = propose(member, pb.DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True))
+        later_put = propose(member, pb.PutRequest(key=b"k1", value=b"v"))
+        counts: list[int] = []
         with trio.fail_after(20):
             while member.store.revision == before:
-                seen.append(count(member))
+                counts.append(count(member))
                 await trio.lowlevel.checkpoint()
-        assert len(seen) > 3
-        assert set(seen) == {COUNT}
-        answer = pb.DeleteRangeResponse.FromString(await reply.result())
-        assert (answer.deleted, len(answer.prev_kvs), answer.header.revision) == (COUNT, COUNT, before + 1)
-        assert pb.PutResponse.FromString(await behind.result()).header.revision == before + 2
+        assert len(counts) > 3
+        assert set(counts) == {COUNT}
+        response = pb.DeleteRangeResponse.FromString(await reply.result())
+        assert (response.deleted, len(response.prev_kvs), response.header.revision) == (COUNT, COUNT, before + 1)
+        assert pb.PutResponse.FromString(await later_put.result()).header.revision == before + 2
         assert count(member) == 1
 
 
@@ -73,30 +72,32 @@ async def test_a_large_delete_transaction_responds_like_a_small_one(tmp_path: Pa
     if not exists:
         condition.result = pb.Compare.EQUAL
     request = pb.TxnRequest(compare=[condition], **branches)
-    answers = []
+    results = []
     for directory, keys in ((tmp_path / "many", COUNT), (tmp_path / "few", 100)):
         async with running_member(directory) as member:
             await fill(member, keys=keys)
             reply = AwaitableReply()
-            member.replica.pending.propose(requests.TXN, request.SerializeToString(), parse_transaction(request), reply)
+            member.replica.pending.propose(request.SerializeToString(), parse_transaction(request), reply)
             with trio.fail_after(20):
-                answer = pb.TxnResponse.FromString(await reply.result())
+                txn_response = pb.TxnResponse.FromString(await reply.result())
             assert count(member) == 0
-            [response] = answer.responses
+            [response] = txn_response.responses
             assert response.response_delete_range.deleted == len(response.response_delete_range.prev_kvs) == keys
-            assert response.response_delete_range.header.revision == answer.header.revision == member.store.revision
+            assert (
+                response.response_delete_range.header.revision == txn_response.header.revision == member.store.revision
+            )
             del response.response_delete_range.prev_kvs[10:]
             response.response_delete_range.ClearField("deleted")
             response.response_delete_range.header.ClearField("revision")
-            answers.append((answer.succeeded, response.SerializeToString()))
-    assert answers[0] == answers[1]
+            results.append((txn_response.succeeded, response.SerializeToString()))
+    assert results[0] == results[1]
 
 
 async def test_revoking_a_lease_deletes_many_keys_at_one_revision(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         await fill(member, LEASE)
         before = member.store.revision
-        await submit(member, requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=LEASE))
+        await submit(member, pb.LeaseRevokeRequest(ID=LEASE))
         assert (count(member), member.store.revision, member.store.leases.all()) == (0, before + 1, [])
         assert not member.lessor.has(LEASE)
 
@@ -106,19 +107,19 @@ async def test_revoking_a_lease_deletes_many_keys_at_one_revision(tmp_path: Path
 async def test_an_interrupted_deletion_completes_after_a_restart(tmp_path: Path, lease: int) -> None:
     async with running_member(tmp_path) as member:
         await fill(member, lease)
-        before, long = member.store.revision, member.replica.applying.large_deletions
-        long.step = lambda: False  # the deletion never completes
+        before, deletions = member.store.revision, member.replica.applying.large_deletions
+        deletions.step = lambda: False  # the deletion never completes
         if lease:
-            propose(member, requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease))
+            propose(member, pb.LeaseRevokeRequest(ID=lease))
         else:
-            propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
-        await until(lambda: long.is_preparing)
+            propose(member, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        await until(lambda: deletions.is_preparing)
         assert member.store.revision == before
     async with running_member(tmp_path) as member:
         await until(lambda: member.store.revision == before + 1)
         assert count(member) == 0
         assert member.store.count(b"k", b"l", before) == COUNT
-        await submit(member, requests.PUT, pb.PutRequest(key=b"k1", value=b"v"))
+        await submit(member, pb.PutRequest(key=b"k1", value=b"v"))
         assert count(member) == 1
 
 
@@ -128,7 +129,7 @@ async def test_a_deletion_does_not_time_out_while_it_is_prepared(tmp_path: Path)
         await fill(member)
         deletions = member.replica.applying.large_deletions
         step, deletions.step = deletions.step, lambda: False
-        reply = propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        reply = propose(member, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
         await until(lambda: deletions.is_preparing)
         for seconds in (0, 3600):  # A timeout is counted from the first tick after the request.
             member.replica.pending.expire(trio.current_time() + seconds)
@@ -147,12 +148,12 @@ async def test_members_converge_and_watchers_receive_every_deletion(tmp_path: Pa
         keys = pb.WatchCreateRequest(key=b"k", range_end=b"l", prev_kv=True)
         other = pb.WatchCreateRequest(key=b"other")
         with LocalWatch(follower.watch_hub, keys) as watch, LocalWatch(follower.watch_hub, other) as elsewhere:
-            await submit(follower, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
-            await submit(follower, requests.PUT, pb.PutRequest(key=b"other", value=b"v"))
+            await submit(follower, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+            await submit(follower, pb.PutRequest(key=b"other", value=b"v"))
             with trio.fail_after(20):
                 response = await watch.next()
                 assert [one.kv.key for one in (await elsewhere.next()).events] == [b"other"]
-                await submit(follower, requests.PUT, pb.PutRequest(key=b"k1", value=b"v"))
+                await submit(follower, pb.PutRequest(key=b"k1", value=b"v"))
                 after = await watch.next()
         assert [one.kv.key for one in response.events] == [b"k%05d" % number for number in range(COUNT)]
         assert all(one.type == one.DELETE and one.prev_kv.value == b"v" for one in response.events)
@@ -169,20 +170,20 @@ async def test_a_leader_snapshot_cancels_a_deletion_being_prepared(tmp_path: Pat
         leader, follower = await group.leader(), await group.follower()
         await fill(leader)
         await group.assert_converged()
-        long = follower.replica.applying.large_deletions
-        step, long.step = long.step, lambda: False  # the deletion never completes
-        await submit(leader, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
-        await until(lambda: long.is_preparing)
+        deletions = follower.replica.applying.large_deletions
+        step, deletions.step = deletions.step, lambda: False  # the deletion never completes
+        await submit(leader, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        await until(lambda: deletions.is_preparing)
         group.isolate(follower)
         for number in range(40):
-            await submit(leader, requests.PUT, pb.PutRequest(key=b"away/%d" % number, value=b"v"))
+            await submit(leader, pb.PutRequest(key=b"away/%d" % number, value=b"v"))
             await leader.log_compactor.wait_until_taken()
         group.heal()
         await until(lambda: group.snapshots_sent)
-        long.step = step
-        await submit(leader, requests.PUT, pb.PutRequest(key=b"after", value=b"v"))
+        deletions.step = step
+        await submit(leader, pb.PutRequest(key=b"after", value=b"v"))
         await group.assert_converged()
-        assert not long.is_preparing
+        assert not deletions.is_preparing
 
 
 @pytest.mark.slow
@@ -192,10 +193,8 @@ async def test_a_former_leader_applies_the_deletion_that_replaced_its_own_entry(
         await fill(former)
         await group.assert_converged()
         group.isolate(former)
-        lost = [propose(former, requests.PUT, pb.PutRequest(key=b"lost", value=b"v")) for _ in range(10)]
-        await submit(
-            await group.leader(excluding=former), requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l")
-        )
+        lost = [propose(former, pb.PutRequest(key=b"lost", value=b"v")) for _ in range(10)]
+        await submit(await group.leader(excluding=former), pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
         group.heal()
         outcomes = [await outcome(reply) for reply in lost]
         await group.assert_converged()

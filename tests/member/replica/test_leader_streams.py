@@ -21,16 +21,16 @@ class FakeStream:
 
 def test_only_active_require_leader_streams_are_closed_and_only_once() -> None:
     streams = LeaderStreams()
-    asking, easy, over = (FakeStream(has_leader) for has_leader in (True, False, True))
-    fakes: Any = (asking, easy, over)
+    requires_leader, indifferent, finished = (FakeStream(has_leader) for has_leader in (True, False, True))
+    fakes: Any = (requires_leader, indifferent, finished)
     with streams.holding(fakes[2]):
         pass
     with streams.holding(fakes[0]), streams.holding(fakes[1]):
         streams.leader_lost()
         streams.leader_lost()
-    assert asking.ends == [errors.NO_LEADER]
-    assert easy.ends == []
-    assert over.ends == []
+    assert requires_leader.ends == [errors.NO_LEADER]
+    assert indifferent.ends == []
+    assert finished.ends == []
 
 
 def test_streams_close_after_three_consecutive_leaderless_election_timeouts() -> None:

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.plain
 
 
 @dataclass
-class Node:
+class FakeNode:
     """The part of a RawNode that the code under test reads."""
 
     id: int = 1
@@ -24,35 +24,35 @@ class Node:
     term: int = 1
 
 
-def followed(is_connected: bool = True) -> tuple[Node, Leadership, list[object]]:
-    node = Node()
+def make_leadership(is_connected: bool = True) -> tuple[FakeNode, Leadership, list[object]]:
+    node = FakeNode()
     leadership = Leadership(cast(RawNode, node), lambda since: is_connected)
-    heard: list[object] = []
-    leadership.on_change.append(heard.append)
-    leadership.on_leader.append(heard.append)
-    return node, leadership, heard
+    notifications: list[object] = []
+    leadership.on_change.append(notifications.append)
+    leadership.on_leader.append(notifications.append)
+    return node, leadership, notifications
 
 
 def test_each_leader_change_is_reported_once() -> None:
-    node, leadership, heard = followed()
+    node, leadership, notifications = make_leadership()
     assert not leadership.update(0.0)
     node.leader, node.term = 1, 2
     assert leadership.update(1.0)
-    assert heard == [1, True]
+    assert notifications == [1, True]
     assert not leadership.update(1.0)
     node.term = 3  # re-elected
     assert not leadership.update(2.0)
     node.leader = 0
     assert leadership.update(3.0)
-    assert heard == [1, True, False]
+    assert notifications == [1, True, False]
     node.leader = 2
     assert leadership.update(4.0)
-    assert heard == [1, True, False, 2]
+    assert notifications == [1, True, False, 2]
     assert leadership.leader == 2
 
 
 def test_a_dropped_proposal_blocks_proposals_until_the_next_tick_or_leader() -> None:
-    node, leadership, _ = followed()
+    node, leadership, _ = make_leadership()
     assert not leadership.takes_proposals
     node.leader = 2
     leadership.update(0.0)
@@ -68,7 +68,7 @@ def test_a_dropped_proposal_blocks_proposals_until_the_next_tick_or_leader() -> 
 
 
 @pytest.mark.parametrize(
-    ("leaders", "is_connected", "told"),
+    ("leaders", "is_connected", "expected"),
     [
         ([(1.0, 2)], True, errors.TIMEOUT),
         ([(1.0, 2)], False, errors.TIMEOUT_CONNECTION_LOST),
@@ -81,17 +81,17 @@ def test_a_dropped_proposal_blocks_proposals_until_the_next_tick_or_leader() -> 
     ],
 )
 def test_the_timeout_error_reflects_the_cause(
-    leaders: list[tuple[float, int]], is_connected: bool, told: RpcError
+    leaders: list[tuple[float, int]], is_connected: bool, expected: RpcError
 ) -> None:
-    node, leadership, _ = followed(is_connected)
+    node, leadership, _ = make_leadership(is_connected)
     for now, leader in leaders:
         node.leader = leader
         leadership.update(now)
-    assert leadership.timeout(5.0) == told
+    assert leadership.timeout(5.0) == expected
 
 
 async def test_waiting_blocks_until_the_first_leader_is_known() -> None:
-    node, leadership, _ = followed()
+    node, leadership, _ = make_leadership()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(leadership.wait_for_leader)
         await trio.testing.wait_all_tasks_blocked()

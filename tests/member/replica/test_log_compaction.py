@@ -9,7 +9,6 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.log_compaction import index_before_tail
 from dualmode.member.server import MemberServer
-from dualmode.member.state import requests
 from dualmode.raft import Entry, EntryType
 from tests.member.cluster.group import running_group
 from tests.member.harness import FakeFreeSpace, running_member, submit
@@ -21,10 +20,10 @@ async def put(member: MemberServer, count: int, value_bytes: int) -> None:
     On a slow disk all puts may arrive during a log snapshot, so only the next entry finds the log too long.
     """
     for number in range(count):
-        await submit(member, requests.PUT, pb.PutRequest(key=b"%d" % number, value=b"v" * value_bytes))
+        await submit(member, pb.PutRequest(key=b"%d" % number, value=b"v" * value_bytes))
     with trio.fail_after(20):
         await member.log_compactor.wait_until_taken()
-        await submit(member, requests.PUT, pb.PutRequest(key=b"0", value=b"v" * value_bytes))
+        await submit(member, pb.PutRequest(key=b"0", value=b"v" * value_bytes))
         await member.log_compactor.wait_until_taken()
 
 
@@ -50,17 +49,17 @@ async def test_small_entries_trigger_compaction_by_count(tmp_path: Path) -> None
 
 
 async def test_a_nearly_full_disk_retains_only_the_wal_needed_for_startup(tmp_path: Path) -> None:
-    room = FakeFreeSpace()
-    async with running_member(tmp_path, segment_bytes=1 << 14, environment=Environment(statvfs=room)) as member:
+    disk_space = FakeFreeSpace()
+    async with running_member(tmp_path, segment_bytes=1 << 14, environment=Environment(statvfs=disk_space)) as member:
         for _ in range(2):
             await put(member, 50, 1000)
             member.log_compactor.shorten()
             await member.log_compactor.wait_until_taken()
         wal = tmp_path / "member" / "wal"
         before = len(list(wal.glob("*.wal")))
-        room.is_full = True
+        disk_space.is_full = True
         member.replica.free_space.check()
-        await submit(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"1"))
+        await submit(member, pb.DeleteRangeRequest(key=b"1"))
         member.log_compactor.shorten()
         await member.log_compactor.wait_until_taken()
         assert len(list(wal.glob("*.wal"))) < min(before, 3)

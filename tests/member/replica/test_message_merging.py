@@ -83,7 +83,7 @@ class Follower:
         self.log: dict[int, int] = {}
         self.commit = 0
 
-    def take(self, message: Message) -> None:
+    def receive(self, message: Message) -> None:
         assert message.index == 0 or message.index in self.log
         for entry in message.entries:
             self.log[entry.index] = entry.term
@@ -98,9 +98,9 @@ def test_merging_does_not_change_the_resulting_follower_state(steps: list[tuple[
         commit = min(commit + ahead, index + count)
         messages.append(append(index, found, commit, log_term=2 if index else 0))
         index += count
-    plainly, shortly = Follower(), Follower()
+    unmerged_follower, merged_follower = Follower(), Follower()
     for message in messages:
-        plainly.take(message)
+        unmerged_follower.receive(message)
     for message in merged(messages):
-        shortly.take(message)
-    assert (plainly.log, plainly.commit) == (shortly.log, shortly.commit)
+        merged_follower.receive(message)
+    assert (unmerged_follower.log, unmerged_follower.commit) == (merged_follower.log, merged_follower.commit)

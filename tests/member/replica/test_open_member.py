@@ -13,7 +13,6 @@ from dualmode.member.replica import store_directories
 from dualmode.member.replica.open_member import Bootstrap, open_member
 from dualmode.member.snapshots.copying import copy_member
 from dualmode.member.snapshots.exporting import export_member
-from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import remove_change
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.raft import Entry, EntryType
@@ -46,8 +45,8 @@ def test_a_member_with_a_missing_log_does_not_bootstrap_again(tmp_path: Path) ->
     (tmp_path / "member").mkdir()
     open_member(tmp_path / "member", tmp_path / "wal", BOOTSTRAP).close()
     (tmp_path / "wal").rename(tmp_path / "elsewhere")
-    for there_is_a_folder in (False, True):
-        if there_is_a_folder:
+    for directory_exists in (False, True):
+        if directory_exists:
             (tmp_path / "wal").mkdir()
         with pytest.raises(StorageError, match="the log's disk is mounted"):
             open_member(tmp_path / "member", tmp_path / "wal", BOOTSTRAP)
@@ -60,8 +59,8 @@ def test_a_member_with_a_missing_log_does_not_bootstrap_again(tmp_path: Path) ->
 async def run_once(data_dir: Path) -> Path:
     """Write a key to a new member, stop it and return its member directory."""
     async with running_member(data_dir) as member:
-        await submit(member, requests.PUT, pb.PutRequest(key=b"first"))  # a start reads the first record
-        await submit(member, requests.PUT, pb.PutRequest(key=b"key", value=VALUE))
+        await submit(member, pb.PutRequest(key=b"first"))  # a start reads the first record
+        await submit(member, pb.PutRequest(key=b"key", value=VALUE))
     return data_dir / "member"
 
 

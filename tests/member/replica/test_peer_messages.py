@@ -15,11 +15,11 @@ from dualmode.raft import BrokenInvariant, Entry, Message, MessageType, PeerNotF
 pytestmark = pytest.mark.plain
 
 
-class Node:
+class FakeNode:
     """A fake RawNode that records its input."""
 
     def __init__(self) -> None:
-        self.told: list[object] = []
+        self.received: list[object] = []
         self.id = 1
         self.leader = 1
         self.last_index = 0
@@ -32,19 +32,19 @@ class Node:
             raise PeerNotFound
         if message.sender == 8:
             raise BrokenInvariant("out of range")
-        self.told.append(message)
+        self.received.append(message)
 
     def report_unreachable(self, member_id: int) -> None:
-        self.told.append(("unreachable", member_id))
+        self.received.append(("unreachable", member_id))
 
     def report_down(self, member_id: int) -> None:
-        self.told.append(("down", member_id))
+        self.received.append(("down", member_id))
 
     def report_snapshot(self, member_id: int, ok: bool) -> None:
-        self.told.append(("snapshot", member_id, ok))
+        self.received.append(("snapshot", member_id, ok))
 
 
-class Wire:
+class FakeTransport:
     def __init__(self) -> None:
         self.sent: list[list[Message]] = []
 
@@ -55,7 +55,7 @@ class Wire:
         return member_id == 2
 
 
-class Snapshots:
+class FakeSnapshots:
     def __init__(self) -> None:
         self.wanted: list[Message] = []
         self.reported: list[tuple[int, bool]] = []
@@ -67,10 +67,13 @@ class Snapshots:
         self.reported.append((member_id, ok))
 
 
-def exchange(wire: Any = None, snapshots: Any = None, **bounds: int) -> tuple[PeerMessages, Node, list[None]]:
-    node, woken = Node(), list[None]()
-    wire, snapshots = wire or Wire(), snapshots or Snapshots()
-    return PeerMessages(cast(RawNode, node), lambda: woken.append(None), wire, snapshots, **bounds), node, woken
+def make_peer_messages(
+    transport: Any = None, snapshots: Any = None, **options: Any
+) -> tuple[PeerMessages, FakeNode, list[None]]:
+    node, woken = FakeNode(), list[None]()
+    transport, snapshots = transport or FakeTransport(), snapshots or FakeSnapshots()
+    options = {"take_back": lambda term, entries: None, "is_backlog_full": lambda: False} | options
+    return PeerMessages(cast(RawNode, node), lambda: woken.append(None), transport, snapshots, **options), node, woken
 
 
 def message(kind: MessageType = MessageType.HEARTBEAT, sender: int = 2, to: int = 1) -> Message:
@@ -78,56 +81,56 @@ def message(kind: MessageType = MessageType.HEARTBEAT, sender: int = 2, to: int 
 
 
 def test_incoming_messages_are_queued_until_the_next_iteration() -> None:
-    peers, node, woken = exchange()
+    peers, node, woken = make_peer_messages()
     assert not peers.has_arrived
     first, second = message(), message(sender=3)
     peers.receive(first)
     peers.report_unreachable(3)
     peers.report_snapshot(2, True)
     peers.receive(second)
-    assert node.told == []
+    assert node.received == []
     assert len(woken) == 4
     assert peers.has_arrived
     peers.take_in()
-    assert node.told == [first, second, ("unreachable", 3), ("snapshot", 2, True)]
+    assert node.received == [first, second, ("unreachable", 3), ("snapshot", 2, True)]
     assert not peers.has_arrived
 
 
 def test_only_a_dualmode_member_is_replaced_early() -> None:
-    peers, node, _ = exchange()
+    peers, node, _ = make_peer_messages()
     peers.report_down(2)
     peers.report_down(3)
     peers.take_in()
-    assert node.told == [("down", 2)]
+    assert node.received == [("down", 2)]
 
 
 def test_a_rejected_message_does_not_block_later_messages() -> None:
-    peers, node, _ = exchange()
+    peers, node, _ = make_peer_messages()
     peers.receive(message(sender=9))
     peers.receive(message())
     peers.take_in()
-    assert node.told == [message()]
+    assert node.received == [message()]
 
 
-@pytest.mark.parametrize(("leader", "said"), [(8, REPLACE), (1, "start 8 once with --force-new-cluster")])
-def test_the_data_loss_error_depends_on_which_member_leads(leader: int, said: str) -> None:
+@pytest.mark.parametrize(("leader", "remedy"), [(8, REPLACE), (1, "start 8 once with --force-new-cluster")])
+def test_the_data_loss_error_depends_on_which_member_leads(leader: int, remedy: str) -> None:
     """If the leader lacks the data, the member that is ahead may have the only copy, which must not be deleted."""
-    peers, node, _ = exchange()
+    peers, node, _ = make_peer_messages()
     node.leader = leader
     peers.receive(message(sender=8))
-    with pytest.raises(OtherHistoryError) as ended:
+    with pytest.raises(OtherHistoryError) as caught:
         peers.take_in()
-    assert said in str(ended.value)
-    assert ("Do not delete any data directory" in str(ended.value)) is (leader == 1)
+    assert remedy in str(caught.value)
+    assert ("Do not delete any data directory" in str(caught.value)) is (leader == 1)
 
 
 def test_messages_are_dropped_when_the_queue_is_full() -> None:
-    peers, node, _ = exchange(max_arrived=2)
+    peers, node, _ = make_peer_messages(max_arrived=2)
     for _ in range(5):
         peers.receive(message())
     assert peers.dropped == 3
     peers.take_in()
-    assert len(node.told) == 2
+    assert len(node.received) == 2
 
 
 def proposal(data: bytes, sender: int = 3) -> Message:
@@ -135,7 +138,7 @@ def proposal(data: bytes, sender: int = 3) -> Message:
 
 
 def test_a_proposal_of_another_member_waits_until_there_is_a_leader() -> None:
-    peers, node, _ = exchange()
+    peers, node, _ = make_peer_messages()
     node.leader, node.takes_proposals = 0, False
     peers.receive(proposal(b"a"))
     peers.receive(proposal(b"b"))
@@ -146,69 +149,67 @@ def test_a_proposal_of_another_member_waits_until_there_is_a_leader() -> None:
     node.leader = 2  # the leader is transferring leadership, so the node refuses again
     assert peers.has_arrived
     peers.take_in()
-    assert (node.told, peers.has_arrived) == ([], False)
+    assert (node.received, peers.has_arrived) == ([], False)
     node.takes_proposals = True
     peers.tick()
     assert peers.has_arrived
     peers.take_in()
-    assert node.told == [proposal(data, sender=1) for data in (b"a", b"b", b"c")]
+    assert node.received == [proposal(data, sender=1) for data in (b"a", b"b", b"c")]
     assert not peers.has_arrived
 
 
 def test_local_proposals_are_returned_to_their_clients() -> None:
-    peers, node, _ = exchange()
     returned: list[tuple[int, Sequence[Entry]]] = []
-    peers.take_back = lambda term, entries: returned.append((term, entries))
-    ours, theirs = Entry(data=b"ours"), Entry(data=b"theirs")
-    peers.return_proposal(Message(MessageType.PROPOSAL, sender=1, to=2, term=4, entries=[ours]))
-    peers.return_proposal(Message(MessageType.PROPOSAL, sender=3, to=2, entries=[theirs]))
+    peers, node, _ = make_peer_messages(take_back=lambda term, entries: returned.append((term, entries)))
+    own, foreign = Entry(data=b"ours"), Entry(data=b"theirs")
+    peers.return_proposal(Message(MessageType.PROPOSAL, sender=1, to=2, term=4, entries=[own]))
+    peers.return_proposal(Message(MessageType.PROPOSAL, sender=3, to=2, entries=[foreign]))
     peers.tick()
     peers.take_in()
-    assert returned == [(4, [ours])]
-    assert [message.entries for message in node.told] == [[theirs]]
+    assert returned == [(4, [own])]
+    assert [message.entries for message in node.received] == [[foreign]]
 
 
 def test_an_abandoned_proposal_is_not_forwarded() -> None:
-    node = Node()
-    peers = PeerMessages(cast(RawNode, node), lambda: None, cast(Any, Wire()), cast(Any, Snapshots()), proposal_ticks=3)
+    peers, node, _ = make_peer_messages(proposal_ticks=3)
     node.takes_proposals = False
     peers.receive(proposal(b"a"))
     peers.take_in()
     for _ in range(3):
-        assert not node.told
+        assert not node.received
         peers.tick()
     node.takes_proposals = True
     assert not peers.has_arrived
 
 
 def test_duplicate_reports_are_merged_within_an_iteration() -> None:
-    snapshots = Snapshots()
-    peers, node, _ = exchange(snapshots=snapshots)
+    snapshots = FakeSnapshots()
+    peers, node, _ = make_peer_messages(snapshots=snapshots)
     for _ in range(1000):
         peers.report_unreachable(2)
     peers.report_snapshot(2, False)
     peers.take_in()
-    assert node.told == [("unreachable", 2), ("snapshot", 2, False)]
+    assert node.received == [("unreachable", 2), ("snapshot", 2, False)]
     assert snapshots.reported == [(2, False)]
     peers.report_unreachable(2)
     peers.take_in()
-    assert len(node.told) == 3
+    assert len(node.received) == 3
 
 
 def test_snapshots_bypass_the_message_transport() -> None:
-    wire, snapshots = Wire(), Snapshots()
-    peers, _, _ = exchange(wire, snapshots)
+    transport, snapshots = FakeTransport(), FakeSnapshots()
+    peers, _, _ = make_peer_messages(transport, snapshots)
     one, snapshot, two = message(to=2), message(MessageType.SNAPSHOT, to=3), message(to=3)
     peers.send([one, two])
     peers.send([one, snapshot, two])
-    assert wire.sent == [[one, two], [one, two]]
+    assert transport.sent == [[one, two], [one, two]]
     assert snapshots.wanted == [snapshot]
 
 
 def test_a_single_member_sends_no_messages() -> None:
-    peers, node, _ = exchange(NoPeers())
+    peers, node, _ = make_peer_messages(NoPeers())
     peers.send([message(), message(MessageType.SNAPSHOT)])
-    assert node.told == []
+    assert node.received == []
 
 
 def acknowledgement(index: int, *, reject: bool = False) -> Message:
@@ -216,22 +217,22 @@ def acknowledgement(index: int, *, reject: bool = False) -> Message:
 
 
 def test_a_commit_only_append_gets_no_duplicate_acknowledgement() -> None:
-    wire = Wire()
-    peers, _, _ = exchange(wire)
+    transport = FakeTransport()
+    peers, _, _ = make_peer_messages(transport)
     peers.send([acknowledgement(5)])
     peers.send([acknowledgement(5)], commit_moved=True)
-    assert wire.sent == [[acknowledgement(5)]]
+    assert transport.sent == [[acknowledgement(5)]]
     peers.send([acknowledgement(6)], commit_moved=True)
     peers.send([acknowledgement(6, reject=True)], commit_moved=True)
-    assert wire.sent[1:] == [[acknowledgement(6)], [acknowledgement(6, reject=True)]]
+    assert transport.sent[1:] == [[acknowledgement(6)], [acknowledgement(6, reject=True)]]
 
 
 def test_a_repeated_append_is_acknowledged_again() -> None:
     """An unchanged commit index means that the leader missed the response. After a tick, one is always sent."""
-    wire = Wire()
-    peers, _, _ = exchange(wire)
+    transport = FakeTransport()
+    peers, _, _ = make_peer_messages(transport)
     peers.send([acknowledgement(5)])
     peers.send([acknowledgement(5)])
     peers.tick()
     peers.send([acknowledgement(5)], commit_moved=True)
-    assert wire.sent == [[acknowledgement(5)]] * 3
+    assert transport.sent == [[acknowledgement(5)]] * 3

@@ -4,7 +4,7 @@ from dualmode.errors import RpcError
 from dualmode.member.replica.proposals import IncomingProposals, Proposal, WaitingProposals
 
 
-class Nobody:
+class IgnoredReply:
     is_awaited = True
 
     def reply(self, message: bytes) -> None: ...
@@ -13,7 +13,7 @@ class Nobody:
 
 
 def proposal(deadline: float = 10.0, request_id: int = 0) -> Proposal:
-    return Proposal(b"data", 4, None, Nobody(), deadline, request_id=request_id)
+    return Proposal(b"data", None, IgnoredReply(), deadline, request_id=request_id)
 
 
 def test_a_proposal_is_found_once_at_its_index_and_term() -> None:
@@ -87,7 +87,7 @@ def test_a_late_report_of_an_earlier_attempt_does_not_return_a_repeated_proposal
     assert waiting.take_undelivered(3, [1, 9]) == [one]
 
 
-def test_a_repeated_proposal_expires_on_time_behind_a_younger_one() -> None:
+def test_a_repeated_proposal_expires_on_time_although_it_is_queued_after_a_newer_one() -> None:
     waiting, old, young = WaitingProposals(), proposal(1.0, request_id=1), proposal(5.0, request_id=2)
     waiting.enter_forwarded(2, [old])
     waiting.enter_forwarded(3, [young])
@@ -107,11 +107,11 @@ def test_a_forwarded_proposal_is_found_by_its_id() -> None:
     assert len(waiting) == 0
 
 
-def incoming(*proposals: Proposal, **bounds: int) -> IncomingProposals:
-    made = IncomingProposals(**bounds)
+def incoming(*proposals: Proposal, **limits: int) -> IncomingProposals:
+    queue = IncomingProposals(**limits)
     for one in proposals:
-        made.proposals.append(one)
-    return made
+        queue.proposals.append(one)
+    return queue
 
 
 def test_a_batch_is_bounded_by_number() -> None:

@@ -7,7 +7,7 @@ from dualmode.member.replica.proposals import ProposedChanges
 from dualmode.raft import ConfChange, ConfChangeType, ProposalDropped
 
 
-class Nobody:
+class IgnoredReply:
     is_awaited = True
 
     def reply(self, message: bytes) -> None: ...
@@ -20,7 +20,7 @@ def change(number: int) -> ConfChange:
 
 
 def test_a_change_is_proposed_once_and_its_reply_is_taken_once() -> None:
-    changes, reply, proposed = ProposedChanges(), Nobody(), []
+    changes, reply, proposed = ProposedChanges(), IgnoredReply(), []
     changes.add(change(1), reply, 5.0)
     assert changes.are_waiting_to_enter
     changes.enter(proposed.append, 0.0)
@@ -39,7 +39,7 @@ def test_a_dropped_change_keeps_its_queue_position() -> None:
         proposed.append(one)
 
     for number in (1, 2, 3):
-        changes.add(change(number), Nobody(), 5.0)
+        changes.add(change(number), IgnoredReply(), 5.0)
     changes.enter(only_first, 0.0)
     with pytest.raises(ProposalDropped):
         changes.enter(only_first, 0.0)
@@ -49,7 +49,7 @@ def test_a_dropped_change_keeps_its_queue_position() -> None:
 
 
 def test_an_abandoned_change_is_not_proposed() -> None:
-    changes, reply, proposed = ProposedChanges(retry_seconds=1), Nobody(), []
+    changes, reply, proposed = ProposedChanges(retry_seconds=1), IgnoredReply(), []
     changes.add(change(1), reply, 9.0)
     changes.enter(proposed.append, 0.0)
     reply.is_awaited = False
@@ -60,14 +60,14 @@ def test_an_abandoned_change_is_not_proposed() -> None:
 
 
 def test_a_change_is_proposed_again_if_its_entry_does_not_arrive() -> None:
-    changes, replies, proposed = ProposedChanges(retry_seconds=1), [Nobody() for _ in range(3)], []
+    changes, replies, proposed = ProposedChanges(retry_seconds=1), [IgnoredReply() for _ in range(3)], []
     for number, reply in enumerate(replies, 1):
         changes.add(change(number), reply, 9.0)
         changes.enter(proposed.append, 0.0)
     assert not changes.retry(0.9)
     assert changes.take(1) is replies[0]
     assert changes.retry(1.0)
-    assert changes.take(2) is replies[1], "its entry has come after all"
+    assert changes.take(2) is replies[1]  # Its entry arrived late.
     changes.enter(proposed.append, 1.0)
     assert proposed[3:] == [change(3)]
     assert not changes.retry(1.5)
@@ -77,7 +77,7 @@ def test_a_change_is_proposed_again_if_its_entry_does_not_arrive() -> None:
 def test_a_peer_url_update_is_not_retried() -> None:
     """A repeated update could undo a later change."""
     changes = ProposedChanges(retry_seconds=1)
-    changes.add(ConfChange(ConfChangeType.UPDATE_NODE, 1, id=1), Nobody(), 9.0)
+    changes.add(ConfChange(ConfChangeType.UPDATE_NODE, 1, id=1), IgnoredReply(), 9.0)
     changes.enter(lambda one: None, 0.0)
     assert not changes.retry(5.0)
 
@@ -85,11 +85,11 @@ def test_a_peer_url_update_is_not_retried() -> None:
 def test_overdue_changes_expire_in_any_state() -> None:
     changes = ProposedChanges()
     for number, deadline in ((1, 1.0), (2, 9.0)):
-        changes.add(change(number), Nobody(), deadline)
+        changes.add(change(number), IgnoredReply(), deadline)
     for _ in range(2):
         changes.enter(lambda one: None, 0.0)
     for number, deadline in ((3, 1.0), (4, 9.0)):
-        changes.add(change(number), Nobody(), deadline)
+        changes.add(change(number), IgnoredReply(), deadline)
     assert changes.expired(0.5) == []
     assert [one.change.id for one in changes.expired(1.0)] == [1, 3]
     assert changes.take(1) is None

@@ -11,20 +11,20 @@ from dualmode.member.replica.reads import READ_INDEX_RETRY_SECONDS, Linearizable
 class Client:
     """A reading client that records its results."""
 
-    def __init__(self, fault: RpcError | None = None) -> None:
-        self.told: list[object] = []
-        self._fault = fault
+    def __init__(self, error: RpcError | None = None) -> None:
+        self.results: list[object] = []
+        self._error = error
 
-    def answer(self) -> None:
-        if self._fault is not None:
-            raise self._fault
-        self.told.append("read")
+    def respond(self) -> None:
+        if self._error is not None:
+            raise self._error
+        self.results.append("read")
 
     def reply(self, message: bytes) -> None:
-        raise AssertionError("the answer replies by itself")
+        raise AssertionError("a read must respond through its callback")
 
     def fail(self, error: RpcError) -> None:
-        self.told.append(error)
+        self.results.append(error)
 
 
 def reads() -> LinearizableReads:
@@ -33,7 +33,7 @@ def reads() -> LinearizableReads:
 
 
 def read(client: Client, deadline: float = 7.0) -> Read:
-    return Read(client.answer, client, deadline)
+    return Read(client.respond, client, deadline)
 
 
 def context(number: int) -> bytes:
@@ -57,7 +57,7 @@ def test_reads_that_come_during_a_round_wait_for_the_next_one() -> None:
     assert len(rounds) == 0
 
 
-def test_an_unanswered_round_is_retried_with_a_new_context() -> None:
+def test_a_round_without_a_response_is_retried_with_a_new_context() -> None:
     rounds, one = reads(), read(Client())
     rounds.add(one)
     assert rounds.begin(0.0) == context(1)
@@ -84,15 +84,15 @@ class OldLeader:
     def __init__(self) -> None:
         self.confirmed_by: dict[bytes, set[int]] = {}
 
-    def ask(self, wanted: bytes) -> None:
-        self.confirmed_by.setdefault(wanted, {1})
+    def request_confirmation(self, read_context: bytes) -> None:
+        self.confirmed_by.setdefault(read_context, {1})
 
-    def heartbeat_answer(self, sender: int, wanted: bytes) -> list[bytes]:
-        self.confirmed_by.get(wanted, set()).add(sender)
-        if len(self.confirmed_by.get(wanted, ())) < 2:
+    def on_heartbeat_response(self, sender: int, read_context: bytes) -> list[bytes]:
+        self.confirmed_by.get(read_context, set()).add(sender)
+        if len(self.confirmed_by.get(read_context, ())) < 2:
             return []
-        asked = list(self.confirmed_by)
-        released = asked[: asked.index(wanted) + 1]
+        pending = list(self.confirmed_by)
+        released = pending[: pending.index(read_context) + 1]
         for one in released:
             del self.confirmed_by[one]
         return released
@@ -103,13 +103,13 @@ def test_a_late_response_to_the_first_attempt_confirms_no_other_members_read() -
     rounds.add(read(Client()))
     first = rounds.begin(0.0)
     assert first is not None
-    leader.ask(first)
-    assert leader.heartbeat_answer(2, first) == [first]  # this confirmation is lost in transit
-    leader.ask(b"another member's")  # another leader may have been elected by now
+    leader.request_confirmation(first)
+    assert leader.on_heartbeat_response(2, first) == [first]  # this confirmation is lost in transit
+    leader.request_confirmation(b"another member's")  # another leader may have been elected by now
     second = rounds.begin(READ_INDEX_RETRY_SECONDS)
     assert second is not None
-    leader.ask(second)
-    assert leader.heartbeat_answer(3, first) == []
+    leader.request_confirmation(second)
+    assert leader.on_heartbeat_response(3, first) == []
 
 
 def test_duplicate_and_foreign_responses_are_ignored() -> None:
@@ -127,7 +127,7 @@ def test_duplicate_and_foreign_responses_are_ignored() -> None:
 def test_a_read_error_is_returned_to_its_client() -> None:
     client = Client(errors.PERMISSION_DENIED)
     read(client).serve()
-    assert client.told == [errors.PERMISSION_DENIED]
+    assert client.results == [errors.PERMISSION_DENIED]
 
 
 def test_overdue_reads_expire_in_any_state() -> None:

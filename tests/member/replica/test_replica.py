@@ -36,7 +36,7 @@ async def test_concurrent_proposals_are_synced_and_applied_together(tmp_path: Pa
         replies = [AwaitableReply() for _ in range(50)]
         for number, reply in enumerate(replies):
             request = put(b"%d" % number)
-            member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
+            member.replica.pending.propose(request.SerializeToString(), request, reply)
         revisions = [pb.PutResponse.FromString(await reply.result()).header.revision for reply in replies]
         assert revisions == list(range(2, 52))
         assert disk.call_log.count("sync") == 1
@@ -45,24 +45,24 @@ async def test_concurrent_proposals_are_synced_and_applied_together(tmp_path: Pa
 async def test_acknowledged_writes_survive_a_restart(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         for number in range(20):
-            await submit(member, requests.PUT, put(b"k%d" % number))
+            await submit(member, put(b"k%d" % number))
         hashed = member.opened.store.hash_by_revision(0)
         first_id = member.opened.member_id
     async with running_member(tmp_path) as member:
         assert member.opened.member_id == first_id
         assert member.opened.store.revision == 21
         assert member.opened.store.hash_by_revision(0) == hashed
-        answer = pb.PutResponse.FromString(await submit(member, requests.PUT, put(b"k0")))
-        assert answer.header.revision == 22
-        assert answer.header.raft_term > 2
+        response = pb.PutResponse.FromString(await submit(member, put(b"k0")))
+        assert response.header.revision == 22
+        assert response.header.raft_term > 2
 
 
 async def test_a_restart_reads_the_log_from_its_last_snapshot_only(tmp_path: Path) -> None:
     async with running_member(tmp_path, snapshot_count=10) as member:
         for number in range(35):
-            await submit(member, requests.PUT, put(b"k%d" % number))
+            await submit(member, put(b"k%d" % number))
             await member.log_compactor.wait_until_taken()
-        await submit(member, requests.PUT, put(b"last"))
+        await submit(member, put(b"last"))
     async with running_member(tmp_path, snapshot_count=10) as member:
         assert member.opened.log_snapshot.index >= 30
         assert member.opened.raft_storage.first_index() == member.opened.log_snapshot.index + 1
@@ -78,26 +78,26 @@ async def test_a_change_that_was_refused_stays_refused(tmp_path: Path, snapshot_
     Applying it during replay would add a voter that does not exist.
     """
     learner = Member(7, ("http://other:2380",), is_learner=True)
-    passing = Member(8, ("http://passing:2380",), is_learner=True)
+    temporary = Member(8, ("http://passing:2380",), is_learner=True)
     changes = [
         (add_change(1, learner), None),
         (add_change(2, replace(learner, is_learner=False)), errors.MEMBER_EXISTS),
         (remove_change(3, 99), errors.MEMBER_NOT_FOUND),
         (remove_change(4, 7), None),
-        (add_change(5, passing), None),
-        (add_change(6, Member(9, passing.peer_urls)), errors.PEER_URL_EXISTS),
-        (add_change(7, replace(passing, is_learner=False)), errors.MEMBER_EXISTS),
+        (add_change(5, temporary), None),
+        (add_change(6, Member(9, temporary.peer_urls)), errors.PEER_URL_EXISTS),
+        (add_change(7, replace(temporary, is_learner=False)), errors.MEMBER_EXISTS),
     ]
     async with running_member(tmp_path, snapshot_count=snapshot_count) as member:
-        for change, fault in changes:
+        for change, error in changes:
             reply = AwaitableReply()
             member.replica.pending.propose_change(change, reply)
             with trio.fail_after(20):
-                assert await outcome(reply) == (fault or b"")
+                assert await outcome(reply) == (error or b"")
         expected = member.replica.conf_state
     for _ in range(2):
         async with running_member(tmp_path, snapshot_count=snapshot_count) as member:
-            await submit(member, requests.PUT, put(b"k"))
+            await submit(member, put(b"k"))
             assert member.replica.conf_state == expected == ConfState((member.opened.member_id,), (8,))
 
 
@@ -105,30 +105,30 @@ async def test_a_full_disk_blocks_writes_until_space_is_freed(tmp_path: Path) ->
     disk, refusals = FaultyDisk(), [no_space_error()] * 3
     async with running_member(tmp_path, disk=disk.calls, disk_full_retry_seconds=0.01) as member:
         disk.faults["write"] = lambda: refusals.pop() if refusals else None
-        answer = pb.PutResponse.FromString(await submit(member, requests.PUT, put(b"a")))
+        response = pb.PutResponse.FromString(await submit(member, put(b"a")))
         assert not refusals
-        assert answer.header.revision == 2
+        assert response.header.revision == 2
 
 
 async def test_low_disk_space_rejects_writes_but_allows_deletions(tmp_path: Path) -> None:
-    room = FakeFreeSpace()
-    async with running_member(tmp_path, environment=Environment(statvfs=room)) as member:
-        await submit(member, requests.PUT, put(b"a"))
-        room.is_full = True
+    disk_space = FakeFreeSpace()
+    async with running_member(tmp_path, environment=Environment(statvfs=disk_space)) as member:
+        await submit(member, put(b"a"))
+        disk_space.is_full = True
         member.replica.free_space.check()
         with pytest.raises(RpcError) as caught:
-            await submit(member, requests.PUT, put(b"b"))
+            await submit(member, put(b"b"))
         assert caught.value == errors.NO_SPACE
-        await submit(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"))
-        room.is_full = False
+        await submit(member, pb.DeleteRangeRequest(key=b"a"))
+        disk_space.is_full = False
         member.replica.free_space.check()
-        await submit(member, requests.PUT, put(b"b"))
+        await submit(member, put(b"b"))
 
 
 async def test_a_request_that_is_too_large_is_refused_before_the_log(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         with pytest.raises(RpcError) as caught:
-            await submit(member, requests.PUT, put(b"a", bytes(limits.MAX_REQUEST_BYTES)))
+            await submit(member, put(b"a", bytes(limits.MAX_REQUEST_BYTES)))
         assert caught.value == errors.REQUEST_TOO_LARGE
 
 
@@ -137,12 +137,12 @@ async def test_pending_requests_fail_at_shutdown(tmp_path: Path) -> None:
     async with running_member(tmp_path, disk=disk.calls) as member:
         disk.faults["write"] = no_space_error
         request = put(b"a")
-        member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
+        member.replica.pending.propose(request.SerializeToString(), request, reply)
     with pytest.raises(RpcError) as caught:
         await reply.result()
     assert caught.value == errors.STOPPED
     with pytest.raises(RpcError) as caught:
-        member.replica.pending.propose(requests.PUT, b"", request, reply)
+        member.replica.pending.propose(b"", request, reply)
     assert caught.value == errors.STOPPED
 
 
@@ -152,7 +152,7 @@ async def test_an_uncommitted_proposal_times_out(tmp_path: Path, autojump_clock:
         disk.faults["write"] = no_space_error
         reply = AwaitableReply()
         request = put(b"a")
-        member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
+        member.replica.pending.propose(request.SerializeToString(), request, reply)
         with pytest.raises(RpcError) as caught:
             await reply.result()
         assert caught.value == errors.TIMEOUT
@@ -160,38 +160,25 @@ async def test_an_uncommitted_proposal_times_out(tmp_path: Path, autojump_clock:
         assert trio.current_time() >= 7
 
 
-class Answers:
-    """A Reply that records its results."""
-
-    def __init__(self) -> None:
-        self.messages: list[bytes] = []
-
-    def reply(self, message: bytes) -> None:
-        self.messages.append(message)
-
-    def fail(self, error: RpcError) -> None:
-        raise error
-
-
 async def test_a_write_to_a_full_disk_waits_for_space(tmp_path: Path) -> None:
-    disk, bounds = FaultyDisk(), {"disk_full_retry_seconds": 0.01}
-    async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **bounds) as member:
+    disk, settings = FaultyDisk(), {"disk_full_retry_seconds": 0.01}
+    async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **settings) as member:
         await trio.testing.wait_all_tasks_blocked()
         disk.faults["write"] = no_space_error
         request, reply = put(b"a"), AwaitableReply()
         with read_round(member):
-            member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
+            member.replica.pending.propose(request.SerializeToString(), request, reply)
         disk.faults.clear()
         with trio.fail_after(20):
             assert pb.PutResponse.FromString(await reply.result()).header.revision == 2
-        assert pb.PutResponse.FromString(await submit(member, requests.PUT, put(b"b"))).header.revision == 3
+        assert pb.PutResponse.FromString(await submit(member, put(b"b"))).header.revision == 3
 
 
-def propose(member: MemberServer, kind: int, request: Any, is_from_read: bool) -> AwaitableReply:
+def propose(member: MemberServer, request: Any, is_from_read: bool) -> AwaitableReply:
     """Propose `request` from a round of socket reads, or else from a task."""
     reply = AwaitableReply()
     with read_round(member) if is_from_read else nullcontext():
-        member.replica.pending.propose(kind, request.SerializeToString(), request, reply)
+        member.replica.pending.propose(request.SerializeToString(), request, reply)
     return reply
 
 
@@ -201,16 +188,16 @@ async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_la
 ) -> None:
     """With a file system quota, the lack of space is unknown until a store write fails."""
     async with running_member(tmp_path, environment=QUICK_DISK) as member:
-        await submit(member, requests.PUT, put(b"a"))
+        await submit(member, put(b"a"))
         store, free_space = member.store, member.replica.free_space
         with full_disk(store.backend):
-            answer = await propose(member, requests.PUT, put(b"b"), is_from_read).result()  # durable in the log
-            assert pb.PutResponse.FromString(answer).header.revision == 3
+            response = await propose(member, put(b"b"), is_from_read).result()  # durable in the log
+            assert pb.PutResponse.FromString(response).header.revision == 3
             assert [len(store.select(b"a", b"c", revision)) for revision in (0, 2)] == [2, 1]
-            deletion = propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"), is_from_read)
+            deletion = propose(member, pb.DeleteRangeRequest(key=b"a"), is_from_read)
             free_space.check()
             with pytest.raises(RpcError) as caught:
-                await submit(member, requests.PUT, put(b"c"))
+                await submit(member, put(b"c"))
             assert caught.value == errors.NO_SPACE
             with pytest.raises(NoSpaceError):
                 store.backend.flush()
@@ -218,7 +205,7 @@ async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_la
         with trio.fail_after(20):
             assert pb.DeleteRangeResponse.FromString(await deletion.result()).header.revision == 4
         free_space.check()
-        await submit(member, requests.PUT, put(b"c"))
+        await submit(member, put(b"c"))
     async with running_member(tmp_path) as member:
         assert [member.store.get(key) is not None for key in (b"a", b"b", b"c")] == [False, True, True]
         assert member.store.revision == 5
@@ -231,9 +218,9 @@ def test_a_member_survives_a_disk_that_has_space_but_cannot_create_files(tmp_pat
 
 @pytest.mark.parametrize("is_from_read", [True, False])
 async def test_a_write_is_not_published_while_its_log_sync_lacks_space(tmp_path: Path, is_from_read: bool) -> None:
-    disk, bounds = FaultyDisk(), {"disk_full_retry_seconds": 0.01}
-    async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **bounds) as member:
-        await submit(member, requests.PUT, put(b"a"))
+    disk, settings = FaultyDisk(), {"disk_full_retry_seconds": 0.01}
+    async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **settings) as member:
+        await submit(member, put(b"a"))
         published: list[int] = []
         member.replica._batches._publish = lambda commits: published.extend(one.revision for one in commits)
         await trio.testing.wait_all_tasks_blocked()
@@ -244,7 +231,7 @@ async def test_a_write_is_not_published_while_its_log_sync_lacks_space(tmp_path:
             return no_space_error()
 
         disk.faults["sync"] = refuse
-        reply = propose(member, requests.PUT, put(b"b"), is_from_read)
+        reply = propose(member, put(b"b"), is_from_read)
         await refused.wait()
         assert member.store.revision == 2
         assert (reply.is_over, published) == (False, [])
@@ -252,7 +239,7 @@ async def test_a_write_is_not_published_while_its_log_sync_lacks_space(tmp_path:
         with trio.fail_after(20):
             assert pb.PutResponse.FromString(await reply.result()).header.revision == 3
         assert published == [3]
-        await submit(member, requests.PUT, put(b"c"))
+        await submit(member, put(b"c"))
     async with running_member(tmp_path) as member:
         assert (member.store.revision, member.store.count(b"a", b"d")) == (4, 3)
 
@@ -262,12 +249,12 @@ async def test_a_former_leaders_own_proposals_are_not_forwarded_to_its_successor
     """The successor may have renewed a lease that the former leader considers expired."""
     async with running_member(tmp_path) as member:
         node, pending = member.replica.node, member.replica.pending
-        await submit(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
+        await submit(member, pb.LeaseGrantRequest(ID=7, TTL=60))
         sent: list[Message] = []
         member.replica.peer_messages.send = lambda messages, *_: sent.extend(messages)  # type: ignore[method-assign]
-        reply, anybody, request = AwaitableReply(), AwaitableReply(), pb.LeaseRevokeRequest(ID=7)
-        pending.propose_as_leader(requests.LEASE_REVOKE, request.SerializeToString(), request, reply)
-        pending.propose(requests.PUT, put(b"a").SerializeToString(), put(b"a"), anybody)
+        reply, put_reply, request = AwaitableReply(), AwaitableReply(), pb.LeaseRevokeRequest(ID=7)
+        pending.propose_as_leader(request.SerializeToString(), request, reply)
+        pending.propose(put(b"a").SerializeToString(), put(b"a"), put_reply)
         # Before the replica's next iteration, another member announces its leadership.
         node.step(Message(MessageType.HEARTBEAT, node.id, 0xF00, node.term + 1))
         with pytest.raises(RpcError) as caught, trio.fail_after(5):
@@ -275,7 +262,7 @@ async def test_a_former_leaders_own_proposals_are_not_forwarded_to_its_successor
         assert caught.value == errors.LEADER_CHANGED
         await until(lambda: any(message.type is MessageType.PROPOSAL for message in sent))
         proposed = [entry for message in sent if message.type is MessageType.PROPOSAL for entry in message.entries]
-        assert [requests.decode(entry.data).kind for entry in proposed] == [requests.PUT]
+        assert [requests.kind_of(requests.decode(entry.data).request) for entry in proposed] == [requests.PUT]
         with pytest.raises(RpcError) as caught:
-            pending.propose_as_leader(requests.LEASE_REVOKE, request.SerializeToString(), request, reply)
+            pending.propose_as_leader(request.SerializeToString(), request, reply)
         assert caught.value == errors.NOT_LEADER

@@ -5,24 +5,24 @@ from dualmode.member.replica.pending_requests import RequestDeadlines
 
 def test_requests_expire_never_early_and_at_most_one_tick_late() -> None:
     deadlines = RequestDeadlines(7.0, 100.0)
-    marks = {}
+    deadline_by_arrival = {}
     for tick in range(1, 200):
         now = 100.0 + tick / 10
-        marks[now - 0.05] = deadlines.deadline  # a request arrives between two ticks
-        over = deadlines.tick(now)
-        for came_at, deadline in marks.items():
-            waited = now - came_at
+        deadline_by_arrival[now - 0.05] = deadlines.deadline  # a request arrives between two ticks
+        expired_until = deadlines.tick(now)
+        for arrived_at, deadline in deadline_by_arrival.items():
+            waited = now - arrived_at
             if waited < 7.0:
-                assert deadline > over
+                assert deadline > expired_until
             elif waited > 7.1:
-                assert deadline <= over
+                assert deadline <= expired_until
 
 
 def test_a_request_that_arrives_during_a_loop_stall_gets_its_full_timeout() -> None:
     deadlines = RequestDeadlines(7.0, 100.0)
     before = deadlines.deadline
     assert deadlines.tick(110.0) < before  # the request may have arrived at 109.9
-    behind = deadlines.deadline
+    after = deadlines.deadline
     assert deadlines.tick(116.9) < before
-    assert before <= deadlines.tick(117.0) < behind
-    assert deadlines.tick(124.0) >= behind
+    assert before <= deadlines.tick(117.0) < after
+    assert deadlines.tick(124.0) >= after

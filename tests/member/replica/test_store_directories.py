@@ -43,7 +43,7 @@ def member_dir(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def record(member_dir: Path, index: int = INDEX) -> None:
+def record_snapshot(member_dir: Path, index: int = INDEX) -> None:
     """Record in the log that the snapshot is to be installed."""
     wal, _ = WriteAheadLog.open(member_dir / "wal")
     wal.save_snapshot(index, 2, b"")
@@ -66,7 +66,7 @@ def refuse(*_: object) -> None:
     raise no_space_error()
 
 
-def settled(member_dir: Path) -> tuple[Path, int]:
+def selected_at_start(member_dir: Path) -> tuple[Path, int]:
     """Return the (directory, applied index) that a start selects, and check that a second start agrees."""
     found = store_directories.select(member_dir, member_dir / "wal")
     store_directories.remove_unused(member_dir)
@@ -76,17 +76,17 @@ def settled(member_dir: Path) -> tuple[Path, int]:
 
 
 def test_without_a_snapshot_nothing_changes(member_dir: Path) -> None:
-    assert settled(member_dir) == (member_dir / "store", 5)
+    assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
 def test_a_partially_loaded_store_is_dropped(member_dir: Path) -> None:
     make_store(store_directories.loading(member_dir), INDEX)
-    assert settled(member_dir) == (member_dir / "store", 5)
+    assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
 def test_a_store_that_the_log_has_not_recorded_is_dropped(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
-    assert settled(member_dir) == (member_dir / "store", 5)
+    assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
 def test_a_partially_written_snapshot_record_is_ignored(member_dir: Path) -> None:
@@ -96,51 +96,51 @@ def test_a_partially_written_snapshot_record_is_ignored(member_dir: Path) -> Non
     wal.save_snapshot(INDEX, 2, b"")
     wal.sync()
     wal.close()
-    assert settled(member_dir) == (member_dir / "store", 5)
+    assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
 def test_a_store_recorded_in_the_log_is_installed(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
-    record(member_dir)
-    assert settled(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
+    record_snapshot(member_dir)
+    assert selected_at_start(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
 def test_the_newest_recorded_store_is_installed(member_dir: Path) -> None:
     for index in (8, INDEX, 0x30):
         make_store(store_directories.incoming(member_dir, index), index)
-    record(member_dir, 8)
-    record(member_dir, INDEX)
-    assert settled(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
+    record_snapshot(member_dir, 8)
+    record_snapshot(member_dir, INDEX)
+    assert selected_at_start(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
 def test_the_former_store_is_removed_after_an_install(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
-    record(member_dir)
+    record_snapshot(member_dir)
     assert store_directories.take(member_dir, INDEX) == member_dir / f"store-{INDEX:016x}"
     assert (member_dir / "store").exists()  # the crash came before it was removed
-    assert settled(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
+    assert selected_at_start(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
 def test_a_former_store_that_is_half_removed_is_removed(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
-    record(member_dir)
+    record_snapshot(member_dir)
     store_directories.take(member_dir, INDEX)
     (member_dir / "store" / "CURRENT").unlink()
-    assert settled(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
+    assert selected_at_start(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
 def test_a_second_snapshot_follows_the_first(member_dir: Path) -> None:
     for index in (INDEX, 0x40):
         make_store(store_directories.incoming(member_dir, index), index)
-        record(member_dir, index)
+        record_snapshot(member_dir, index)
         store_directories.take(member_dir, index)
-    assert settled(member_dir) == (member_dir / f"store-{0x40:016x}", 0x40)
+    assert selected_at_start(member_dir) == (member_dir / f"store-{0x40:016x}", 0x40)
 
 
 def test_an_old_snapshot_does_not_replace_a_newer_store(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, 3), 3)
-    record(member_dir, 3)
-    assert settled(member_dir) == (member_dir / "store", 5)
+    record_snapshot(member_dir, 3)
+    assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
 def test_only_older_incoming_stores_are_dropped(member_dir: Path) -> None:

@@ -12,21 +12,21 @@ class Clock:
         return self.now
 
 
-def nothing(member_id: int) -> int:
+def no_progress(member_id: int) -> int:
     return 0
 
 
 def test_the_log_is_retained_until_the_member_catches_up() -> None:
     clock = Clock()
     wanted = WantedSnapshots(clock, hold_seconds=30)
-    assert wanted.needed_index(nothing) is None
+    assert wanted.needed_index(no_progress) is None
     wanted.begin(2, 500)
     wanted.begin(3, 400)
     clock.now = 1000
-    assert wanted.needed_index(nothing) == 400, "however long the way is"
+    assert wanted.needed_index(no_progress) == 400, "a transfer in progress must not time out"
     wanted.end(3, ok=True)
     clock.now = 1029
-    assert wanted.needed_index(nothing) == 400
+    assert wanted.needed_index(no_progress) == 400
     assert wanted.needed_index({2: 0, 3: 400}.__getitem__) == 400
     assert wanted.needed_index({2: 0, 3: 401}.__getitem__) == 500
 
@@ -38,13 +38,13 @@ def test_log_retention_for_a_member_times_out() -> None:
     clock.now = 10
     wanted.end(2, ok=True)
     clock.now = 39.9
-    assert wanted.needed_index(nothing) == 500
+    assert wanted.needed_index(no_progress) == 500
     clock.now = 40
-    assert wanted.needed_index(nothing) is None
+    assert wanted.needed_index(no_progress) is None
     wanted.begin(2, 600)
     clock.now = 50
     wanted.end(2, ok=False)
-    assert wanted.needed_index(nothing) is None
+    assert wanted.needed_index(no_progress) is None
 
 
 def test_a_member_gets_one_snapshot_at_a_time() -> None:

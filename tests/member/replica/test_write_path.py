@@ -28,7 +28,7 @@ from tests.storage.wal.disk import FaultyDisk, io_error, no_space_error
 PUT = pb.PutRequest(key=b"a", value=b"v")
 
 
-class Learners(NoPeers):
+class RecordingPeers(NoPeers):
     """A transport that records what is sent."""
 
     def __init__(self) -> None:
@@ -41,19 +41,21 @@ class Learners(NoPeers):
 def put_from_read(member: MemberServer, reply: Any) -> None:
     """Propose a Put as a connection does."""
     with read_round(member):
-        member.replica.pending.propose(requests.PUT, PUT.SerializeToString(), PUT, reply)
+        member.replica.pending.propose(PUT.SerializeToString(), PUT, reply)
 
 
 async def test_a_write_is_sent_to_a_learner_immediately(tmp_path: Path) -> None:
-    learners = Learners()
+    learners = RecordingPeers()
     async with running_member(tmp_path, environment=QUICK_DISK, peers=learners) as member:
         added, replica = AwaitableReply(), member.replica
         learner = Member(77, ("http://127.0.0.1:1",), is_learner=True)
         replica.pending.propose_change(add_change(1, learner), added)
         await added.result()
         await trio.testing.wait_all_tasks_blocked()
-        has_all = Message(MessageType.APPEND_RESPONSE, sender=77, term=replica.node.term, index=replica.node.committed)
-        replica.peer_messages.receive(has_all)
+        caught_up = Message(
+            MessageType.APPEND_RESPONSE, sender=77, term=replica.node.term, index=replica.node.committed
+        )
+        replica.peer_messages.receive(caught_up)
         await trio.testing.wait_all_tasks_blocked()
         learners.sent.clear()
         reply = AwaitableReply()
@@ -66,7 +68,7 @@ async def test_a_failed_sync_stops_the_member_and_applies_nothing(tmp_path: Path
     reply, revision, disk = AwaitableReply(), 0, FaultyDisk()
     with pytest.RaisesGroup(StorageError, allow_unwrapped=True, flatten_subgroups=True):
         async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
-            await submit(member, requests.PUT, PUT)
+            await submit(member, PUT)
             disk.faults["sync"] = io_error
             put_from_read(member, reply)  # The error must not reach the connection.
             disk.faults.clear()
@@ -81,12 +83,12 @@ async def test_a_failed_sync_stops_the_member_and_applies_nothing(tmp_path: Path
 async def test_a_round_of_writes_shares_one_sync_that_precedes_the_responses(tmp_path: Path) -> None:
     disk, replies = FaultyDisk(), [AwaitableReply() for _ in range(5)]
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
-        await submit(member, requests.PUT, PUT)
+        await submit(member, PUT)
         at_sync: list[tuple[int, bool]] = []
         disk.faults["sync"] = lambda: at_sync.append((member.store.revision, any(one.is_over for one in replies)))
         with read_round(member):
             for reply in replies:
-                member.replica.pending.propose(requests.PUT, PUT.SerializeToString(), PUT, reply)
+                member.replica.pending.propose(PUT.SerializeToString(), PUT, reply)
         assert all(reply.is_over for reply in replies)
         assert at_sync == [(2, False)]
 
@@ -94,7 +96,7 @@ async def test_a_round_of_writes_shares_one_sync_that_precedes_the_responses(tmp
 async def test_a_write_waits_for_disk_space_and_is_applied_once(tmp_path: Path) -> None:
     disk, refusals = FaultyDisk(), [no_space_error()]
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
-        await submit(member, requests.PUT, PUT)
+        await submit(member, PUT)
         revision, reply = member.store.revision, AwaitableReply()
         disk.faults["write"] = lambda: refusals.pop() if refusals else None
         put_from_read(member, reply)
@@ -107,7 +109,7 @@ async def test_a_write_waits_for_disk_space_and_is_applied_once(tmp_path: Path) 
 
 async def test_writes_survive_a_restart(tmp_path: Path) -> None:
     async with running_member(tmp_path, environment=QUICK_DISK) as member:
-        await submit(member, requests.PUT, PUT)
+        await submit(member, PUT)
         for _ in range(3):
             put_from_read(member, reply := AwaitableReply())
             assert reply.is_over
@@ -160,7 +162,7 @@ async def add_learner(member: MemberServer) -> None:
 async def test_writes_that_arrive_during_a_sync_share_the_next_one(tmp_path: Path) -> None:
     disk = HeldDisk()
     async with running_member(tmp_path, environment=disk.environment) as member:
-        await submit(member, requests.PUT, PUT)
+        await submit(member, PUT)
         disk.is_holding, revision = True, member.store.revision
         replies = [await put_and_settle(member) for _ in range(4)]
         assert (member.store.revision, any(reply.is_over for reply in replies)) == (revision, False)
@@ -184,7 +186,7 @@ async def test_a_write_is_applied_although_the_next_one_finds_the_disk_full(tmp_
 async def test_heartbeats_continue_during_a_sync_until_the_disk_counts_as_hung(
     tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
-    disk, peers = HeldDisk(), Learners()
+    disk, peers = HeldDisk(), RecordingPeers()
 
     async def heartbeats_within(seconds: float) -> int:
         peers.sent.clear()
@@ -206,7 +208,7 @@ async def test_heartbeats_continue_during_a_sync_until_the_disk_counts_as_hung(
 
 
 async def test_a_follower_waits_for_the_sync_only_to_use_a_new_term_or_new_entries(tmp_path: Path) -> None:
-    disk, peers = HeldDisk(), Learners()
+    disk, peers = HeldDisk(), RecordingPeers()
     async with running_member(tmp_path, environment=disk.environment, peers=peers) as member:
         await add_learner(member)
         node, disk.is_holding = member.replica.node, True
@@ -234,7 +236,7 @@ async def test_a_follower_waits_for_the_sync_only_to_use_a_new_term_or_new_entri
         assert member.store.applied_index == index + 1
 
 
-async def lead_with_fast_followers(member: MemberServer, peers: Learners) -> Callable[[], None]:
+async def lead_with_fast_followers(member: MemberServer, peers: RecordingPeers) -> Callable[[], None]:
     """Add two voters, and return a function that makes them respond to all that was sent to them."""
     node = member.replica.node
 
@@ -260,7 +262,7 @@ async def lead_with_fast_followers(member: MemberServer, peers: Learners) -> Cal
 async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
     tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
-    disk, peers, results = HeldDisk(), Learners(), {}
+    disk, peers, results = HeldDisk(), RecordingPeers(), {}
 
     async def renew(lease_id: int) -> None:
         results[lease_id] = await member.lease.renew_as_leader([lease_id])
@@ -271,7 +273,7 @@ async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
             respond()
 
     async with running_member(tmp_path, environment=disk.environment, peers=peers) as member:
-        await submit(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=1, TTL=60))
+        await submit(member, pb.LeaseGrantRequest(ID=1, TTL=60))
         respond = await lead_with_fast_followers(member, peers)
         disk.is_holding = True
         await put_and_settle(member)
@@ -297,14 +299,14 @@ async def test_a_leader_appends_no_proposals_while_its_backlog_is_full(
     message, fitting = put.SerializeToString(), BACKLOG_BYTES // len(put.value)
     forwarded = Entry(data=requests.encode(requests.PUT, message, 1, ANONYMOUS))
     async with running_member(tmp_path, environment=disk.environment) as member:
-        await submit(member, requests.PUT, PUT)
+        await submit(member, PUT)
         replica, disk.is_holding = member.replica, True
         node, first_index = replica.node, replica.node.last_index
         for _ in range(fitting + 2):
             if is_forwarded:
                 replica.peer_messages.receive(Message(MessageType.PROPOSAL, sender=77, entries=[forwarded]))
             else:
-                replica.pending.propose(requests.PUT, message, put, AwaitableReply())
+                replica.pending.propose(message, put, AwaitableReply())
             await trio.testing.wait_all_tasks_blocked()
         assert node.last_index == first_index + fitting
         await disk.finish_sync()

@@ -17,7 +17,6 @@ from dualmode.member.server import MemberServer
 from dualmode.member.snapshots import receiver
 from dualmode.member.snapshots.receiver import make_incoming
 from dualmode.member.snapshots.sender import SnapshotSender
-from dualmode.member.state import requests
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.interface import SnapshotSource
 from dualmode.raft import ConfState, Message, MessageType, Ready, Snapshot, SnapshotMetadata
@@ -73,7 +72,7 @@ def extra_files(member_dir: Path) -> set[str]:
 async def test_a_truncated_database_is_rejected(tmp_path: Path, size: int) -> None:
     async with running_member(tmp_path) as member:
         for number in range(50):
-            await submit(member, requests.PUT, pb.PutRequest(key=b"k%d" % number, value=bytes(500)))
+            await submit(member, pb.PutRequest(key=b"k%d" % number, value=bytes(500)))
         file = tmp_path / "db"
         message = await make_snapshot(member, file)
         file.write_bytes(file.read_bytes()[:size])
@@ -118,7 +117,7 @@ async def test_concurrent_snapshots_are_loaded_sequentially(tmp_path: Path, monk
 
     async with running_member(tmp_path, environment=Environment(run_blocking=counted)) as member:
         for number in range(200):
-            await submit(member, requests.PUT, pb.PutRequest(key=b"k%d" % number, value=bytes(500)))
+            await submit(member, pb.PutRequest(key=b"k%d" % number, value=bytes(500)))
         files = [tmp_path / "first", tmp_path / "second"]
         messages = [with_index(await make_snapshot(member, file), 1000 + number) for number, file in enumerate(files)]
         arrived: list[Message] = []
@@ -163,7 +162,7 @@ async def test_uninstalled_stores_do_not_accumulate(tmp_path: Path, monkeypatch:
         await member.snapshot_receiver.receive(with_index(message, index), tmp_path / "db")
         assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, index).name}
         for number in range(3):
-            await submit(member, requests.PUT, pb.PutRequest(key=b"k%d" % number))
+            await submit(member, pb.PutRequest(key=b"k%d" % number))
         message = await make_snapshot(member, tmp_path / "db")
         await member.snapshot_receiver.receive(with_index(message, 1000), tmp_path / "db")
         assert extra_files(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
@@ -180,7 +179,7 @@ async def test_a_snapshot_without_its_database_is_never_installed(tmp_path: Path
 async def test_a_snapshot_is_installed_during_defragmentation(tmp_path: Path) -> None:
     """Defragmentation takes minutes, and a member that waited for it would not respond to heartbeats."""
     async with running_member(tmp_path) as member:
-        await submit(member, requests.PUT, pb.PutRequest(key=b"a", value=b"a"))
+        await submit(member, pb.PutRequest(key=b"a", value=b"a"))
         file, former = tmp_path / "db", member.store.backend
         message = with_index(await make_snapshot(member, file), 1000)
         assert message.snapshot is not None

@@ -15,7 +15,6 @@ from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
 from dualmode.member.replica.open_member import Bootstrap, open_member
 from dualmode.member.snapshots.restoring import RestorePlan, restore_snapshot
-from dualmode.member.state import requests
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.dump import dump
@@ -68,7 +67,7 @@ async def test_a_member_starts_from_a_restored_snapshot(snapshot: Path, tmp_path
         assert [other.name for other in member.replica.applier.membership.members()] == ["default"]
         assert store.bucket_rows(b"members_removed") == []
         assert store.bucket_get(b"cluster", b"clusterVersion") == b"3.5.0"
-        await submit(member, requests.PUT, pb.PutRequest(key=b"k", value=b"x"))
+        await submit(member, pb.PutRequest(key=b"k", value=b"x"))
         assert store.revision == 4
 
 

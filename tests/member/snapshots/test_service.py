@@ -16,7 +16,6 @@ from dualmode.errors import Code, RpcError, StorageError
 from dualmode.member.replica.environment import run_in_thread
 from dualmode.member.server import MemberServer
 from dualmode.member.snapshots.service import SNAPSHOT_BLOB_BYTES, SnapshotService
-from dualmode.member.state import requests
 from dualmode.rpc.grpc.framing import unframed
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.check import check
@@ -58,7 +57,7 @@ class FakeSnapshotStream:
 
 
 async def put(member: MemberServer, key: bytes, value: bytes) -> None:
-    await submit(member, requests.PUT, pb.PutRequest(key=key, value=value))
+    await submit(member, pb.PutRequest(key=key, value=value))
 
 
 @pytest.mark.parametrize("size", [0, 100_000, 1_400_000])

@@ -38,6 +38,6 @@ class ApplierHarness:
         self.index += 1
         self.store.begin_batch()
         taken = parse_transaction(request) if kind == requests.TXN else request
-        outcome = self.applier.apply(kind, taken, caller, self.index)
+        outcome = self.applier.apply(taken, caller, self.index)
         self.store.end_batch(self.index, 1)
         return outcome if isinstance(outcome, RpcError) else response.FromString(outcome)

@@ -24,7 +24,7 @@ def legacy(**fields: Any) -> bytes:
 def test_member_attributes_are_translated() -> None:
     value = '{"name":"one","clientURLs":["http://127.0.0.1:2379"]}'
     decoded = requests.decode(legacy(ID=5, Method="PUT", Path="/0/members/2e1259d415f2a040/attributes", Val=value))
-    assert decoded.kind == requests.CLUSTER_MEMBER_ATTR_SET
+    assert requests.kind_of(decoded.request) == requests.CLUSTER_MEMBER_ATTR_SET
     assert decoded.request.member_ID == 0x2E1259D415F2A040
     assert decoded.request.member_attributes.name == "one"
     assert list(decoded.request.member_attributes.client_urls) == ["http://127.0.0.1:2379"]
@@ -32,7 +32,7 @@ def test_member_attributes_are_translated() -> None:
 
 def test_the_cluster_version_is_translated() -> None:
     decoded = requests.decode(legacy(ID=1 << 63, Method="PUT", Path="/0/version", Val="3.5.0"))
-    assert (decoded.kind, decoded.request.ver) == (requests.CLUSTER_VERSION_SET, "3.5.0")
+    assert (requests.kind_of(decoded.request), decoded.request.ver) == (requests.CLUSTER_VERSION_SET, "3.5.0")
 
 
 @pytest.mark.parametrize(
@@ -45,7 +45,7 @@ def test_the_cluster_version_is_translated() -> None:
     ],
 )
 def test_other_v2_requests_are_no_ops(fields: dict[str, Any]) -> None:
-    assert requests.decode(legacy(ID=7, **fields)).kind == 0
+    assert requests.decode(legacy(ID=7, **fields)).request is None
 
 
 @pytest.mark.parametrize(
@@ -71,6 +71,6 @@ def test_v3_requests_are_not_mistaken_for_v2_requests() -> None:
     ):
         data = requests.encode(kind, message.SerializeToString(), 77)
         assert not is_legacy(data)
-        assert requests.decode(data).kind == kind
+        assert requests.kind_of(requests.decode(data).request) == kind
     for data in (b"", b"\x08", b"\x08\x01", b"\x08\x01\x12", b"\x08\x01\x12\x09PUT", b"\x08" + b"\xff" * 12):
         assert not is_legacy(data)

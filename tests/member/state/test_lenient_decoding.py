@@ -25,9 +25,9 @@ def nested(depth: int) -> bytes:
 @pytest.mark.parametrize("depth", [2, 49, 51, 128])
 def test_a_deeply_nested_transaction_is_applied(harness: ApplierHarness, depth: int) -> None:
     decoded = requests.decode(requests.encode(requests.TXN, nested(depth), 77))
-    assert (decoded.kind, decoded.request_id) == (requests.TXN, 77)
+    assert (requests.kind_of(decoded.request), decoded.request_id) == (requests.TXN, 77)
     harness.store.begin_batch()
-    answer = harness.applier.apply(decoded.kind, decoded.request)
+    answer = harness.applier.apply(decoded.request)
     assert isinstance(answer, bytes)
     assert b"deep" in answer
     assert harness.store.get(b"a") is not None
@@ -61,7 +61,7 @@ def test_a_caller_may_have_a_non_utf8_name() -> None:
     put, header = pb.PutRequest(key=b"a", value=b"1").SerializeToString(), b"\x08\x07\x12\x01\xfc\x18\x03"
     data = b"\x22" + varint(len(put)) + put + b"\xa2\x06" + varint(len(header)) + header
     decoded = requests.decode(data)
-    assert (decoded.kind, decoded.request.value, decoded.request_id) == (requests.PUT, b"1", 7)
+    assert (requests.kind_of(decoded.request), decoded.request.value, decoded.request_id) == (requests.PUT, b"1", 7)
     assert (decoded.caller.username, decoded.caller.auth_revision) == ("\U0010fffc", 3)
     assert requests.decode(requests.encode(requests.PUT, put, 7, decoded.caller)) == decoded
     assert b"\x12\x01\xfc" in requests.encode(requests.PUT, put, 7, decoded.caller)
@@ -93,7 +93,7 @@ NONSENSE = bytes.fromhex("9301 7001 9b06 9c06 9c06")
 )
 def test_malformed_unknown_fields_are_tolerated(kind: int, data: bytes) -> None:
     decoded = requests.decode(requests.encode(kind, data, 77))
-    assert (decoded.kind, decoded.request_id) == (kind, 77)
+    assert (requests.kind_of(decoded.request), decoded.request_id) == (kind, 77)
     if kind == requests.TXN:
         assert decoded.request.success
     else:

@@ -67,7 +67,11 @@ def test_the_entry_round_trips_and_is_an_empty_lease_checkpoint_to_etcd(checks: 
     data = encode(checks, request_id)
     assert read(data) == (checks, request_id)
     decoded = requests.decode(data)
-    assert (decoded.kind, decoded.request, decoded.request_id) == (requests.MISSING_CHECKS_SET, checks, request_id)
+    assert (requests.kind_of(decoded.request), decoded.request, decoded.request_id) == (
+        requests.MISSING_CHECKS_SET,
+        checks,
+        request_id,
+    )
     theirs = pb.InternalRaftRequest.FromString(data)
     assert theirs.HasField("lease_checkpoint")
     assert not theirs.lease_checkpoint.checkpoints

@@ -38,22 +38,22 @@ COSTS = [
 
 @pytest.mark.parametrize(("kind", "request_", "cost"), COSTS)
 def test_request_costs(kind: int, request_: Any, cost: int) -> None:
-    assert cost_bytes(kind, parse_transaction(request_) if kind == requests.TXN else request_) == cost
+    assert cost_bytes(parse_transaction(request_) if kind == requests.TXN else request_) == cost
 
 
 @pytest.mark.parametrize(
     ("size_bytes", "has_capacity"), [(0, True), (1000 - PUT_COST - 1, True), (1000 - PUT_COST, False), (5000, False)]
 )
 def test_a_request_fits_when_the_limit_is_not_reached(size_bytes: int, has_capacity: bool) -> None:
-    assert Quota(1000).has_capacity(size_bytes, requests.PUT, PUT) is has_capacity
+    assert Quota(1000).has_capacity(size_bytes, PUT) is has_capacity
 
 
 def test_a_zero_cost_request_always_fits() -> None:
-    assert Quota(1000).has_capacity(5000, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"))
+    assert Quota(1000).has_capacity(5000, pb.DeleteRangeRequest(key=b"a"))
 
 
 def test_without_a_quota_everything_fits() -> None:
-    assert UNLIMITED.has_capacity(1 << 60, requests.PUT, PUT)
+    assert UNLIMITED.has_capacity(1 << 60, PUT)
     assert not UNLIMITED.is_to_warn(1 << 60)
 
 

@@ -32,7 +32,11 @@ def test_a_put_round_trips(key: bytes, value: int, request_id: int) -> None:
         header=etcdserverpb.RequestHeader(ID=request_id), put=request
     ).SerializeToString()
     decoded = requests.decode(data)
-    assert (decoded.kind, decoded.request, decoded.request_id) == (requests.PUT, request, request_id)
+    assert (requests.kind_of(decoded.request), decoded.request, decoded.request_id) == (
+        requests.PUT,
+        request,
+        request_id,
+    )
     assert requests.decode(requests.encode(requests.PUT, request.SerializeToString(), 77)).request == request
 
 
@@ -40,7 +44,7 @@ def test_a_put_round_trips(key: bytes, value: int, request_id: int) -> None:
 @given(TRANSACTIONS, st.sampled_from([1, 2**63, 2**64 - 1]))
 def test_a_txn_round_trips(request_: Any, request_id: int) -> None:
     decoded = requests.decode(requests.encode(requests.TXN, request_.SerializeToString(), request_id))
-    assert (decoded.kind, decoded.request_id) == (requests.TXN, request_id)
+    assert (requests.kind_of(decoded.request), decoded.request_id) == (requests.TXN, request_id)
     assert fields_of(decoded.request) == fields_of(parse_transaction(request_))
 
 
@@ -115,7 +119,7 @@ def test_malformed_entries_are_decoded_as_by_protobuf(cut: int, tail: bytes) -> 
                 requests.decode(data)
             return
     decoded = requests.decode(data)
-    if decoded.kind == requests.PUT:
+    if isinstance(decoded.request, requests.PUT_TYPES):
         assert decoded.request == expected.put
     assert decoded.request_id == (expected.header.ID or expected.ID)
 
@@ -128,6 +132,6 @@ def test_a_logged_txn_with_duplicate_puts_is_applied_unchanged(harness: ApplierH
     message = etcdserverpb.TxnRequest(success=puts).SerializeToString()
     decoded = requests.decode(requests.encode(requests.TXN, message, 300))
     harness.store.begin_batch()
-    assert isinstance(harness.applier.apply(requests.TXN, decoded.request), bytes)
+    assert isinstance(harness.applier.apply(decoded.request), bytes)
     [commit] = harness.store.end_batch(1, 1)
     assert [keyvalue.value_of(change.kv) for change in commit.changes] == [b"1", b"2"]

@@ -19,6 +19,7 @@ from dualmode.member.state.auth.permissions import Permissions
 from dualmode.member.state.kv.fast_path import SimplePut
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, RANGE, TXN, Operation, Transaction
 from dualmode.member.state.missing_checks import NESTED_PERMISSIONS, PUT_PERMISSIONS
+from dualmode.member.state.requests import Request
 
 #: The kinds of entries that require the root role.
 ROOT_KINDS: Final = frozenset(
@@ -72,9 +73,9 @@ class Authorizer:
         }
         self._checks.update(dict.fromkeys(ROOT_KINDS, self._check_root))
 
-    def check(self, kind: int, request: Any, caller: Caller) -> None:
+    def check(self, request: Request, caller: Caller) -> None:
         """Raise `RpcError` unless `caller` may make the request. Kinds without a check are open to all."""
-        check = self._checks.get(kind)
+        check = self._checks.get(requests.kind_of(request))
         if check is not None:
             check(request, caller)
 

@@ -26,7 +26,7 @@ def test_a_caller_is_encoded_as_by_protobuf_and_round_trips(
     assert decoded == pb.InternalRaftRequest(header=header, **{field: message})
     if name:
         assert data == decoded.SerializeToString(deterministic=True)
-    assert requests.decode(data) == requests.Decoded(kind, message, request_id, caller)
+    assert requests.decode(data) == requests.Decoded(message, request_id, caller)
 
 
 @pytest.mark.parametrize("kind", [requests.PUT, requests.AUTH_ENABLE])

@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.kv import checks
-from dualmode.member.state import requests
 from dualmode.member.state.kv import fast_path
 from dualmode.member.state.kv.transaction import UNLIMITED, Transaction, parse_transaction
 from tests.member.state.harness import ApplierHarness
@@ -102,7 +101,7 @@ def test_both_paths_have_the_same_effects(harness: ApplierHarness, other_harness
             one.store.begin_batch()
             if step % 9 == 8:  # a put without a lease detaches the key
                 one.store.put(names[0], b"leased", 5)
-            answer = one.applier.apply(requests.TXN, transaction)
+            answer = one.applier.apply(transaction)
             found.append((answer, repr(one.store.end_batch(one.index, 1)), one.store.state))
         assert found[0] == found[1]
     assert list(harness.store.backend.scan(b"", b"\xff")) == list(other_harness.store.backend.scan(b"", b"\xff"))

@@ -155,7 +155,7 @@ def test_events_carry_the_record_from_before_the_transaction(filled: ApplierHarn
     """etcd reads the previous revision, because a transaction's intermediate values were never visible."""
     filled.store.begin_batch()
     request = pb.TxnRequest(success=[put(b"a", b"2"), delete(b"\0", range_end=b"\0"), put(b"b", b"3")])
-    filled.applier.apply(requests.TXN, parse_transaction(request))
+    filled.applier.apply(parse_transaction(request))
     [commit] = filled.store.end_batch(99, 1)
     told = [(change.key, change.is_delete, change.previous and change.previous[-1:]) for change in commit.changes]
     assert told == [(b"a", False, b"1"), (b"a", True, b"1"), (b"b", True, b"2"), (b"b", False, None)]
@@ -164,7 +164,7 @@ def test_events_carry_the_record_from_before_the_transaction(filled: ApplierHarn
 def test_changes_read_from_history_equal_the_published_changes(filled: ApplierHarness) -> None:
     filled.store.begin_batch()
     request = pb.TxnRequest(success=[put(b"a", b"2"), delete(b"\0", range_end=b"\0"), put(b"b", b"3")])
-    filled.applier.apply(requests.TXN, parse_transaction(request))
+    filled.applier.apply(parse_transaction(request))
     [told] = filled.store.end_batch(99, 1)
     [read] = filled.store.changes(told.revision, told.revision, b"\0", b"\0", with_previous=True)
     assert [(one.key, one.kv, one.is_delete, one.previous) for one in read.changes] == [

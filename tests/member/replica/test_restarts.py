@@ -1,4 +1,4 @@
-"""A member's state after kills, graceful shutdowns and full disks, alone and in sequence."""
+"""A member's state after kills, graceful shutdowns and full disks, separately and combined."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ async def put_many(member: MemberServer, count: int) -> None:
     replies = [AwaitableReply() for _ in range(count)]
     for number, reply in enumerate(replies):
         request = put(b"%d" % number)
-        member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
+        member.replica.pending.propose(request.SerializeToString(), request, reply)
     for reply in replies:
         await reply.result()
 
@@ -48,21 +48,21 @@ async def put_many(member: MemberServer, count: int) -> None:
 class FullDatabase:
     """A RocksDB whose `flush` and `close` fail as on a full disk."""
 
-    def __init__(self, itself: Any) -> None:
-        self._itself = itself
+    def __init__(self, database: Any) -> None:
+        self._database = database
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._itself, name)
+        return getattr(self._database, name)
 
     def flush(self, wait: bool) -> None:
         raise OSError("IO error: No space left on device")
 
     def close(self) -> None:
-        self._itself.close()
+        self._database.close()
         raise OSError("IO error: No space left on device")
 
 
-def killed(directory: Path) -> Path:
+def copy_as_if_killed(directory: Path) -> Path:
     """Copy a running member's files as `kill -9` would leave them, including unsynced writes."""
     return Path(shutil.copytree(directory, directory.with_name(directory.name + "-killed")))
 
@@ -80,7 +80,7 @@ async def test_membership_survives_restarts_after_a_kill_following_a_log_snapsho
         await member.log_compactor.wait_until_taken()
         assert member.log_compactor.newest.index >= 1000
         assert member.log_compactor.sync_seconds.count >= 1
-        directory = killed(first)
+        directory = copy_as_if_killed(first)
     for _ in range(3):
         async with running_member(directory, segment_bytes=SMALL_SEGMENTS, snapshot_count=1000) as member:
             assert member.replica.conf_state.learners == (77,)
@@ -116,7 +116,7 @@ async def test_a_truncated_log_is_reported_and_force_new_cluster_keeps_the_store
         tmp_path, segment_bytes=SMALL_SEGMENTS, forced_peer_urls=("http://127.0.0.1:2380",)
     ) as member:
         assert member.store.get(b"19") is not None
-        await submit(member, requests.PUT, put(b"after"))
+        await submit(member, put(b"after"))
     async with running_member(tmp_path, segment_bytes=SMALL_SEGMENTS) as member:
         assert member.store.get(b"after") is not None
         assert member.store.get(b"19") is not None
@@ -143,7 +143,7 @@ async def test_a_log_snapshot_is_retried_until_there_is_disk_space(tmp_path: Pat
         await put_many(member, 20)
         await until(lambda: member.log_compactor.newest.index >= 20)
         assert refused == 3
-        await submit(member, requests.PUT, put(b"after"))
+        await submit(member, put(b"after"))
 
 
 async def test_a_failed_store_flush_does_not_stop_the_member(tmp_path: Path) -> None:
@@ -152,7 +152,7 @@ async def test_a_failed_store_flush_does_not_stop_the_member(tmp_path: Path) -> 
         database, backend._database = backend._database, FullDatabase(backend._database)
         await put_many(member, 40)
         assert member.log_compactor.newest.index == 0
-        directory = killed(tmp_path)
+        directory = copy_as_if_killed(tmp_path)
         backend._database = database
         await until(lambda: member.log_compactor.newest.index >= 20)
     async with running_member(directory) as member:
@@ -203,14 +203,14 @@ async def test_a_follower_stopped_on_a_full_disk_acknowledges_no_unwritten_entri
 
 async def test_no_other_log_operation_overlaps_a_sync(tmp_path: Path) -> None:
     """Concurrent syncs of a file share one error, so the sync that misses it would treat its entries as durable."""
-    in_flight = most = 0
+    in_flight = max_in_flight = 0
 
     def enter() -> None:
-        nonlocal in_flight, most
+        nonlocal in_flight, max_in_flight
         in_flight += 1
-        most = max(most, in_flight)
+        max_in_flight = max(max_in_flight, in_flight)
 
-    class Slow:
+    class SlowDisk:
         """A disk whose syncs are slow and run in a thread."""
 
         is_quick = False
@@ -227,16 +227,16 @@ async def test_no_other_log_operation_overlaps_a_sync(tmp_path: Path) -> None:
         sync = run
 
         def sync_inline(self, sync: object) -> None:
-            raise AssertionError("the loop stands still for no sync of a slow disk")
+            raise AssertionError("a slow disk must not be synced on the event loop")
 
         async def let_finish(self) -> None: ...
 
         def close(self) -> None: ...
 
-    environment = Environment(make_disk_sync=Slow)
+    environment = Environment(make_disk_sync=SlowDisk)
     async with running_member(tmp_path, environment=environment, snapshot_count=10) as member:
         for _ in range(10):
             await put_many(member, 11)
         await member.log_compactor.wait_until_taken()
         assert member.log_compactor.newest.index > 0
-    assert most == 1
+    assert max_in_flight == 1

@@ -1,4 +1,4 @@
-"""The limits on waiting requests, and what they leave for other clients."""
+"""The limits on waiting requests, and the capacity that remains for other clients."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def call_from(address: str) -> LocalCall:
     ],
     ids=["put", "txn", "range"],
 )
-async def test_a_client_that_fills_a_queue_leaves_room_for_another(
+async def test_a_client_that_fills_a_queue_does_not_block_other_clients(
     tmp_path: Path, method: str, message: bytes, limit: int
 ) -> None:
     async with running_group(tmp_path) as group:
@@ -42,7 +42,7 @@ async def test_a_client_that_fills_a_queue_leaves_room_for_another(
         flood = call_from("10.0.0.1:1")
         for _ in range(limit):
             serve(flood, message)
-        for port in range(limit // 64):  # All connections of an address have one share.
+        for port in range(limit // 64):  # All connections of an address share one allowance.
             serve(call_from(f"10.0.0.1:{port}"), message)
         with pytest.raises(RpcError) as caught:
             serve(flood, message)
