@@ -13,26 +13,27 @@ from dualmode.runtime import log
 from tests.sim.run import Outcome, run_seed
 
 #: The counters of a run, with their labels in the summary.
-_TOLD = {
-    "accident": "accidents",
+_SUMMARY_LABELS = {
+    "fault": "injected faults",
     "kill": "kills",
-    "kill at work": "kills between two changes of files",
+    "kill during a file operation": "kills during a file operation",
     "power cut": "power cuts",
-    "power cut at work": "power cuts between two changes of files",
-    "stop": "orderly stops",
+    "power cut during a file operation": "power cuts during a file operation",
+    "stop": "graceful shutdowns",
     "start": "starts",
     "failed sync": "failed syncs",
     "full disk": "full disks",
     "partition": "partitions",
     "flap": "link flaps",
-    "refused": "refused redials",
+    "refused": "refused reconnections",
     "snapshot": "snapshots between members",
+    "large deletion": "deletions prepared in steps",
     "add done": "members added",
     "add refused": "additions refused",
-    "promote done": "promoted",
-    "remove done": "removed",
+    "promote done": "members promoted",
+    "remove done": "members removed",
     "operations": "requests",
-    "operations answered": "answered",
+    "operations completed": "responses",
     "watch events": "watch events",
     "leases": "leases",
 }
@@ -49,8 +50,8 @@ def main() -> int:
     log.configure(arguments.log, "console")
     if arguments.seed is not None:
         outcome = run_seed(arguments.seed, print)
-        print(outcome.fault or f"clean, digest {outcome.digest}")
-        return 1 if outcome.fault else 0
+        print(outcome.violation or f"no violation, digest {outcome.digest}")
+        return 1 if outcome.violation else 0
     return _run_many(range(arguments.first, arguments.first + arguments.seeds), arguments.jobs)
 
 
@@ -61,25 +62,25 @@ def _run_many(seeds: range, jobs: int) -> int:
         for number, outcome in enumerate(pool.imap_unordered(run_seed, seeds), 1):
             simulated += outcome.simulated_seconds
             totals.update(outcome.counts)
-            if outcome.fault is not None:
+            if outcome.violation is not None:
                 failed.append(outcome.seed)
-                print(told(outcome), flush=True)
+                print(describe_failure(outcome), flush=True)
             if number % 50 == 0 or number == len(seeds):
                 hours = simulated / 3600
                 print(f"{number} seeds, {len(failed)} failed, {hours:.2f} simulated hours", flush=True)
-    print(", ".join(f"{totals[name]} {words}" for name, words in _TOLD.items()))
+    print(", ".join(f"{totals[name]} {label}" for name, label in _SUMMARY_LABELS.items()))
     print(f"took {time.monotonic() - began:.0f} s; failed: {sorted(failed) or 'none'}")
     return 1 if failed else 0
 
 
-def told(outcome: Outcome) -> str:
+def describe_failure(outcome: Outcome) -> str:
     """Describe a failed run and how to reproduce it."""
     return "\n".join(
         (
             f"seed {outcome.seed} failed after {outcome.simulated_seconds:.3f} s:",
             *outcome.last_lines[-15:],
-            outcome.fault or "",
-            f"replay it: {replay_command(outcome.seed)}",
+            outcome.violation or "",
+            f"replay with: {replay_command(outcome.seed)}",
         )
     )
 

@@ -8,7 +8,7 @@ import trio
 
 from tests.sim.ledger import Ledger
 from tests.sim.membership_changes import Operator
-from tests.sim.node import Life
+from tests.sim.node import MemberProcess
 from tests.sim.trace import Violation
 from tests.sim.world import World
 
@@ -16,7 +16,7 @@ from tests.sim.world import World
 _RECOVERY_SECONDS = 60.0
 
 
-async def agree(world: World, operator: Operator) -> None:
+async def wait_for_convergence(world: World, operator: Operator) -> None:
     """Wait until all members are up and have applied the same entries.
 
     Raises Violation if that does not happen, or if their states differ from each other or from the ledger.
@@ -27,60 +27,60 @@ async def agree(world: World, operator: Operator) -> None:
             for node in world.nodes.values():
                 world.start(node)
             leader = world.leader
-            if leader is not None and (members := _members(world, leader)) and _is_level(members, leader):
+            if leader is not None and (members := _members(world, leader)) and _have_converged(members, leader):
                 return compare(members, world.ledger)
             await trio.sleep(0.1)
-    raise Violation(f"the cluster does not recover: {[_state(life) for life in world.lives]}")
+    raise Violation(f"the cluster does not recover: {[_describe(process) for process in world.processes]}")
 
 
-def _members(world: World, leader: Life) -> list[Life]:
+def _members(world: World, leader: MemberProcess) -> list[MemberProcess]:
     """Return the members that the leader lists, or none while any of them is down."""
-    by_id = {life.node.member_id: life for life in world.lives}
-    wanted = [one.id for one in leader.member.cluster.members]
-    return [by_id[one] for one in wanted] if all(one in by_id for one in wanted) else []
+    by_id = {process.node.member_id: process for process in world.processes}
+    member_ids = [one.id for one in leader.member.cluster.members]
+    return [by_id[one] for one in member_ids] if all(one in by_id for one in member_ids) else []
 
 
-def _is_level(members: list[Life], leader: Life) -> bool:
+def _have_converged(members: list[MemberProcess], leader: MemberProcess) -> bool:
     committed, term = leader.member.replica.node.committed, leader.member.replica.node.term
     return (
         leader.member.store.applied_term == term
-        and {life.member.replica.node.leader for life in members} == {leader.node.member_id}
-        and {life.member.store.applied_index for life in members} == {committed}
-        and not any(life.member.compactor.is_busy for life in members)
+        and {process.member.replica.node.leader for process in members} == {leader.node.member_id}
+        and {process.member.store.applied_index for process in members} == {committed}
+        and not any(process.member.compactor.is_busy for process in members)
     )
 
 
-def _state(life: Life) -> str:
-    node = life.member.replica.node
-    names = [one.peer_urls[0] for one in life.member.cluster.members]
+def _describe(process: MemberProcess) -> str:
+    node = process.member.replica.node
+    names = [one.peer_urls[0] for one in process.member.cluster.members]
     return (
-        f"{life.node.name} term {node.term} {node.state.printed} applied {life.member.store.applied_index} of "
+        f"{process.node.name} term {node.term} {node.state.printed} applied {process.member.store.applied_index} of "
         f"{node.committed} members {names}"
     )
 
 
-def compare(members: list[Life], ledger: Ledger) -> None:
+def compare(members: list[MemberProcess], ledger: Ledger) -> None:
     """Raise Violation unless all members have the same state and it matches the ledger."""
-    first = facts(members[0])
+    first = replicated_state(members[0])
     if first["alarms"]:
         raise Violation(f"alarms are raised: {first['alarms']}")
-    for life in members:
-        found = facts(life)
+    for process in members:
+        found = replicated_state(process)
         for name, value in found.items():
             if value != first[name]:
-                raise Violation(f"{life.node.name} has {name} {value}, {members[0].node.name} {first[name]}")
-        store = life.member.store
+                raise Violation(f"{process.node.name} has {name} {value}, {members[0].node.name} {first[name]}")
+        store = process.member.store
         if store.revision != ledger.revision:
-            raise Violation(f"{life.node.name} is at revision {store.revision} and not {ledger.revision}")
+            raise Violation(f"{process.node.name} is at revision {store.revision} and not {ledger.revision}")
         for commit in store.changes(max(2, store.compacted + 1), store.revision, b"\0", b"\0"):
             changes = tuple((change.key, change.is_delete, bytes(change.kv)) for change in commit.changes)
             if changes != ledger.commits[commit.revision]:
-                raise Violation(f"{life.node.name} has {changes} at {commit.revision} in its store")
+                raise Violation(f"{process.node.name} has {changes} at {commit.revision} in its store")
 
 
-def facts(life: Life) -> dict[str, Any]:
+def replicated_state(process: MemberProcess) -> dict[str, Any]:
     """Return the state that must be equal on all members."""
-    member = life.member
+    member = process.member
     membership = member.replica.applier.membership
     return {
         "hash": member.store.hash_by_revision(0),

@@ -20,15 +20,15 @@ from tests.sim.files import FileSystem
 
 
 class Disk:
-    """The disk of one machine. `folder` is the path of its files until the next crash."""
+    """The disk of one machine. `directory` is the path of its files until the next crash."""
 
-    def __init__(self, name: str, dice: random.Random, slow_syncs: float, sync_seconds: float) -> None:
+    def __init__(self, name: str, rng: random.Random, slow_syncs: float, sync_seconds: float) -> None:
         self._name = name
-        self._dice = dice
+        self._rng = rng
         self._slow_syncs = slow_syncs
         self._sync_seconds = sync_seconds
         self._generation = 0
-        self.files = FileSystem(dice)
+        self.files = FileSystem(rng)
         system_calls.MACHINES[self._mount] = self.files
         #: The factor by which a fault slows the disk.
         self.slowness = 1.0
@@ -39,7 +39,7 @@ class Disk:
         return f"{self._name}.{self._generation}"
 
     @property
-    def folder(self) -> Path:
+    def directory(self) -> Path:
         """The data directory.
 
         It changes at each crash, so code of the crashed process can no longer reach the files.
@@ -49,12 +49,12 @@ class Disk:
     @property
     def is_quick(self) -> bool:
         """Whether the next sync is done inline, in no simulated time."""
-        is_troubled = self.slowness > 1 or trio.current_time() < self.stalled_until
-        return not is_troubled and self._dice.random() >= self._slow_syncs
+        is_degraded = self.slowness > 1 or trio.current_time() < self.stalled_until
+        return not is_degraded and self._rng.random() >= self._slow_syncs
 
     async def wait(self) -> None:
         """Sleep for the duration of a sync."""
-        await trio.sleep(self._dice.expovariate(1 / self._sync_seconds) * self.slowness)
+        await trio.sleep(self._rng.expovariate(1 / self._sync_seconds) * self.slowness)
         if self.stalled_until > trio.current_time():
             await trio.sleep_until(self.stalled_until)
 
@@ -64,21 +64,25 @@ class Disk:
         """Replace the file system with what survives a crash, and cut off the running process from it."""
         former = self.files
         self.files = former.after_power_cut() if is_power_cut else former.after_kill()
-        self.files.is_full, self.files.has_quota, self.files.lies = former.is_full, former.has_quota, former.lies
+        self.files.is_full, self.files.has_quota, self.files.ignores_syncs = (
+            former.is_full,
+            former.has_quota,
+            former.ignores_syncs,
+        )
         former.is_gone, former.before_change = True, None
         del system_calls.MACHINES[self._mount]
         self._generation += 1
         system_calls.MACHINES[self._mount] = self.files
 
-    def strike_after(self, changes: int, strike: Callable[[], None]) -> None:
-        """Call `strike` instead of performing the file operation that follows the next `changes` ones."""
-        left = changes
+    def crash_after(self, changes: int, crash_now: Callable[[], None]) -> None:
+        """Call `crash_now` instead of performing the file operation that follows the next `changes` ones."""
+        remaining = changes
 
         def count_down() -> None:
-            nonlocal left
-            left -= 1
-            if left < 0:
-                strike()
+            nonlocal remaining
+            remaining -= 1
+            if remaining < 0:
+                crash_now()
                 raise OSError(errno.EIO, "the machine is off")
 
         self.files.before_change = count_down

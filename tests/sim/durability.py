@@ -13,24 +13,24 @@ from dualmode.raft import HardState, Message, MessageType
 from tests.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from tests.sim.node import Life
+    from tests.sim.node import MemberProcess
 
 
 class SyncedLog:
     """Follows the appends and syncs of one member's write-ahead log, and checks the messages that the member sends."""
 
-    def __init__(self, life: Life) -> None:
-        self._name = life.node.name
-        self._node = life.member.replica.node
-        self._wal: Any = life.opened.wal
-        storage = life.opened.raft_storage
+    def __init__(self, process: MemberProcess) -> None:
+        self._name = process.node.name
+        self._node = process.member.replica.node
+        self._wal: Any = process.opened.wal
+        storage = process.opened.raft_storage
         #: The synced hard state, last index and term of each entry. A start syncs all that it has read.
         self._state = storage.hard_state
         self._last_index = storage.last_index()
         self._terms = {index: storage.term(index) for index in range(storage.first_index(), self._last_index + 1)}
         self._appended_terms: dict[int, int] = {}
         self._follow_log()
-        self._check_messages(life.transport)
+        self._check_messages(process.transport)
 
     def _follow_log(self) -> None:
         wal = self._wal

@@ -19,7 +19,7 @@ from dualmode.raft import Entry, Message, MessageType, StateType
 from tests.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from tests.sim.node import Life
+    from tests.sim.node import MemberProcess
 
 #: etcd asks a quorum before it renews a lease only if its Raft loop has missed this many ticks.
 _ACTIVE_TICKS = 3
@@ -30,8 +30,8 @@ class EtcdLeader:
 
     may_follow_etcd = False
 
-    def __init__(self, life: Life, leader: Any) -> None:
-        self._life = life
+    def __init__(self, process: MemberProcess, leader: Any) -> None:
+        self._process = process
         self._leader = leader
 
     def __getattr__(self, name: str) -> Any:
@@ -39,14 +39,14 @@ class EtcdLeader:
 
     @property
     def is_confirmed(self) -> bool:
-        member: Any = self._life.member
+        member: Any = self._process.member
         idle_seconds = trio.current_time() - member.replica._ticked_at
         is_active = idle_seconds < _ACTIVE_TICKS * member.settings.heartbeat_seconds
         return member.replica.is_leader and is_active and not self._is_beyond_help()
 
     def _is_beyond_help(self) -> bool:
         """Return whether another etcd member has taken over, or a stall has delayed this leader's stepping down."""
-        node, term = self._life.node, self._life.member.replica.node.term
+        node, term = self._process.node, self._process.member.replica.node.term
         ledger: Any = node.observer
         oldest_allowed = trio.current_time() - 2 * node.plan.election_ticks / 10
         return any(
@@ -56,21 +56,21 @@ class EtcdLeader:
         )
 
 
-def behave_as_etcd(life: Life) -> None:
+def behave_as_etcd(process: MemberProcess) -> None:
     """Change a member that has not started yet."""
-    member: Any = life.member
+    member: Any = process.member
     core = member.replica.node.core
     core.config = replace(core.config, requester_confirms_read=False)
     member.replica.peer_messages.report_down = lambda member_id: None
-    forward_without_a_term(life)
+    forward_without_a_term(process)
     _handle_proposals_as_etcd(member)
-    member.lease._leader = member.lease_expiry._leader = EtcdLeader(life, member.lease._leader)
-    shorten_leases_on_renewal(life)
+    member.lease._leader = member.lease_expiry._leader = EtcdLeader(process, member.lease._leader)
+    shorten_leases_on_renewal(process)
 
 
-def forward_without_a_term(life: Life) -> None:
+def forward_without_a_term(process: MemberProcess) -> None:
     """Forward writes so that a former leader passes them on to its successor."""
-    node: Any = life.member.replica.node
+    node: Any = process.member.replica.node
 
     def forward(batch: list[bytes]) -> None:
         node.step(Message(MessageType.PROPOSAL, sender=node.id, entries=[Entry(data=data) for data in batch]))
@@ -78,9 +78,9 @@ def forward_without_a_term(life: Life) -> None:
     node.forward_many = forward
 
 
-def shorten_leases_on_renewal(life: Life) -> None:
+def shorten_leases_on_renewal(process: MemberProcess) -> None:
     """Let a lease expire one TTL after its renewal, even if a new leader had extended it further."""
-    lessor: Any = life.member.lessor
+    lessor: Any = process.member.lessor
     renew = lessor.renew
 
     def renew_from_now(lease_id: int, now: float) -> int:

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 #: The possible sizes of a disk's atomic writes.
-PIECES_BYTES = (512, 4096)
+SECTOR_SIZES_BYTES = (512, 4096)
 
 
 @dataclass(slots=True, eq=False)
@@ -69,43 +69,43 @@ class File:
             self._put(low, high)
         self.dirty.clear()
 
-    def fail_to_sync(self, dice: random.Random) -> None:
+    def fail_to_sync(self, rng: random.Random) -> None:
         """Make part of the dirty data durable, and mark the rest as clean."""
-        self.lost += self._keep_some(dice)
+        self.lost += self._persist_some_sectors(rng)
         self.dirty.clear()
 
-    def left(self, dice: random.Random) -> File:
+    def surviving(self, rng: random.Random) -> File:
         """Return the file as a power failure leaves it."""
         if not self.dirty and not self.lost and len(self.disk) == len(self.data):
             return File(bytearray(self.disk), bytearray(self.disk))
-        if dice.random() < 0.5:  # The length is persisted separately from the data.
+        if rng.random() < 0.5:  # The length is persisted separately from the data.
             size = len(self.data)
             del self.disk[size:]
             self.disk.extend(bytes(size - len(self.disk)))
-        self._keep_some(dice)
+        self._persist_some_sectors(rng)
         return File(bytearray(self.disk), bytearray(self.disk))
 
-    def _keep_some(self, dice: random.Random) -> list[tuple[int, int]]:
+    def _persist_some_sectors(self, rng: random.Random) -> list[tuple[int, int]]:
         """Persist some of the dirty blocks, and return the others."""
-        size = dice.choice(PIECES_BYTES)
-        pieces = sorted(
+        size = rng.choice(SECTOR_SIZES_BYTES)
+        sectors = sorted(
             {
                 (max(low, at), min(high, at + size))
                 for low, high in self.dirty
                 for at in range(low - low % size, high, size)
             }
         )
-        how, first = dice.randrange(4), dice.randrange(len(pieces) + 1)
-        left_out = []
-        for number, (low, high) in enumerate(pieces):
+        strategy, first = rng.randrange(4), rng.randrange(len(sectors) + 1)
+        dropped = []
+        for number, (low, high) in enumerate(sectors):
             # Keep none, all, a prefix or a random subset. A block that crosses the end of the file extends it, because
             # it is written atomically. A block past the end is dropped.
-            if (False, True, number < first, dice.random() < 0.5)[how]:
+            if (False, True, number < first, rng.random() < 0.5)[strategy]:
                 if low < len(self.disk):
                     self._put(low, high)
             else:
-                left_out.append((low, high))
-        return left_out
+                dropped.append((low, high))
+        return dropped
 
     def copy(self) -> File:
         """Return the file as a killed process leaves it: unchanged, but unlocked."""
@@ -113,25 +113,25 @@ class File:
 
 
 @dataclass(slots=True, eq=False)
-class Folder:
+class Directory:
     """A directory. `names` is what programs see, `disk` what is durable, and `rows` a flushed RocksDB."""
 
-    names: dict[str, File | Folder] = field(default_factory=dict)
-    disk: dict[str, File | Folder] = field(default_factory=dict)
+    names: dict[str, File | Directory] = field(default_factory=dict)
+    disk: dict[str, File | Directory] = field(default_factory=dict)
     rows: Any = None
     holder: object = None
 
 
 #: An atomic set of directory changes, each a directory, a name and its new target.
-Change = tuple[tuple[Folder, str, File | Folder | None], ...]
+Change = tuple[tuple[Directory, str, File | Directory | None], ...]
 
 
 class FileSystem:
     """A file system between two crashes. Paths are lists of names, and errors are the system calls' `OSError`s."""
 
-    def __init__(self, dice: random.Random, root: Folder | None = None) -> None:
-        self.dice = dice
-        self.root = root or Folder()
+    def __init__(self, rng: random.Random, root: Directory | None = None) -> None:
+        self.rng = rng
+        self.root = root or Directory()
         #: The directory changes that are not durable yet, oldest first.
         self._journal: list[Change] = []
         self.is_gone = False
@@ -142,146 +142,146 @@ class FileSystem:
         self.failing_syncs = 0
         self.failed_syncs = 0
         #: Whether syncs succeed without persisting anything, to test the checkers.
-        self.lies = False
+        self.ignores_syncs = False
         #: Called before every modification.
         self.before_change: Callable[[], None] | None = None
 
     # --- Lookup -------------------------------------------------------------------------------------------------
 
-    def find(self, path: list[str]) -> File | Folder:
+    def find(self, path: list[str]) -> File | Directory:
         """Return the file or directory at a path."""
         if self.is_gone:
             raise OSError(errno.EIO, "the machine is off")
-        found: File | Folder = self.root
+        found: File | Directory = self.root
         for name in path:
-            if not isinstance(found, Folder):
+            if not isinstance(found, Directory):
                 raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), "/".join(path))
             if name not in found.names:
                 raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), "/".join(path))
             found = found.names[name]
         return found
 
-    def folder(self, path: list[str]) -> Folder:
+    def directory(self, path: list[str]) -> Directory:
         """Return the directory at a path."""
         found = self.find(path)
-        if not isinstance(found, Folder):
+        if not isinstance(found, Directory):
             raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), "/".join(path))
         return found
 
     # --- Modification -------------------------------------------------------------------------------------------
 
-    def will_change(self, needs_room: bool = False) -> None:
+    def will_change(self, needs_space: bool = False) -> None:
         """Run the fault hooks that precede a modification."""
         if self.before_change is not None:
             self.before_change()
         if self.is_gone:
             raise OSError(errno.EIO, "the machine is off")
-        if needs_room and self.is_full:
+        if needs_space and self.is_full:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    def _change(self, *names: tuple[Folder, str, File | Folder | None]) -> None:
-        for folder, name, what in names:
-            if what is None:
-                del folder.names[name]
+    def _change(self, *names: tuple[Directory, str, File | Directory | None]) -> None:
+        for directory, name, inode in names:
+            if inode is None:
+                del directory.names[name]
             else:
-                folder.names[name] = what
+                directory.names[name] = inode
         self._journal.append(names)
 
-    def make(self, path: list[str], what: File | Folder) -> None:
+    def make(self, path: list[str], inode: File | Directory) -> None:
         """Create a directory entry."""
-        self.will_change(needs_room=True)
-        folder = self.folder(path[:-1])
-        if path[-1] in folder.names:
+        self.will_change(needs_space=True)
+        directory = self.directory(path[:-1])
+        if path[-1] in directory.names:
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), "/".join(path))
-        self._change((folder, path[-1], what))
+        self._change((directory, path[-1], inode))
 
-    def remove(self, path: list[str], is_folder: bool) -> None:
+    def remove(self, path: list[str], is_directory: bool) -> None:
         """Remove a file or an empty directory."""
         self.will_change()
         found = self.find(path)
-        if isinstance(found, Folder) != is_folder:
-            number = errno.ENOTDIR if is_folder else errno.EISDIR
+        if isinstance(found, Directory) != is_directory:
+            number = errno.ENOTDIR if is_directory else errno.EISDIR
             raise OSError(number, os.strerror(number), "/".join(path))
-        if isinstance(found, Folder) and found.names:
+        if isinstance(found, Directory) and found.names:
             raise OSError(errno.ENOTEMPTY, os.strerror(errno.ENOTEMPTY), "/".join(path))
-        self._change((self.folder(path[:-1]), path[-1], None))
+        self._change((self.directory(path[:-1]), path[-1], None))
 
     def rename(self, path: list[str], to: list[str]) -> None:
         """Rename atomically, replacing any existing target."""
         self.will_change()
-        found, target = self.find(path), self.folder(to[:-1])
-        there = target.names.get(to[-1])
-        if isinstance(there, Folder) and there.names:
+        found, target = self.find(path), self.directory(to[:-1])
+        existing = target.names.get(to[-1])
+        if isinstance(existing, Directory) and existing.names:
             raise OSError(errno.ENOTEMPTY, os.strerror(errno.ENOTEMPTY), "/".join(to))
-        self._change((target, to[-1], found), (self.folder(path[:-1]), path[-1], None))
+        self._change((target, to[-1], found), (self.directory(path[:-1]), path[-1], None))
 
     # --- Syncing -------------------------------------------------------------------------------------------------
 
-    def sync(self, what: File | Folder) -> None:
+    def sync(self, inode: File | Directory) -> None:
         """Make a file's data or a directory's entries durable."""
         self.will_change()
-        if self.lies:
+        if self.ignores_syncs:
             return
-        if isinstance(what, File):
+        if isinstance(inode, File):
             if self.failing_syncs:
                 self.failing_syncs -= 1
                 self.failed_syncs += 1
-                what.fail_to_sync(self.dice)
+                inode.fail_to_sync(self.rng)
                 raise OSError(errno.EIO, os.strerror(errno.EIO))
-            if self.is_full and self.has_quota and self.dice.random() < 0.3:
-                what.fail_to_sync(self.dice)
+            if self.is_full and self.has_quota and self.rng.random() < 0.3:
+                inode.fail_to_sync(self.rng)
                 raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
-            what.sync()
+            inode.sync()
             return
-        left = []
+        surviving = []
         for change in self._journal:
-            if any(folder is what for folder, _, _ in change):
-                _make_last(change)
+            if any(directory is inode for directory, _, _ in change):
+                _make_durable(change)
             else:
-                left.append(change)
-        self._journal = left
+                surviving.append(change)
+        self._journal = surviving
 
     # --- Crashes ------------------------------------------------------------------------------------------------
 
     def after_power_cut(self) -> FileSystem:
         """Return the file system as it is after a power failure."""
-        for change in self._journal[: self.dice.randrange(len(self._journal) + 1)]:
-            _make_last(change)
-        return FileSystem(self.dice, self._left(self.root))
+        for change in self._journal[: self.rng.randrange(len(self._journal) + 1)]:
+            _make_durable(change)
+        return FileSystem(self.rng, self._surviving(self.root))
 
-    def _left(self, folder: Folder) -> Folder:
-        names: dict[str, File | Folder] = {
-            name: self._left(what) if isinstance(what, Folder) else what.left(self.dice)
-            for name, what in folder.disk.items()
+    def _surviving(self, directory: Directory) -> Directory:
+        names: dict[str, File | Directory] = {
+            name: self._surviving(inode) if isinstance(inode, Directory) else inode.surviving(self.rng)
+            for name, inode in directory.disk.items()
         }
-        return Folder(names, dict(names), folder.rows)
+        return Directory(names, dict(names), directory.rows)
 
     def after_kill(self) -> FileSystem:
         """Return the file system as it is after the process has been killed."""
-        copies: dict[int, File | Folder] = {}
+        copies: dict[int, File | Directory] = {}
 
-        def copy(what: File | Folder) -> File | Folder:
-            known = copies.get(id(what))
+        def copy(inode: File | Directory) -> File | Directory:
+            known = copies.get(id(inode))
             if known is None:
-                if isinstance(what, File):
-                    known = copies[id(what)] = what.copy()
+                if isinstance(inode, File):
+                    known = copies[id(inode)] = inode.copy()
                 else:
-                    known = copies[id(what)] = folder = Folder(rows=what.rows)
-                    folder.names = {name: copy(one) for name, one in what.names.items()}
-                    folder.disk = {name: copy(one) for name, one in what.disk.items()}
+                    known = copies[id(inode)] = directory = Directory(rows=inode.rows)
+                    directory.names = {name: copy(one) for name, one in inode.names.items()}
+                    directory.disk = {name: copy(one) for name, one in inode.disk.items()}
             return known
 
-        after = FileSystem(self.dice, copy(self.root))  # type: ignore[arg-type]
+        after = FileSystem(self.rng, copy(self.root))  # type: ignore[arg-type]
         after._journal = [
-            tuple((copy(folder), name, None if what is None else copy(what)) for folder, name, what in change)  # type: ignore[misc]
+            tuple((copy(directory), name, None if inode is None else copy(inode)) for directory, name, inode in change)  # type: ignore[misc]
             for change in self._journal
         ]
         return after
 
 
-def _make_last(change: Change) -> None:
-    for folder, name, what in change:
-        if what is None:
-            folder.disk.pop(name, None)
+def _make_durable(change: Change) -> None:
+    for directory, name, inode in change:
+        if inode is None:
+            directory.disk.pop(name, None)
         else:
-            folder.disk[name] = what
+            directory.disk[name] = inode

@@ -31,7 +31,7 @@ class History:
         #: The operations that failed before their timeout and may have been applied by then, by number.
         self._failed_early: dict[int, Operation] = {}
 
-    def hear(self, revision: int, changes: Changes) -> None:
+    def record_revision(self, revision: int, changes: Changes) -> None:
         """Record a revision when the first member applies it. Raises Violation."""
         number = operation_number_of(changes)
         if number in self._failed_early:

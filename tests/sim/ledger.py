@@ -20,10 +20,11 @@ from typing import Any
 import trio
 
 from dualmode.raft import Message, MessageType
-from tests.sim.node import Life, Observer
+from dualmode.storage.mvcc.changes import LargeCommit
+from tests.sim.node import MemberProcess, Observer
 from tests.sim.trace import Trace, Violation
 
-_LEADERS_WORDS = (MessageType.APPEND, MessageType.HEARTBEAT, MessageType.SNAPSHOT)
+_LEADER_MESSAGES = (MessageType.APPEND, MessageType.HEARTBEAT, MessageType.SNAPSHOT)
 
 #: The changes of a revision: each key, whether it was deleted, and its serialised KeyValue.
 Changes = tuple[tuple[bytes, bool, bytes], ...]
@@ -55,60 +56,64 @@ class Ledger(Observer):
 
     def on_sent(self, message: Message) -> None:
         """Check a message that a member sends."""
-        if message.type in _LEADERS_WORDS:
+        if message.type in _LEADER_MESSAGES:
             leader = self.leaders.setdefault(message.term, message.sender)
             self.led_since.setdefault(message.term, trio.current_time())
             if leader != message.sender:
                 raise Violation(f"two leaders in term {message.term}: {leader:x} and {message.sender:x}")
 
-    def on_opened(self, life: Life) -> None:
+    def on_opened(self, process: MemberProcess) -> None:
         """Check that the state that a member recovers from its disk is part of the committed history."""
-        storage = life.opened.raft_storage
+        storage = process.opened.raft_storage
         first, last = storage.first_index(), storage.last_index()
         if last >= first:
-            self._look_at(life, storage.entries(first, last + 1))
-        self.on_applied(life)
+            self._check_log_matching(process, storage.entries(first, last + 1))
+        self.on_applied(process)
 
-    def on_logged(self, life: Life, entries: list[Any]) -> None:
+    def on_logged(self, process: MemberProcess, entries: list[Any]) -> None:
         """See Observer."""
-        self._look_at(life, entries)
+        self._check_log_matching(process, entries)
 
-    def _look_at(self, life: Life, entries: list[Any]) -> None:
-        before = life.opened.raft_storage.term(entries[0].index - 1)
+    def _check_log_matching(self, process: MemberProcess, entries: list[Any]) -> None:
+        before = process.opened.raft_storage.term(entries[0].index - 1)
         for entry in entries:
             found = (int(entry.type), entry.data, before)
             known = self._entries.setdefault((entry.index, entry.term), found)
             if known != found:
-                raise Violation(f"log matching: {life.node.name} has {found} at {entry.index}, others {known}")
+                raise Violation(f"log matching: {process.node.name} has {found} at {entry.index}, others {known}")
             before = entry.term
 
-    def on_applying(self, life: Life, entries: list[Any]) -> None:
+    def on_applying(self, process: MemberProcess, entries: list[Any]) -> None:
         """See Observer."""
         for entry in entries:
             found = (entry.term, int(entry.type), entry.data)
             known = self._applied.setdefault(entry.index, found)
             if known != found:
-                raise Violation(f"{life.node.name} applies {found} at {entry.index}, others {known}")
+                raise Violation(f"{process.node.name} applies {found} at {entry.index}, others {known}")
 
-    def on_commits(self, life: Life, commits: list[Any]) -> None:
+    def on_commits(self, process: MemberProcess, commits: list[Any]) -> None:
         """See Observer."""
         for commit in commits:
-            changes = tuple((change.key, change.is_delete, bytes(change.kv)) for change in commit.changes)
+            listed = commit
+            if isinstance(commit, LargeCommit):  # Its changes are only in the store.
+                self._trace.note("large deletion", process.node.name)
+                (listed,) = process.opened.store.changes(commit.revision, commit.revision, b"\0", b"\0")
+            changes = tuple((change.key, change.is_delete, bytes(change.kv)) for change in listed.changes)
             if commit.revision == self.revision + 1:
                 self.commits[commit.revision] = changes
                 self.on_revision(commit.revision, changes)
                 self._trace.note("commit", f"{commit.revision} {[key for key, _, _ in changes]}")
             elif self.commits.get(commit.revision) != changes:
                 known = self.commits.get(commit.revision)
-                raise Violation(f"{life.node.name} has {changes} at revision {commit.revision}, others {known}")
+                raise Violation(f"{process.node.name} has {changes} at revision {commit.revision}, others {known}")
 
-    def on_applied(self, life: Life) -> None:
+    def on_applied(self, process: MemberProcess) -> None:
         """See Observer."""
-        store = life.opened.store
+        store = process.opened.store
         found = (store.revision, store.compacted)
         known = self._revision_after.setdefault(store.applied_index, found)
         if known != found:
-            raise Violation(f"{life.node.name} is at {found} after entry {store.applied_index}, others at {known}")
+            raise Violation(f"{process.node.name} is at {found} after entry {store.applied_index}, others at {known}")
 
     # --- Queries ------------------------------------------------------------------------------------------------
 

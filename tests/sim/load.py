@@ -13,7 +13,7 @@ from tests.sim.world import World
 from tests.sim.writers import Writer
 
 #: Enough for the longest TTL, an election timeout, a new leader and a lost proposal.
-_LEASES_END_SECONDS = 40.0
+_LEASE_EXPIRY_SECONDS = 40.0
 
 
 class Load:
@@ -23,29 +23,29 @@ class Load:
         plan = world.plan
         self._world = world
         self.history = History(world.trace)
-        world.ledger.on_revision = self.history.hear
+        world.ledger.on_revision = self.history.record_revision
         self.writers = [Writer(world, self.history, f"writer {number}") for number in range(plan.writers)]
         self.watchers = [WatchClient(world, f"watcher {number}") for number in range(plan.watchers)]
         self.holders = [LeaseHolder(world, self.history, f"holder {number}") for number in range(plan.lease_holders)]
         self.operator = Operator(world)
 
-    def start(self, until_over: trio.Nursery, for_ever: trio.Nursery) -> None:
+    def start(self, fault_phase: trio.Nursery, whole_run: trio.Nursery) -> None:
         """Start the clients. Those in the first nursery stop when the faults end."""
         for client in (*self.writers, *self.holders):
-            until_over.start_soon(client.run)
+            fault_phase.start_soon(client.run)
         if self._world.plan.changes_members:
-            until_over.start_soon(self.operator.run)
+            fault_phase.start_soon(self.operator.run)
         for watcher in self.watchers:
-            for_ever.start_soon(watcher.run)
+            whole_run.start_soon(watcher.run)
 
     async def finish(self) -> None:
         """Wait until all leases have expired and all watches have caught up. Raises Violation."""
-        with trio.move_on_after(_LEASES_END_SECONDS) as scope:
+        with trio.move_on_after(_LEASE_EXPIRY_SECONDS) as scope:
             while self._has_leases():
                 self.operator.start_added()  # A slow disk may have delayed an addition until now.
                 await trio.sleep(0.2)
         if scope.cancelled_caught:
-            raise Violation("leases that nobody keeps alive do not end")
+            raise Violation("abandoned leases did not expire")
         for watcher in self.watchers:
             await watcher.finish()
 
@@ -53,7 +53,9 @@ class Load:
         """Return whether a member still has leases. One that was removed while it was down may never learn of it."""
         leader = self._world.leader
         return leader is None or any(
-            len(life.member.lessor) for life in self._world.lives if not leader.receiver.is_removed(life.node.member_id)
+            len(process.member.lessor)
+            for process in self._world.processes
+            if not leader.receiver.is_removed(process.node.member_id)
         )
 
     def check(self) -> None:
@@ -63,7 +65,7 @@ class Load:
         for holder in self.holders:
             holder.check(checker.attribution.lease_ends)
         counts = self._world.trace.counts
-        counts["operations answered"] = checker.counts["calls done"]
+        counts["operations completed"] = checker.counts["calls done"]
         counts["operations"] = checker.next_number
         counts["revisions"] = self._world.ledger.revision
         counts["watch events"] = sum(one.events for watcher in self.watchers for one in watcher.checks)

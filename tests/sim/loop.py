@@ -17,7 +17,7 @@ from trio._core import _run  # Hypothesis uses the same private switch.
 from dualmode.member.maintenance import hashes
 
 T = TypeVar("T")
-_MOST_IDLE_TURNS = 100
+_MAX_IDLE_ITERATIONS = 100
 
 
 class Clock(trio.abc.Clock):
@@ -30,7 +30,7 @@ class Clock(trio.abc.Clock):
         self._now = 0.0
         self._actions: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers = count()
-        self._idle_turns = 0
+        self._idle_iterations = 0
         self._failure: BaseException | None = None
         self._failed: trio.Event
 
@@ -50,8 +50,8 @@ class Clock(trio.abc.Clock):
         actions = self._actions
         if not actions or deadline < actions[0][0]:
             if deadline == math.inf:  # trio ends the loop with a message to itself through a socket.
-                self._idle_turns += 1
-                assert self._idle_turns < _MOST_IDLE_TURNS, "nothing will ever happen again"
+                self._idle_iterations += 1
+                assert self._idle_iterations < _MAX_IDLE_ITERATIONS, "deadlock: no task or timer is pending"
                 return 0.001
             self._now = max(self._now, deadline)
             return 0.0

@@ -12,11 +12,11 @@ from dualmode.errors import RpcError
 from dualmode.member.cluster.joining import JoinedCluster
 from dualmode.member.replica.open_member import Bootstrap
 from dualmode.peer.member import Member
-from tests.sim.node import Life, LostError
+from tests.sim.node import ConnectionLostError, MemberProcess
 from tests.sim.world import World
-from tests.sim.writers import any_life
+from tests.sim.writers import any_voter
 
-_MOST_MEMBERS = 6
+_MAX_MEMBERS = 6
 
 
 class Operator:
@@ -24,54 +24,54 @@ class Operator:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._dice = world.fork("operator")
+        self._rng = world.fork("operator")
         self._numbers = len(world.nodes)
 
     async def run(self) -> None:
         """Run until the faults have ended."""
         while not self._world.is_over.is_set():
-            await trio.sleep(self._dice.expovariate(1 / 0.25))
-            life = await any_life(self._world, self._dice)
-            members = life.member.cluster.members
+            await trio.sleep(self._rng.expovariate(1 / 0.25))
+            process = await any_voter(self._world, self._rng)
+            members = process.member.cluster.members
             learners = [one for one in members if one.is_learner]
-            if learners and self._dice.random() < 0.7:
-                await self._ask(life, "promote", pb.MemberPromoteRequest(ID=learners[0].id))
-            elif len(members) < _MOST_MEMBERS and self._dice.random() < 0.5:
-                await self._add(life)
+            if learners and self._rng.random() < 0.7:
+                await self._request(process, "promote", pb.MemberPromoteRequest(ID=learners[0].id))
+            elif len(members) < _MAX_MEMBERS and self._rng.random() < 0.5:
+                await self._add(process)
             elif len(members) - len(learners) > self._world.plan.fewest_voters:
-                await self._remove_one(life, members)
-                if self._dice.random() < 0.5:  # Add a replacement.
-                    await self._add(life)
+                await self._remove_one(process, members)
+                if self._rng.random() < 0.5:  # Add a replacement.
+                    await self._add(process)
             self.start_added()
 
-    async def _remove_one(self, life: Life, members: Sequence[Member]) -> None:
-        await self._ask(life, "remove", pb.MemberRemoveRequest(ID=self._dice.choice(members).id))
+    async def _remove_one(self, process: MemberProcess, members: Sequence[Member]) -> None:
+        await self._request(process, "remove", pb.MemberRemoveRequest(ID=self._rng.choice(members).id))
 
-    async def _add(self, life: Life) -> None:
+    async def _add(self, process: MemberProcess) -> None:
         url = f"http://m{self._numbers}:2380"
         self._numbers += 1
-        await self._ask(life, "add", pb.MemberAddRequest(peerURLs=[url], isLearner=self._dice.random() < 0.7))
+        await self._request(process, "add", pb.MemberAddRequest(peerURLs=[url], isLearner=self._rng.random() < 0.7))
 
-    async def _ask(self, life: Life, what: str, request: Any) -> None:
+    async def _request(self, process: MemberProcess, operation: str, request: Any) -> None:
         trace = self._world.trace
         try:
-            await life.call(getattr(life.member.cluster, f"member_{what}"), request.SerializeToString())
-        except LostError:
-            trace.note(f"{what} unknown")
+            await process.call(getattr(process.member.cluster, f"member_{operation}"), request.SerializeToString())
+        except ConnectionLostError:
+            trace.note(f"{operation} unknown")
         except RpcError as error:
-            trace.note(f"{what} refused", error.message)
+            trace.note(f"{operation} refused", error.message)
         else:
-            trace.note(f"{what} done")
+            trace.note(f"{operation} done")
 
     def start_added(self) -> None:
         """Start a machine for every member that another member lists and that has none yet."""
         known = {node.peer_url for node in self._world.nodes.values()}
-        for life in self._world.lives:
-            members = tuple(life.member.cluster.members)
+        for process in self._world.processes:
+            members = tuple(process.member.cluster.members)
             for one in members:
-                if one.peer_urls[0] not in known and not life.receiver.is_removed(one.id):
+                if one.peer_urls[0] not in known and not process.receiver.is_removed(one.id):
                     known.add(one.peer_urls[0])
-                    self._start(one, members, life.opened.cluster_id)
+                    self._start(one, members, process.opened.cluster_id)
 
     def _start(self, one: Member, members: tuple[Member, ...], cluster_id: int) -> None:
         name = one.peer_urls[0].removeprefix("http://").removesuffix(":2380")

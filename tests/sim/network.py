@@ -7,7 +7,7 @@ member that is down are lost, and those that it sent before it went down still a
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -25,24 +25,24 @@ from tests.sim.loop import Clock
 from tests.sim.trace import Trace
 
 if TYPE_CHECKING:
-    from tests.sim.node import Life
+    from tests.sim.node import MemberProcess
 
 #: Delivery times are rounded up to this, so that the loop handles several deliveries at once.
-_GRAIN_SECONDS = 0.0005
+_RESOLUTION_SECONDS = 0.0005
 
 
 class Network:
-    """The links between all members. `lives` holds the running members by ID."""
+    """The links between all members. `processes` holds the running members by ID."""
 
-    def __init__(self, clock: Clock, dice: random.Random, trace: Trace, on_sent: Callable[[Message], None]) -> None:
+    def __init__(self, clock: Clock, rng: random.Random, trace: Trace, on_sent: Callable[[Message], None]) -> None:
         self._clock = clock
-        self._dice = dice
+        self._rng = rng
         self.trace = trace
         self.on_sent = on_sent
-        self.lives: dict[int, Life] = {}
+        self.processes: dict[int, MemberProcess] = {}
         #: The members that behave as etcd does.
         self.etcd_ids: set[int] = set()
-        self.loss = self.duplication = self.disorder = 0.0
+        self.loss = self.duplication = self.reordering = 0.0
         self.delay_seconds = 0.001
         #: The share of messages that take 50 times as long.
         self.long_delays = 0.005
@@ -69,12 +69,12 @@ class Network:
 
     def report_down(self, observer: int, member_id: int) -> None:
         """Let `observer` find, after a network delay, that `member_id` has closed its streams and refuses dials."""
-        life = self.lives.get(observer)
+        process = self.processes.get(observer)
 
         def report() -> None:
-            if life is not None and life.is_alive:
+            if process is not None and process.is_alive:
                 self.trace.note("refused", f"{observer & 0xFFFF:04x}>{member_id & 0xFFFF:04x}")
-                life.receiver.report_down(member_id)
+                process.receiver.report_down(member_id)
 
         # The end of a stream follows the messages on it, and the redial takes a round trip.
         closed_at = max(trio.current_time() + self.delay(), self._last.get((member_id, observer), 0.0))
@@ -82,7 +82,7 @@ class Network:
 
     def process_exited(self, member_id: int) -> None:
         """Close the sockets of a member whose machine is still up."""
-        for observer in self.lives:
+        for observer in self.processes:
             if observer != member_id and (member_id, observer) not in self._cut:
                 self.report_down(observer, member_id)
 
@@ -95,20 +95,20 @@ class Network:
     def connected_since(self, one: int, other: int) -> float | None:
         """Return the time since which two members have been connected in both directions, or None."""
         links = ((one, other), (other, one))
-        if one not in self.lives or other not in self.lives or any(link in self._cut for link in links):
+        if one not in self.processes or other not in self.processes or any(link in self._cut for link in links):
             return None
         healed = max(self._healed_at.get(link, 0.0) for link in links)
-        return max(healed, self.lives[one].began_at, self.lives[other].began_at)
+        return max(healed, self.processes[one].began_at, self.processes[other].began_at)
 
     def reaches(self, sender: int, to: int) -> bool:
         """Return whether a message sent now would be delivered."""
-        return to in self.lives and (sender, to) not in self._cut
+        return to in self.processes and (sender, to) not in self._cut
 
     def delay(self) -> float:
         """Return a random message delay, which is usually short and occasionally long."""
-        dice = self._dice
-        seconds = self.delay_seconds * (0.5 + dice.expovariate(1.0))
-        return seconds * 50 if dice.random() < self.long_delays else seconds
+        rng = self._rng
+        seconds = self.delay_seconds * (0.5 + rng.expovariate(1.0))
+        return seconds * 50 if rng.random() < self.long_delays else seconds
 
     # --- Delivery -----------------------------------------------------------------------------------------------
 
@@ -118,28 +118,28 @@ class Network:
 
     def at(self, due: float, action: Callable[[], None]) -> None:
         """Schedule `action` at the time `due`."""
-        self._clock.at((int(due / _GRAIN_SECONDS) + 1) * _GRAIN_SECONDS, action)
+        self._clock.at((int(due / _RESOLUTION_SECONDS) + 1) * _RESOLUTION_SECONDS, action)
 
-    def send(self, life: Life, message: Message) -> None:
+    def send(self, process: MemberProcess, message: Message) -> None:
         """Send a Raft message from one member to another."""
-        if not life.is_alive:
+        if not process.is_alive:
             return
         self.on_sent(message)
-        dice, link = self._dice, (message.sender, message.to)
-        if link in self._cut or dice.random() < self.loss:
-            self.trace.note("lost", f"{message.type.name} {_short(message)}")
-            if dice.random() < 0.3:
+        rng, link = self._rng, (message.sender, message.to)
+        if link in self._cut or rng.random() < self.loss:
+            self.trace.note("lost", f"{message.type.name} {_describe(message)}")
+            if rng.random() < 0.3:
                 if message.type is MessageType.PROPOSAL:
-                    life.receiver.return_proposal(message)
-                life.receiver.report_unreachable(message.to)
+                    process.receiver.return_proposal(message)
+                process.receiver.report_unreachable(message.to)
             return
         body = encode_message(message)
         # A duplicated proposal would be applied twice. Neither etcd's transport nor dualmode's duplicates messages, so
         # that would not be a real bug.
-        may_double = message.type is not MessageType.PROPOSAL
-        for _ in range(2 if may_double and dice.random() < self.duplication else 1):
+        may_duplicate = message.type is not MessageType.PROPOSAL
+        for _ in range(2 if may_duplicate and rng.random() < self.duplication else 1):
             due = max(trio.current_time(), self._stalled_until.get(link, 0.0)) + self.delay()
-            if dice.random() >= self.disorder:
+            if rng.random() >= self.reordering:
                 due = self._last[link] = max(due, self._last.get(link, 0.0))
             self.at(due, lambda: self._deliver(link, body))
 
@@ -147,21 +147,21 @@ class Network:
         sender, to = link
         if not self.reaches(sender, to):
             return
-        life = self.lives[to]
-        if life.receiver.is_removed(sender):
-            self.later(self.delay(), lambda: self._tell_removed(to, sender))
+        process = self.processes[to]
+        if process.receiver.is_removed(sender):
+            self.later(self.delay(), lambda: self._report_removal(to, sender))
             return
         message = decode_message(body)
-        self.trace.note("deliver", f"{message.type.name} {_short(message)}")
-        life.transport.heard_of(sender)
-        life.read(lambda: life.receiver.receive(message))
+        self.trace.note("deliver", f"{message.type.name} {_describe(message)}")
+        process.transport.add_unknown_sender(sender)
+        process.read(lambda: process.receiver.receive(message))
 
-    def _tell_removed(self, sender: int, to: int) -> None:
+    def _report_removal(self, sender: int, to: int) -> None:
         if self.reaches(sender, to):
-            self.lives[to].receiver.on_removed()
+            self.processes[to].receiver.on_removed()
 
 
-def _short(message: Message) -> str:
+def _describe(message: Message) -> str:
     ends = f"{message.sender & 0xFFFF:04x}>{message.to & 0xFFFF:04x}"
     return f"{ends} term {message.term} index {message.index} {len(message.entries)}"
 
@@ -185,14 +185,14 @@ class SimulatedTransport:
     def __init__(
         self,
         network: Network,
-        life: Life,
+        process: MemberProcess,
         identity: PeerIdentity,
         snapshot_dir: Path,
     ) -> None:
         self.identity = identity
         self.receiver: Any = None
         self._network = network
-        self._life = life
+        self._process = process
         self._snapshot_dir = snapshot_dir
         self.peers: dict[int, _Link] = {}
         self._nursery: trio.Nursery | None = None
@@ -203,7 +203,7 @@ class SimulatedTransport:
         if member_id != self.identity.member_id and member_id not in self.peers:
             self.peers[member_id] = _Link(self._network, self.identity.member_id, member_id)
 
-    def heard_of(self, member_id: int) -> None:
+    def add_unknown_sender(self, member_id: int) -> None:
         """Add a sender that the log has not announced yet, like `PeerTransport.add_remote`."""
         self.add_peer(member_id, ())
 
@@ -237,7 +237,7 @@ class SimulatedTransport:
         """See PeerTransport."""
         for message in messages:
             if message.to in self.peers:
-                self._network.send(self._life, message)
+                self._network.send(self._process, message)
 
     async def run(self, receiver: Any, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """See PeerTransport."""
@@ -263,39 +263,39 @@ class SimulatedTransport:
         self.start_soon(self._send_snapshot, message, source)
 
     async def _send_snapshot(self, message: Message, source: Any) -> None:
-        taken = False
+        is_accepted = False
         try:
-            pieces = [piece async for piece in _all(source.chunks())]
-            taken = await self._carry(message, b"".join(pieces))
+            chunks = [chunk async for chunk in source.chunks()]
+            is_accepted = await self._transfer(message, b"".join(chunks))
         finally:
-            if self._life.is_alive:
-                if not taken:
+            if self._process.is_alive:
+                if not is_accepted:
                     self.receiver.report_unreachable(message.to)
-                self.receiver.report_snapshot(message.to, taken)
+                self.receiver.report_snapshot(message.to, is_accepted)
 
-    async def _carry(self, message: Message, database: bytes) -> bool:
+    async def _transfer(self, message: Message, database: bytes) -> bool:
         network, body = self._network, encode_message(message)
         await trio.sleep(network.delay() + len(database) / 10_000_000)
         if message.to not in self.peers or not network.reaches(message.sender, message.to):
             return False
-        receiving, done = network.lives[message.to], trio.Event()
+        receiving, done = network.processes[message.to], trio.Event()
         outcome: list[bool] = []
 
-        async def take() -> None:
-            outcome.append(await receiving.transport.take_snapshot(decode_message(body), database))
+        async def receive() -> None:
+            outcome.append(await receiving.transport.receive_snapshot(decode_message(body), database))
             done.set()
 
-        receiving.transport.start_soon(take)
+        receiving.transport.start_soon(receive)
         with trio.move_on_after(20):
             await done.wait()
         await trio.sleep(network.delay())
         return outcome == [True] and network.reaches(message.to, message.sender)
 
-    async def take_snapshot(self, message: Message, database: bytes) -> bool:
+    async def receive_snapshot(self, message: Message, database: bytes) -> bool:
         """Receive a snapshot that `send_snapshot` has sent."""
         assert message.snapshot is not None
-        self._network.trace.note("snapshot", f"{_short(message)} at {message.snapshot.metadata.index}")
-        self.heard_of(message.sender)
+        self._network.trace.note("snapshot", f"{_describe(message)} at {message.snapshot.metadata.index}")
+        self.add_unknown_sender(message.sender)
         path = self._snapshot_dir / f"{message.snapshot.metadata.index:016x}.snap.db"
         path.write_bytes(database)
         try:
@@ -304,11 +304,6 @@ class SimulatedTransport:
             self._network.trace.note("snapshot refused", str(error))
             return False
         return True
-
-
-async def _all(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    async for chunk in chunks:
-        yield chunk
 
 
 class SimulatedPeerClient:
@@ -323,70 +318,78 @@ class SimulatedPeerClient:
 
     async def members(self, url: str) -> tuple[int, list[Member]]:
         """See PeerClient."""
-        life = self._find(url)
-        members: list[Member] = await self._ask(url, lambda answers: _now(answers.members()))
-        return life.member.opened.cluster_id, members
+        process = self._find(url)
+        members: list[Member] = await self._request(url, lambda peer_service: _immediately(peer_service.members()))
+        return process.member.opened.cluster_id, members
 
     async def version(self, url: str) -> dict[str, str]:
         """See PeerClient."""
-        versions: dict[str, str] = await self._ask(url, lambda answers: _now(answers.versions()))
+        versions: dict[str, str] = await self._request(url, lambda peer_service: _immediately(peer_service.versions()))
         return versions
 
     async def is_downgrade_enabled(self, url: str) -> bool:
         """See PeerClient."""
-        return bool(await self._ask(url, lambda answers: _now(answers.is_downgrade_enabled())))
+        return bool(await self._request(url, lambda peer_service: _immediately(peer_service.is_downgrade_enabled())))
 
     async def keep_alive(self, url: str, lease_ids: list[int]) -> list[int]:
         """See PeerClient."""
-        results: list[int] = await self._ask(url, lambda answers: answers.keep_alive(lease_ids))
+        results: list[int] = await self._request(url, lambda peer_service: peer_service.keep_alive(lease_ids))
         return results
 
     async def time_to_live(self, url: str, lease_id: int, with_keys: bool) -> pb.LeaseTimeToLiveResponse:
         """See PeerClient."""
-        told = (errors.LEASE_NOT_FOUND,)
-        answer = await self._ask(url, lambda answers: answers.time_to_live(lease_id, with_keys), told)
-        return pb.LeaseTimeToLiveResponse.FromString(answer)
+        forwarded_errors = (errors.LEASE_NOT_FOUND,)
+        response = await self._request(
+            url, lambda peer_service: peer_service.time_to_live(lease_id, with_keys), forwarded_errors
+        )
+        return pb.LeaseTimeToLiveResponse.FromString(response)
 
     async def hash_kv(self, url: str, revision: int, cluster_id: int, caller: object, extra_seconds: float) -> KvHash:
         """See PeerClient."""
-        told = (errors.COMPACTED, errors.FUTURE_REVISION)
-        answer: KvHash = await self._ask(url, lambda answers: answers.hash_kv(revision), told)
-        return answer
+        forwarded_errors = (errors.COMPACTED, errors.FUTURE_REVISION)
+        response: KvHash = await self._request(
+            url, lambda peer_service: peer_service.hash_kv(revision), forwarded_errors
+        )
+        return response
 
     async def state(self, url: str) -> MemberState:
         """See PeerClient."""
-        state: MemberState = await self._ask(url, lambda answers: _now(answers.state()))
+        state: MemberState = await self._request(url, lambda peer_service: _immediately(peer_service.state()))
         return state
 
     async def promote(self, url: str, member_id: int, token: str | None = None) -> list[Member]:
         """See PeerClient."""
-        told = (errors.MEMBER_NOT_FOUND, errors.MEMBER_NOT_LEARNER, errors.LEARNER_NOT_READY)
-        members: list[Member] = await self._ask(url, lambda answers: answers.promote(member_id), told)
+        forwarded_errors = (errors.MEMBER_NOT_FOUND, errors.MEMBER_NOT_LEARNER, errors.LEARNER_NOT_READY)
+        members: list[Member] = await self._request(
+            url, lambda peer_service: peer_service.promote(member_id), forwarded_errors
+        )
         return members
 
-    def _find(self, url: str) -> Life:
-        for life in self._network.lives.values():
-            if life.node.peer_url == url and self._network.reaches(self._own_id, life.node.member_id):
-                return life
-        raise PeerError(f"{url}: nobody answers")
+    def _find(self, url: str) -> MemberProcess:
+        for process in self._network.processes.values():
+            if process.node.peer_url == url and self._network.reaches(self._own_id, process.node.member_id):
+                return process
+        raise PeerError(f"{url}: the member is unreachable")
 
-    async def _ask(self, url: str, call: Callable[[Any], Awaitable[Any]], told: tuple[RpcError, ...] = ()) -> Any:
+    async def _request(
+        self, url: str, call: Callable[[Any], Awaitable[Any]], forwarded_errors: tuple[RpcError, ...] = ()
+    ) -> Any:
         await trio.sleep(self._network.delay())
-        life = self._find(url)
+        process = self._find(url)
         try:
             with trio.fail_after(5):
-                answer = await call(life.answers)
+                response = await call(process.peer_service)
                 await trio.sleep(self._network.delay())
         except trio.TooSlowError:
-            raise PeerError(f"{url}: no answer") from None
+            raise PeerError(f"{url}: timed out") from None
         except RpcError as error:
-            if error in told:
+            if error in forwarded_errors:
                 raise
             raise PeerError(f"{url}: {error}") from None
-        if not life.is_alive or not self._network.reaches(life.node.member_id, self._own_id):
+        if not process.is_alive or not self._network.reaches(process.node.member_id, self._own_id):
             raise PeerError(f"{url}: the connection is lost")
-        return answer
+        return response
 
 
-async def _now(answer: Any) -> Any:
-    return answer
+async def _immediately(response: Any) -> Any:
+    return response

@@ -23,6 +23,7 @@ from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.open_member import Bootstrap, open_member
 from dualmode.member.server import MemberServer
 from dualmode.member.state import identity
+from dualmode.member.state.applier import DeletionPace
 from dualmode.peer.interface import PeerIdentity
 from dualmode.rpc.local_calls import LocalCall
 from tests.sim.disk import Disk, SimulatedDiskSync, make_run_blocking
@@ -35,25 +36,25 @@ from tests.sim.trace import Trace
 _DATE_SECONDS = 1_700_000_000.0
 
 
-class LostError(Exception):
+class ConnectionLostError(Exception):
     """The client's connection broke, so the outcome of its request is unknown."""
 
 
 class Observer:
     """The hooks through which checkers observe a member, before any client or peer can."""
 
-    def on_opened(self, life: Life) -> None: ...
+    def on_opened(self, process: MemberProcess) -> None: ...
 
-    def on_logged(self, life: Life, entries: list[Any]) -> None: ...
+    def on_logged(self, process: MemberProcess, entries: list[Any]) -> None: ...
 
-    def on_applying(self, life: Life, entries: list[Any]) -> None: ...
+    def on_applying(self, process: MemberProcess, entries: list[Any]) -> None: ...
 
-    def on_commits(self, life: Life, commits: list[Any]) -> None: ...
+    def on_commits(self, process: MemberProcess, commits: list[Any]) -> None: ...
 
-    def on_applied(self, life: Life) -> None: ...
+    def on_applied(self, process: MemberProcess) -> None: ...
 
 
-class Life:
+class MemberProcess:
     """One run of a member process, from its start to its exit."""
 
     def __init__(self, node: Node, number: int) -> None:
@@ -65,23 +66,23 @@ class Life:
         self.scope = trio.CancelScope()
         #: The client streams to close when the process exits.
         self.streams: dict[Any, None] = {}
-        self._dice = random.Random(f"reads {node.plan.seed} {node.name} {number}")
+        self._rng = random.Random(f"reads {node.plan.seed} {node.name} {number}")
         self._open(random.Random(f"{node.plan.seed} {node.name} {number}"))
 
-    def _open(self, dice: random.Random) -> None:
+    def _open(self, rng: random.Random) -> None:
         node, plan = self.node, self.node.plan
-        folder = node.disk.folder
-        member_dir = datadir.claim(folder, Mode.MEMBER)
+        directory = node.disk.directory
+        member_dir = datadir.claim(directory, Mode.MEMBER)
         self.opened = open_member(member_dir, member_dir / "wal", node.bootstrap, segment_bytes=plan.segment_bytes)
         environment = Environment(
-            rng=dice,
+            rng=rng,
             unix_seconds=lambda: _DATE_SECONDS + node.date_offset_seconds + trio.current_time(),
             make_disk_sync=partial(SimulatedDiskSync, node.disk),
             run_blocking=make_run_blocking(node.disk),
             statvfs=os.statvfs,
         )
         options = CoreSettings(
-            folder,
+            directory,
             heartbeat_seconds=0.1 / node.clock_rate,
             election_seconds=plan.election_ticks / 10 / node.clock_rate,
             pre_vote=plan.pre_vote,
@@ -100,27 +101,29 @@ class Life:
         client: Any = SimulatedPeerClient(node.network, self.opened.member_id)
         identity = PeerIdentity(self.opened.member_id, self.opened.cluster_id, (node.peer_url,), dualmode.ETCD_VERSION)
         self.transport: Any = SimulatedTransport(node.network, self, identity, node.snapshots)
+        # Each step deletes one key and takes simulated time, so that faults can interrupt the preparation.
+        pace = DeletionPace(plan.large_deletion_keys, step_keys=1, step_seconds=0.0, pause_seconds=0.01)
         self.member = MemberServer(
-            options, self.opened, Flusher(), environment, peers=self.transport, peer_client=client
+            options, self.opened, Flusher(), environment, peers=self.transport, peer_client=client, deletion_pace=pace
         )
         joined = node.bootstrap.joined
         remotes = tuple(one for one in joined.members if one.id != joined.member_id) if joined else ()
         self.receiver = Peering(self.member, self.transport, remotes)
         member = self.member
-        self.answers = MemberPeerService(
+        self.peer_service = MemberPeerService(
             member.replica,
             member.cluster,
             member.lease,
             member.maintenance.hash_by_revision,
             highest_cluster_version=member.settings.highest_cluster_version,
         )
-        self._turn_clocks()
+        self._set_clock_rate()
         if node.member_id in node.network.etcd_ids:
             behave_as_etcd(self)
         self._synced_log = SyncedLog(self)
         self._observe(node.observer)
 
-    def _turn_clocks(self) -> None:
+    def _set_clock_rate(self) -> None:
         """Make the member's lease clocks run at this machine's rate."""
         member: Any = self.member
         rate = self.node.clock_rate
@@ -133,35 +136,35 @@ class Life:
             member.lessor._checkpoint_interval_seconds = 1.0  # The simulation's leases last only seconds.
 
     def _observe(self, observer: Observer) -> None:
-        passes: Any = self.member.replica._batches
-        run, publish = passes.run, passes._publish
+        batches: Any = self.member.replica._batches
+        run, publish = batches.run, batches._publish
         storage: Any = self.opened.raft_storage
         append = storage.append
 
-        def logged(entries: list[Any]) -> None:
+        def append_observed(entries: list[Any]) -> None:
             append(entries)
             if entries and not self.has_crashed:
                 observer.on_logged(self, entries)
 
-        def published(commits: list[Any]) -> None:
+        def publish_observed(commits: list[Any]) -> None:
             observer.on_commits(self, commits)
             publish(commits)
 
-        def ran(entries: list[Any]) -> None:
+        def run_observed(entries: list[Any]) -> None:
             observer.on_applying(self, entries)
             run(entries)
             observer.on_applied(self)
 
-        passes.run, passes._publish, storage.append = ran, published, logged
+        batches.run, batches._publish, storage.append = run_observed, publish_observed, append_observed
         observer.on_opened(self)
 
-    async def live(self) -> None:
+    async def run_until_exit(self) -> None:
         """Run the member until it crashes, stops, is removed or fails a sync. Any other error fails the run."""
         node = self.node
         try:
             with self.scope:
                 async with trio.open_nursery() as nursery:
-                    node.network.lives[node.member_id] = self
+                    node.network.processes[node.member_id] = self
                     self.is_alive = True
                     nursery.start_soon(self._stop_when_removed)
                     await nursery.start(self.receiver.run)
@@ -173,7 +176,7 @@ class Life:
             if not self._may_fail:
                 raise
         finally:
-            self._be_gone()
+            self._disconnect()
             try:
                 self.opened.close()
             except (StorageError, OSError):
@@ -190,35 +193,35 @@ class Life:
         await self.receiver.leave()
         self.node.trace.note("removed", self.node.name)
         self.node.is_removed = True
-        self._be_gone()
+        self._disconnect()
         self.scope.cancel()
 
-    def _be_gone(self, is_power_cut: bool = False) -> None:
+    def _disconnect(self, is_power_cut: bool = False) -> None:
         if self.is_alive:
             self.is_alive = False
-            del self.node.network.lives[self.node.member_id]
+            del self.node.network.processes[self.node.member_id]
             if not is_power_cut:
                 self.node.network.process_exited(self.node.member_id)
             for stream in list(self.streams):
-                stream.go()
+                stream.disconnect()
 
     def crash(self, is_power_cut: bool) -> None:
-        """Kill the member, so that nothing more is heard from it."""
-        self._be_gone(is_power_cut)
+        """Kill the member, so that it sends nothing more."""
+        self._disconnect(is_power_cut)
         self.has_crashed = True
         self.node.disk.crash(is_power_cut)
         self.scope.cancel()
 
     async def call(self, handler: Callable[[Any, bytes], None], message: bytes, timeout_seconds: float = 2.0) -> bytes:
-        """Make a unary call as a client. Raises the call's `RpcError`, or `LostError`."""
+        """Make a unary call as a client. Raises the call's `RpcError`, or `ConnectionLostError`."""
         network = self.node.network
         await trio.sleep(network.delay_seconds)
         if not self.is_alive:
-            raise LostError
-        refusal, answer = None, b""
+            raise ConnectionLostError
+        refusal, response = None, b""
         with trio.move_on_after(timeout_seconds) as scope:
             try:
-                answer = await self._call(handler, message)
+                response = await self._call(handler, message)
             except RpcError as error:
                 refusal = error
             await trio.sleep(network.delay_seconds)
@@ -226,10 +229,10 @@ class Life:
             self.node.trace.note("client timeout", self.node.name)
         # A response from a process that has died meanwhile is lost.
         if scope.cancelled_caught or not self.is_alive:
-            raise LostError
+            raise ConnectionLostError
         if refusal is not None:
             raise refusal
-        return answer
+        return response
 
     async def _call(self, handler: Callable[[Any, bytes], None], message: bytes) -> bytes:
         call = LocalCall()
@@ -238,7 +241,7 @@ class Life:
 
     def read(self, handle: Callable[[], None]) -> None:
         """Run `handle` as a socket read. Most are processed at once; the others wait for the task and form batches."""
-        flusher, is_round = self.member.flusher, self._dice.random() < 0.7
+        flusher, is_round = self.member.flusher, self._rng.random() < 0.7
         if is_round:
             flusher.begin_round()
         try:
@@ -258,7 +261,7 @@ class Node:
         member_id: int,
         disk: Disk,
         snapshots: Path,
-        dice: random.Random,
+        rng: random.Random,
         *,
         plan: Plan,
         network: Network,
@@ -277,11 +280,11 @@ class Node:
         self.network = network
         self.trace = trace
         self.observer = observer
-        self.clock_rate = 1 + dice.uniform(-plan.clock_drift, plan.clock_drift)
-        self.date_offset_seconds = dice.uniform(-1, 1) * plan.date_offset_seconds
+        self.clock_rate = 1 + rng.uniform(-plan.clock_drift, plan.clock_drift)
+        self.date_offset_seconds = rng.uniform(-1, 1) * plan.date_offset_seconds
         self.is_removed = False
-        self.life: Life | None = None
-        self._lives = 0
+        self.process: MemberProcess | None = None
+        self._start_count = 0
         #: Called when the member has exited and should be restarted.
         self.on_ended: Callable[[Node], None] = lambda _: None
         self._ended = trio.Event()
@@ -289,18 +292,18 @@ class Node:
     @property
     def is_up(self) -> bool:
         """Whether a member process is running."""
-        return self.life is not None
+        return self.process is not None
 
     def start(self, nursery: trio.Nursery) -> None:
         """Start a member on the disk's current content."""
-        assert self.life is None
-        self._lives += 1
+        assert self.process is None
+        self._start_count += 1
         self.trace.note("start", self.name)
-        for left in self.snapshots.iterdir():
-            left.unlink()
+        for path in self.snapshots.iterdir():
+            path.unlink()
         files = self.disk.files
         try:
-            self.life = Life(self, self._lives)
+            self.process = MemberProcess(self, self._start_count)
         except NoSpaceError:  # Starting needs disk space. The supervisor tries again.
             self._end()
             return
@@ -310,13 +313,13 @@ class Node:
             self._end()
             return
         self._ended = trio.Event()
-        nursery.start_soon(self._live, self.life)
+        nursery.start_soon(self._run_process, self.process)
 
-    async def _live(self, life: Life) -> None:
+    async def _run_process(self, process: MemberProcess) -> None:
         try:
-            await life.live()
+            await process.run_until_exit()
         finally:
-            self.life = None
+            self.process = None
             self._ended.set()
         self._end()
 
@@ -330,33 +333,35 @@ class Node:
 
     async def crash(self, is_power_cut: bool) -> None:
         """Crash the member and wait until its tasks have ended."""
-        life = self.life
-        if life is None or not life.is_alive:
+        process = self.process
+        if process is None or not process.is_alive:
             return
         self.trace.note("power cut" if is_power_cut else "kill", self.name)
-        life.crash(is_power_cut)
+        process.crash(is_power_cut)
         await self._ended.wait()
 
     def crash_at_change(self, changes: int, is_power_cut: bool) -> None:
         """Crash the member in place of the file operation that follows the next `changes` ones."""
 
-        def strike() -> None:
-            self.trace.note("power cut at work" if is_power_cut else "kill at work", self.name)
-            if self.life is not None:
-                self.life.crash(is_power_cut)
+        def crash_now() -> None:
+            self.trace.note(
+                "power cut during a file operation" if is_power_cut else "kill during a file operation", self.name
+            )
+            if self.process is not None:
+                self.process.crash(is_power_cut)
             else:  # The member is still starting.
                 self.disk.crash(is_power_cut)
 
-        self.disk.strike_after(changes, strike)
+        self.disk.crash_after(changes, crash_now)
 
     async def stop(self) -> None:
         """Shut the member down gracefully, as SIGTERM does."""
-        if self.life is None or not self.life.is_alive:
+        if self.process is None or not self.process.is_alive:
             return
         self.trace.note("stop", self.name)
-        life, ended = self.life, self._ended
-        await life.receiver.hand_over()
-        life.scope.cancel()
+        process, ended = self.process, self._ended
+        await process.receiver.hand_over()
+        process.scope.cancel()
         await ended.wait()
 
 

@@ -9,31 +9,29 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass
 
-#: The kinds of faults and their relative frequencies.
-ACCIDENTS = {
+#: The kinds of faults and their relative frequencies. The order is part of what a seed selects.
+FAULT_WEIGHTS = {
+    "unreliable network": 3,
     "crash": 6,
-    "crash the leader": 4,
+    "crash during a file operation": 4,
+    "crash during start-up": 3,
     "crash several": 2,
-    "crash at work": 4,
-    "crash in a start": 3,
-    "restart": 2,
-    "isolate the leader": 3,
-    "isolate one": 2,
-    "split": 2,
-    "one-way": 2,
-    "flapping link": 2,
-    "leader refuses all": 2,
-    "bad weather": 3,
-    "slow disk": 3,
-    "stalled disk": 2,
-    "transfer": 2,
+    "crash the leader": 4,
     "failed sync": 3,
+    "flapping link": 2,
     "full disk": 3,
-    "stalled links": 3,
+    "isolate one": 2,
+    "isolate the leader": 3,
+    "leader refuses connections": 2,
+    "one-way partition": 2,
+    "restart": 2,
     "rolling restart": 1,
+    "slow disk": 3,
+    "partition": 2,
+    "stalled disk": 2,
+    "stalled links": 3,
+    "leadership transfer": 2,
 }
-#: The kinds of faults that are disabled because members do not survive them yet.
-FAULTY: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,12 +41,12 @@ class Plan:
     seed: int
     members: int
     seconds: float
-    accidents: dict[str, int]
-    seconds_between_accidents: float
+    faults: dict[str, int]
+    seconds_between_faults: float
     #: The baseline behaviour of the network, per message.
     loss: float
     duplication: float
-    disorder: float
+    reordering: float
     delay_seconds: float
     #: The maximum relative drift of a member's clock, and the maximum offset of its wall time.
     clock_drift: float
@@ -75,40 +73,43 @@ class Plan:
     election_ticks: int
     #: How many of the initial members behave as etcd does.
     etcd_members: int = 0
+    #: The fewest keys of a deletion that is prepared in steps. A low value sends ordinary deletions down that path.
+    large_deletion_keys: int = 1000
 
 
 def make_plan(seed: int) -> Plan:
     """Return the plan for `seed`."""
-    dice = random.Random(f"plan {seed}")
-    names = sorted(ACCIDENTS.keys() - FAULTY)
-    chosen = [name for name in names if dice.random() < 0.5] or [dice.choice(names)]
-    members = dice.choice((1, 3, 3, 3, 3, 3, 3, 5))
+    rng = random.Random(f"plan {seed}")
+    names = list(FAULT_WEIGHTS)
+    chosen = [name for name in names if rng.random() < 0.5] or [rng.choice(names)]
+    members = rng.choice((1, 3, 3, 3, 3, 3, 3, 5))
     return Plan(
         seed=seed,
         members=members,
-        seconds=dice.uniform(2.5, 5),
-        accidents={name: ACCIDENTS[name] for name in chosen},
-        seconds_between_accidents=dice.choice((0.3, 0.5, 1.0)),
-        loss=dice.choice((0.0, 0.0, 0.01, 0.05)),
-        duplication=dice.choice((0.0, 0.01, 0.1)),
-        disorder=dice.choice((0.0, 0.02, 0.2)),
-        delay_seconds=dice.choice((0.0005, 0.002, 0.02)),
-        clock_drift=dice.choice((0.0, 0.02, 0.1)),
-        date_offset_seconds=dice.choice((0.0, 1.0, 3600.0)),
-        slow_syncs=dice.choice((0.0, 0.5, 1.0, 1.0)),
-        sync_seconds=dice.choice((0.0005, 0.003, 0.02)),
-        writers=dice.choice((1, 3, 6)),
-        watchers=dice.choice((1, 2, 3)),
-        lease_holders=dice.choice((0, 2, 4)),
-        lease_checkpoints=dice.random() < 0.4,
-        compacts=dice.random() < 0.5,
-        changes_members=members == 1 or dice.random() < 0.5,
-        fewest_voters=dice.choice((1, 3)),
-        snapshot_count=dice.choice((15, 60, 400)),
-        catch_up_entries=dice.choice((3, 20, 200)),
-        segment_bytes=dice.choice((4_000, 20_000, 200_000)),
-        segments_kept=dice.choice((1, 2, 5)),
-        pre_vote=dice.random() < 0.8,
-        election_ticks=dice.choice((5, 5, 10)),
-        etcd_members=dice.choice((0, 0, 1, 2)),
+        seconds=rng.uniform(2.5, 5),
+        faults={name: FAULT_WEIGHTS[name] for name in chosen},
+        seconds_between_faults=rng.choice((0.3, 0.5, 1.0)),
+        loss=rng.choice((0.0, 0.0, 0.01, 0.05)),
+        duplication=rng.choice((0.0, 0.01, 0.1)),
+        reordering=rng.choice((0.0, 0.02, 0.2)),
+        delay_seconds=rng.choice((0.0005, 0.002, 0.02)),
+        clock_drift=rng.choice((0.0, 0.02, 0.1)),
+        date_offset_seconds=rng.choice((0.0, 1.0, 3600.0)),
+        slow_syncs=rng.choice((0.0, 0.5, 1.0, 1.0)),
+        sync_seconds=rng.choice((0.0005, 0.003, 0.02)),
+        writers=rng.choice((1, 3, 6)),
+        watchers=rng.choice((1, 2, 3)),
+        lease_holders=rng.choice((0, 2, 4)),
+        lease_checkpoints=rng.random() < 0.4,
+        compacts=rng.random() < 0.5,
+        changes_members=members == 1 or rng.random() < 0.5,
+        fewest_voters=rng.choice((1, 3)),
+        snapshot_count=rng.choice((15, 60, 400)),
+        catch_up_entries=rng.choice((3, 20, 200)),
+        segment_bytes=rng.choice((4_000, 20_000, 200_000)),
+        segments_kept=rng.choice((1, 2, 5)),
+        pre_vote=rng.random() < 0.8,
+        election_ticks=rng.choice((5, 5, 10)),
+        etcd_members=rng.choice((0, 0, 1, 2)),
+        large_deletion_keys=rng.choice((1, 2, 1000)),
     )

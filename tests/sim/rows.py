@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 import trio
 
 from dualmode.storage import backend, table_files
-from tests.sim.files import File, Folder
+from tests.sim.files import Directory, File
 from tests.sim.system_calls import place
 
 #: The probability of a spontaneous flush after a write.
@@ -76,11 +76,11 @@ class Table:
 
     def open(self, path: str) -> None:
         self._files, self._names = place(path)
-        with _in_its_words():
+        with _as_rocksdb_errors():
             self._files.make(self._names, File())
 
     def __setitem__(self, key: bytes, value: bytes) -> None:
-        assert not self._rows or self._rows[-1][0] < key, "rows come in order"
+        assert not self._rows or self._rows[-1][0] < key, "rows must be added in key order"
         self._rows.append((key, value))
 
     def file_size(self) -> int:
@@ -89,14 +89,14 @@ class Table:
     def finish(self) -> None:
         file = self._files.find(self._names)
         assert isinstance(file, File)
-        with _in_its_words():
-            self._files.will_change(needs_room=True)
+        with _as_rocksdb_errors():
+            self._files.will_change(needs_space=True)
             file.write(pickle.dumps(self._rows), 0)
             self._files.sync(file)
 
 
 @contextmanager
-def _in_its_words() -> Iterator[None]:
+def _as_rocksdb_errors() -> Iterator[None]:
     """Convert file system errors into RocksDB's errors."""
     try:
         yield
@@ -135,15 +135,15 @@ class Database:
 
     def __init__(self, directory: Path, _: bool) -> None:
         self._files, names = place(str(directory))
-        self._folder: Folder = self._files.folder(names)
-        if self._folder.holder is not None:
+        self._directory: Directory = self._files.directory(names)
+        if self._directory.holder is not None:
             raise Exception(_LOCKED)
-        if "CURRENT" not in self._folder.names:
+        if "CURRENT" not in self._directory.names:
             self._files.make([*names, "CURRENT"], File())
-            self._files.sync(self._folder)
-        self._folder.holder = self
-        self._state: _State = self._folder.rows or _State([], {})
-        self._has_met_full_disk = False
+            self._files.sync(self._directory)
+        self._directory.holder = self
+        self._state: _State = self._directory.rows or _State([], {})
+        self._has_seen_full_disk = False
         self._refuses_until = 0.0
         self._errors = 0
 
@@ -162,25 +162,25 @@ class Database:
 
     def write(self, batch: Batch) -> None:
         files = self._files
-        if files.is_full and files.has_quota and files.dice.random() < _FAILED_FLUSHES:
-            self._has_met_full_disk = True  # A store that sees a full disk does not flush.
+        if files.is_full and files.has_quota and files.rng.random() < _FAILED_FLUSHES:
+            self._has_seen_full_disk = True  # A store that sees a full disk does not flush.
             self._errors += 1
         self._check()
         keys, values = list(self._state.keys), dict(self._state.values)
-        for what, key, value in batch:
-            if what == "put":
+        for operation, key, value in batch:
+            if operation == "put":
                 if key not in values:
                     insort(keys, key)
                 values[key] = value
                 continue
             low = bisect_left(keys, key)
-            high = bisect_left(keys, value) if what == "delete_range" else low + (key in values)
+            high = bisect_left(keys, value) if operation == "delete_range" else low + (key in values)
             for one in keys[low:high]:
                 del values[one]
             del keys[low:high]
         self._state = _State(keys, values)
-        if self._files.dice.random() < _OWN_FLUSHES and not self._files.is_full:
-            self._folder.rows = self._state
+        if self._files.rng.random() < _OWN_FLUSHES and not self._files.is_full:
+            self._directory.rows = self._state
 
     def ingest(self, records: list[str], others: list[str]) -> None:
         rows = Batch()
@@ -192,33 +192,33 @@ class Database:
         self.write(rows)
         self.flush()
         for path in (*records, *others):
-            self._files.remove(place(path)[1], is_folder=False)
+            self._files.remove(place(path)[1], is_directory=False)
 
     def _check(self) -> None:
         """Refuse writes after a flush has met a full disk, until some time after space has been freed."""
         if self._files.is_gone:
             raise Exception("IO error: the machine is off")
-        if self._has_met_full_disk:
+        if self._has_seen_full_disk:
             if self._files.is_full:
                 self._refuses_until = trio.current_time() + _RECOVERY_SECONDS
             if trio.current_time() < self._refuses_until:
                 raise Exception(_NO_SPACE)
-            self._has_met_full_disk = False
+            self._has_seen_full_disk = False
 
     def delete(self, key: bytes) -> None:
         self.write(Batch([("delete", key, b"")]))
 
     def flush(self, _: bool = True) -> None:
         self._check()
-        if self._folder.rows is self._state:
+        if self._directory.rows is self._state:
             return
         try:
-            self._files.will_change(needs_room=True)
+            self._files.will_change(needs_space=True)
         except OSError as error:
-            self._has_met_full_disk = error.errno == errno.ENOSPC
+            self._has_seen_full_disk = error.errno == errno.ENOSPC
             self._errors += 1
-            raise Exception(_NO_SPACE if self._has_met_full_disk else "IO error: the machine is off") from error
-        self._folder.rows = self._state
+            raise Exception(_NO_SPACE if self._has_seen_full_disk else "IO error: the machine is off") from error
+        self._directory.rows = self._state
 
     def cursor(self, low: bytes, high: bytes, _: ReadOptions) -> _Cursor:
         cursor = _Cursor(self._state, high)
@@ -252,22 +252,22 @@ class Database:
         try:
             self.flush()
         finally:
-            self._folder.holder = None
+            self._directory.holder = None
 
 
 @contextmanager
 def in_place_of_rocksdb() -> Iterator[None]:
     """Make stores that are opened in the block use this module instead of RocksDB."""
-    stand_ins: tuple[tuple[Any, str, Any], ...] = (
+    replacements: tuple[tuple[Any, str, Any], ...] = (
         (backend, "Database", Database),
         (table_files, "SstFileWriter", Table),
         (table_files, "options_for", lambda read_only: None),
         (backend, "ReadOptions", ReadOptions),
     )
-    before = [(module, name, getattr(module, name)) for module, name, _ in stand_ins]
+    before = [(module, name, getattr(module, name)) for module, name, _ in replacements]
     try:
-        for module, name, stand_in in stand_ins:
-            setattr(module, name, stand_in)
+        for module, name, replacement in replacements:
+            setattr(module, name, replacement)
         yield
     finally:
         for module, name, function in before:

@@ -14,8 +14,8 @@ from pathlib import Path
 import trio
 
 from tests.sim import loop
-from tests.sim.accidents import Accidents
-from tests.sim.agreement import agree
+from tests.sim.agreement import wait_for_convergence
+from tests.sim.faults import FaultInjector
 from tests.sim.load import Load
 from tests.sim.plan import Plan, make_plan
 from tests.sim.rows import in_place_of_rocksdb
@@ -24,7 +24,7 @@ from tests.sim.trace import Trace, Violation
 from tests.sim.world import World
 
 #: The free space required in /dev/shm. A run uses some tens of megabytes.
-_ROOM_BYTES = 1 << 30
+_REQUIRED_FREE_BYTES = 1 << 30
 _RUNS_PER_COLLECTION = 10
 _COLLECTOR_THRESHOLD = 100_000
 _numbers = count()
@@ -32,41 +32,41 @@ _numbers = count()
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result of a run. `fault` is None if no violation was found."""
+    """The result of a run. `violation` is None if no violation was found."""
 
     seed: int
     digest: str
     simulated_seconds: float
     counts: dict[str, int]
-    fault: str | None
+    violation: str | None
     last_lines: tuple[str, ...]
 
 
-async def live_through(world: World) -> None:
+async def simulate(world: World) -> None:
     """Run the plan and check the result. Raises `Violation`, or any exception from a member."""
-    load, accidents = Load(world), Accidents(world)
+    load, injector = Load(world), FaultInjector(world)
     async with trio.open_nursery() as world.nursery:
-        accidents.set_weather()
+        injector.reset_network()
         for node in list(world.nodes.values()):
             world.start(node)
         async with trio.open_nursery() as clients:
             load.start(clients, world.nursery)
-            await accidents.run(world.plan.seconds)
-            accidents.end()
+            await injector.run(world.plan.seconds)
+            injector.repair_all()
             world.is_over.set()
-        await agree(world, load.operator)
+        await wait_for_convergence(world, load.operator)
         await load.finish()
-        await agree(world, load.operator)
+        await wait_for_convergence(world, load.operator)
         load.check()
-        await _cut_the_power(world)
-        await agree(world, load.operator)
+        await _cut_all_power(world)
+        await wait_for_convergence(world, load.operator)
         world.nursery.cancel_scope.cancel()
 
 
-async def _cut_the_power(world: World) -> None:
+async def _cut_all_power(world: World) -> None:
     """Cut the power of all members at once and restart them, which leaves only durable data."""
-    world.trace.note("accident", "the power is cut")
-    nodes = [life.node for life in world.lives]
+    world.trace.note("fault", "power cut on all members")
+    nodes = [process.node for process in world.processes]
     for node in nodes:
         await node.crash(is_power_cut=True)
     for node in nodes:
@@ -83,31 +83,31 @@ def run_plan(
 ) -> Outcome:
     """Run `plan` in a temporary directory. `prepare` may modify the world first, for example to inject a bug."""
     trace = Trace(echo)
-    folder = Path(tempfile.mkdtemp(prefix=f"sim-{plan.seed}-", dir=_memory()))
+    directory = Path(tempfile.mkdtemp(prefix=f"sim-{plan.seed}-", dir=_ram_directory()))
     seconds = 0.0
 
     async def main(clock: loop.Clock) -> None:
         nonlocal seconds
         try:
-            world = World(plan, clock, folder, trace)
+            world = World(plan, clock, directory, trace)
             prepare(world)
-            await live_through(world)
+            await simulate(world)
         finally:
             seconds = trio.current_time()
 
-    fault = None
-    _collect_now_and_then()
+    violation = None
+    _collect_garbage_occasionally()
     try:
         with simulated(), in_place_of_rocksdb():
             loop.run(plan.seed, main)
     except (Exception, BaseExceptionGroup) as error:
-        fault = "\n".join(_told(error))
+        violation = "\n".join(_describe(error))
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
-    return Outcome(plan.seed, trace.digest, seconds, dict(trace.counts), fault, tuple(trace.last_lines))
+        shutil.rmtree(directory, ignore_errors=True)
+    return Outcome(plan.seed, trace.digest, seconds, dict(trace.counts), violation, tuple(trace.last_lines))
 
 
-def _collect_now_and_then() -> None:
+def _collect_garbage_occasionally() -> None:
     """Collect garbage between runs, only occasionally, and exclude the imported modules from collection."""
     number = next(_numbers)
     if number % _RUNS_PER_COLLECTION == 0:
@@ -117,18 +117,18 @@ def _collect_now_and_then() -> None:
         gc.set_threshold(_COLLECTOR_THRESHOLD, 50, 50)
 
 
-def _told(error: BaseException) -> list[str]:
+def _describe(error: BaseException) -> list[str]:
     if isinstance(error, BaseExceptionGroup):
-        return [line for one in error.exceptions for line in _told(one)]
+        return [line for one in error.exceptions for line in _describe(one)]
     if isinstance(error, Violation):
         return [str(error)]
     return traceback.format_exception(error)
 
 
-def _memory() -> str | None:
+def _ram_directory() -> str | None:
     """Return /dev/shm, where syncs are free, or None to use the default temporary directory."""
     memory = Path("/dev/shm")
     try:
-        return str(memory) if shutil.disk_usage(memory).free > _ROOM_BYTES else None
+        return str(memory) if shutil.disk_usage(memory).free > _REQUIRED_FREE_BYTES else None
     except OSError:
         return None

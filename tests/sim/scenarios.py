@@ -6,26 +6,26 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from tests.sim.node import Life
-from tests.sim.plan import ACCIDENTS, Plan, make_plan
+from tests.sim.node import MemberProcess
+from tests.sim.plan import FAULT_WEIGHTS, Plan, make_plan
 from tests.sim.world import World
 
 
-def steady(seed: int, accident: str) -> Plan:
-    """Return a plan in which nothing goes wrong except `accident`."""
-    network = {"loss": 0.0, "disorder": 0.0, "delay_seconds": 0.0005, "slow_syncs": 0.0}
-    return stormy(seed, accidents={accident: 1}, seconds=5.0, pre_vote=True, election_ticks=10, **network)
+def single_fault_plan(seed: int, fault: str) -> Plan:
+    """Return a plan in which nothing goes wrong except `fault`."""
+    network = {"loss": 0.0, "reordering": 0.0, "delay_seconds": 0.0005, "slow_syncs": 0.0}
+    return frequent_faults_plan(seed, faults={fault: 1}, seconds=5.0, pre_vote=True, election_ticks=10, **network)
 
 
-def stormy(seed: int, **changes: Any) -> Plan:
+def frequent_faults_plan(seed: int, **changes: Any) -> Plan:
     """Return a plan with three members and frequent faults."""
-    names = ("crash", "crash several", "isolate the leader", "split", "transfer")
+    names = ("crash", "crash several", "isolate the leader", "partition", "leadership transfer")
     plan = replace(
         make_plan(seed),
         members=3,
         seconds=8.0,
-        accidents={name: ACCIDENTS[name] for name in names},
-        seconds_between_accidents=0.5,
+        faults={name: FAULT_WEIGHTS[name] for name in names},
+        seconds_between_faults=0.5,
         delay_seconds=0.002,
         slow_syncs=1.0,
         writers=4,
@@ -34,19 +34,20 @@ def stormy(seed: int, **changes: Any) -> Plan:
         lease_checkpoints=False,
         changes_members=False,
         etcd_members=0,
+        large_deletion_keys=1000,
     )
     return replace(plan, **changes)
 
 
-def in_every_life(spoil: Callable[[Life], None]) -> Callable[[World], None]:
-    """Return a hook that applies `spoil` to every member that starts."""
+def in_every_member(inject_bug: Callable[[MemberProcess], None]) -> Callable[[World], None]:
+    """Return a hook that applies `inject_bug` to every member that starts."""
 
     def prepare(world: World) -> None:
         on_opened = world.ledger.on_opened
 
-        def opened(life: Life) -> None:
-            on_opened(life)
-            spoil(life)
+        def opened(process: MemberProcess) -> None:
+            on_opened(process)
+            inject_bug(process)
 
         world.ledger.on_opened = opened  # type: ignore[method-assign]
 

@@ -12,39 +12,39 @@ from dualmode.errors import RpcError
 from dualmode.rpc.grpc.framing import unframed
 from dualmode.rpc.local_calls import LOCAL
 from dualmode.rpc.metadata import CallMetadata
-from tests.sim.node import Life
+from tests.sim.node import MemberProcess
 
 #: The size that a message counts as while its client is stalled, so that a few of them fill the stream.
 _STALLED_BYTES = 50_000
 
 
 class ClientStream:
-    """A `calls.ServerStream`. `on_message` receives each response, and `gone` is set when the stream ends."""
+    """A `calls.ServerStream`. `on_message` receives each response, and `closed` is set when the stream ends."""
 
-    def __init__(self, life: Life, on_message: Callable[[bytes], None]) -> None:
+    def __init__(self, process: MemberProcess, on_message: Callable[[bytes], None]) -> None:
         self.metadata: Any = CallMetadata(())
         self.peer = LOCAL
         self.unsent_bytes = 0
         self.is_open = True
-        self.gone = trio.Event()
-        self._life = life
+        self.closed = trio.Event()
+        self._process = process
         self._on_message = on_message
         self._unread: list[bytes] | None = None
         self._to_member, self._inbox = trio.open_memory_channel[bytes](math.inf)
         self._on_drained: list[Callable[[], None]] = []
-        self._on_gone: list[Callable[[], None]] = []
+        self._on_closed: list[Callable[[], None]] = []
 
     async def serve(self, handler: Callable[[Any], Awaitable[None]]) -> None:
         """Run the member's handler until the call ends."""
-        self._life.streams[self] = None
+        self._process.streams[self] = None
         try:
-            if self._life.is_alive:
+            if self._process.is_alive:
                 await handler(self)
         except RpcError:
             pass  # The client moves to another member.
         finally:
-            self._life.streams.pop(self, None)
-            self.go()
+            self._process.streams.pop(self, None)
+            self.disconnect()
 
     # --- The client ---------------------------------------------------------------------------------------------
 
@@ -56,14 +56,14 @@ class ClientStream:
     @property
     def has_leader(self) -> bool:
         """Whether the serving member knows a leader."""
-        return self._life.member.replica.has_leader
+        return self._process.member.replica.has_leader
 
     def stall(self) -> None:
         """Stop reading responses."""
         if self._unread is None:
             self._unread = []
 
-    def read_on(self) -> None:
+    def resume_reading(self) -> None:
         """Read the buffered responses and resume reading."""
         unread, self._unread, self.unsent_bytes = self._unread or [], None, 0
         for message in unread:
@@ -72,14 +72,14 @@ class ClientStream:
         for callback in self._on_drained:
             callback()
 
-    def go(self) -> None:
+    def disconnect(self) -> None:
         """Close the connection, losing anything in flight."""
         if self.is_open:
             self.is_open = False
             self._to_member.close()
-            for callback in self._on_gone:
+            for callback in self._on_closed:
                 callback()
-            self.gone.set()
+            self.closed.set()
 
     # --- calls.ServerStream -------------------------------------------------------------------------------------
 
@@ -89,7 +89,7 @@ class ClientStream:
         except trio.EndOfChannel:
             return None
 
-    def respond_immediately(self, answer: Callable[[list[bytes]], int]) -> None:
+    def respond_immediately(self, respond: Callable[[list[bytes]], int]) -> None:
         """Decline the fast path, so that the handler receives requests normally."""
 
     def send_frames(self, data: bytes, count: int) -> None:
@@ -114,7 +114,7 @@ class ClientStream:
         self._on_drained.append(callback)
 
     def on_disconnect(self, callback: Callable[[], None]) -> None:
-        self._on_gone.append(callback)
+        self._on_closed.append(callback)
 
     def end(self, error: RpcError | None = None) -> None:
-        self.go()
+        self.disconnect()

@@ -6,6 +6,7 @@ The members' storage code therefore runs unchanged, and fails where it would on 
 
 from __future__ import annotations
 
+import builtins
 import errno
 import fcntl
 import io
@@ -21,7 +22,7 @@ from typing import Any, Final
 
 from dualmode.member.replica.free_space import reserve_of
 from dualmode.storage.memtable_flushing import FlushControl
-from tests.sim.files import File, FileSystem, Folder
+from tests.sim.files import Directory, File, FileSystem
 
 ROOT: Final = "/simulated/"
 _FIRST_DESCRIPTOR: Final = 1 << 30
@@ -35,11 +36,11 @@ MACHINES: dict[str, FileSystem] = {}
 class _Open:
     """An open file or directory."""
 
-    __slots__ = ("files", "what")
+    __slots__ = ("files", "inode")
 
-    def __init__(self, files: FileSystem, what: File | Folder) -> None:
+    def __init__(self, files: FileSystem, inode: File | Directory) -> None:
         self.files = files
-        self.what = what
+        self.inode = inode
 
 
 _descriptors: dict[int, _Open] = {}
@@ -57,35 +58,35 @@ def place(path: str) -> tuple[FileSystem, list[str]]:
 def _open(path: str, flags: int, mode: int = 0o777, *, dir_fd: None = None) -> int:
     files, names = place(path)
     try:
-        what = files.find(names)
+        inode = files.find(names)
     except FileNotFoundError:
         if not flags & os.O_CREAT:
             raise
-        what = File()
-        files.make(names, what)
+        inode = File()
+        files.make(names, inode)
     else:
         if flags & os.O_EXCL:
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), path)
-    if flags & os.O_TRUNC and isinstance(what, File):
+    if flags & os.O_TRUNC and isinstance(inode, File):
         files.will_change()
-        what.resize(0)
+        inode.resize(0)
     number = next(_numbers)
-    _descriptors[number] = _Open(files, what)
+    _descriptors[number] = _Open(files, inode)
     return number
 
 
 def _close(descriptor: int) -> None:
     opened = _descriptors.pop(descriptor)
-    if opened.what.holder is opened:
-        opened.what.holder = None
+    if opened.inode.holder is opened:
+        opened.inode.holder = None
 
 
 def _file(descriptor: int) -> tuple[FileSystem, File]:
     opened = _descriptors[descriptor]
     if opened.files.is_gone:
         raise OSError(errno.EIO, "the machine is off")
-    assert isinstance(opened.what, File)
-    return opened.files, opened.what
+    assert isinstance(opened.inode, File)
+    return opened.files, opened.inode
 
 
 def _preadv(descriptor: int, buffers: list[bytearray], offset: int) -> int:
@@ -99,7 +100,7 @@ def _preadv(descriptor: int, buffers: list[bytearray], offset: int) -> int:
 
 def _pwrite(descriptor: int, data: Any, offset: int) -> int:
     files, file = _file(descriptor)
-    files.will_change(needs_room=offset + len(data) > len(file.data))
+    files.will_change(needs_space=offset + len(data) > len(file.data))
     file.write(data, offset)
     return len(data)
 
@@ -117,29 +118,29 @@ def _ftruncate(descriptor: int, size: int) -> None:
 def _allocate(descriptor: int, offset: int, size: int) -> None:
     files, file = _file(descriptor)
     if offset + size > len(file.data):
-        files.will_change(needs_room=True)
+        files.will_change(needs_space=True)
         file.resize(offset + size)
 
 
 def _sync(descriptor: int) -> None:
     opened = _descriptors[descriptor]
-    opened.files.sync(opened.what)
+    opened.files.sync(opened.inode)
 
 
 def _lock(descriptor: int, command: int, argument: Any = 0, *_: Any) -> Any:
     """Take a lock. All locks are exclusive and belong to the open file."""
     opened = _descriptors[descriptor]
-    if opened.what.holder not in (None, opened):
+    if opened.inode.holder not in (None, opened):
         raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
-    opened.what.holder = opened
+    opened.inode.holder = opened
     return argument
 
 
-def _status(what: File | Folder) -> os.stat_result:
-    is_file = isinstance(what, File)
+def _status(inode: File | Directory) -> os.stat_result:
+    is_file = isinstance(inode, File)
     mode = (stat.S_IFREG | 0o600) if is_file else (stat.S_IFDIR | 0o700)
-    size = len(what.data) if isinstance(what, File) else 0
-    return os.stat_result((mode, id(what), 1, 1, os.getuid(), os.getgid(), size, 0, 0, 0))
+    size = len(inode.data) if isinstance(inode, File) else 0
+    return os.stat_result((mode, id(inode), 1, 1, os.getuid(), os.getgid(), size, 0, 0, 0))
 
 
 def _stat(path: str, **_: Any) -> os.stat_result:
@@ -149,35 +150,35 @@ def _stat(path: str, **_: Any) -> os.stat_result:
 
 def _listdir(path: str) -> list[str]:
     files, names = place(path)
-    return list(files.folder(names).names)
+    return list(files.directory(names).names)
 
 
 @contextmanager
 def _scandir(path: str) -> Iterator[Iterator[Any]]:
     files, names = place(path)
     entries = []
-    for name, what in files.folder(names).names.items():
-        is_folder = isinstance(what, Folder)
+    for name, inode in files.directory(names).names.items():
+        is_directory = isinstance(inode, Directory)
         entry = SimpleNamespace(name=name, path=f"{path}/{name}", is_symlink=lambda: False)
-        entry.is_dir = lambda is_folder=is_folder, **_: is_folder
-        entry.is_file = lambda is_folder=is_folder, **_: not is_folder
+        entry.is_dir = lambda is_directory=is_directory, **_: is_directory
+        entry.is_file = lambda is_directory=is_directory, **_: not is_directory
         entries.append(entry)
     yield iter(entries)
 
 
 def _mkdir(path: str, mode: int = 0o777, **_: Any) -> None:
     files, names = place(path)
-    files.make(names, Folder())
+    files.make(names, Directory())
 
 
 def _unlink(path: str, **_: Any) -> None:
     files, names = place(path)
-    files.remove(names, is_folder=False)
+    files.remove(names, is_directory=False)
 
 
 def _rmdir(path: str, **_: Any) -> None:
     files, names = place(path)
-    files.remove(names, is_folder=True)
+    files.remove(names, is_directory=True)
 
 
 def _rename(path: str, to: Any, **_: Any) -> None:
@@ -189,12 +190,12 @@ def _rmtree(path: str, ignore_errors: bool = False, **_: Any) -> None:
     files, names = place(path)
 
     def clear(names: list[str]) -> None:
-        for name, what in list(files.folder(names).names.items()):
-            if isinstance(what, Folder):
+        for name, inode in list(files.directory(names).names.items()):
+            if isinstance(inode, Directory):
                 clear([*names, name])
             else:
-                files.remove([*names, name], is_folder=False)
-        files.remove(names, is_folder=True)
+                files.remove([*names, name], is_directory=False)
+        files.remove(names, is_directory=True)
 
     try:
         clear(names)
@@ -260,7 +261,11 @@ class _Stream(io.RawIOBase):
 
 def _open_stream(path: str, mode: str = "r", buffering: int = -1, encoding: str | None = None, *_: Any) -> Any:
     flags = {"r": 0, "w": os.O_CREAT | os.O_TRUNC, "x": os.O_CREAT | os.O_EXCL, "a": os.O_CREAT}[mode[0]]
-    raw = _Stream(_open(path, flags))
+    return _wrap_descriptor(_open(path, flags), mode, encoding)
+
+
+def _wrap_descriptor(descriptor: int, mode: str, encoding: str | None = None) -> Any:
+    raw = _Stream(descriptor)
     if mode[0] == "a":
         raw.seek(0, 2)
     buffered: Any = io.BufferedReader(raw) if mode[0] == "r" else io.BufferedWriter(raw)
@@ -286,6 +291,8 @@ _BY_PATH: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
     (shutil, "copyfile", _copyfile),
 )
 _BY_DESCRIPTOR: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
+    (builtins, "open", _wrap_descriptor),
+    (os, "fchmod", lambda descriptor, mode: None),
     (os, "close", _close),
     (os, "pread", _pread),
     (os, "preadv", _preadv),
@@ -317,15 +324,15 @@ def _by_path(real: Callable[..., Any], simulated: Callable[..., Any]) -> Callabl
 
 
 def _by_descriptor(real: Callable[..., Any], simulated: Callable[..., Any]) -> Callable[..., Any]:
-    def call(descriptor: Any, *arguments: Any) -> Any:
+    def call(descriptor: Any, *arguments: Any, **options: Any) -> Any:
         if type(descriptor) is int and descriptor >= _FIRST_DESCRIPTOR:
-            return simulated(descriptor, *arguments)
-        return real(descriptor, *arguments)
+            return simulated(descriptor, *arguments, **options)
+        return real(descriptor, *arguments, **options)
 
     return call
 
 
-def _nameless(real: Callable[..., Any]) -> Callable[..., Any]:
+def _unnamed_file(real: Callable[..., Any]) -> Callable[..., Any]:
     """Create an anonymous temporary file. A real one will do, because it cannot outlive its process."""
     return lambda **options: real(**{name: value for name, value in options.items() if name != "dir"})
 
@@ -336,7 +343,7 @@ def simulated() -> Iterator[None]:
     before = [(module, name, getattr(module, name)) for module, name, _ in _BY_PATH + _BY_DESCRIPTOR]
     statvfs = os.statvfs
     before.append((tempfile, "TemporaryFile", tempfile.TemporaryFile))
-    tempfile.TemporaryFile = _nameless(tempfile.TemporaryFile)  # type: ignore[assignment]
+    tempfile.TemporaryFile = _unnamed_file(tempfile.TemporaryFile)  # type: ignore[assignment]
     for module, name, function in _BY_PATH:
         setattr(module, name, _by_path(getattr(module, name), function))
     for module, name, function in _BY_DESCRIPTOR:
@@ -347,8 +354,8 @@ def simulated() -> Iterator[None]:
     try:
         yield
     finally:
-        for one, were in defaults:
-            one.__defaults__ = were
+        for one, original in defaults:
+            one.__defaults__ = original
         for module, name, function in before:
             setattr(module, name, function)
         MACHINES.clear()

@@ -11,25 +11,25 @@ import trio
 
 from dualmode.member.replica.log_writer import LogWrite
 from dualmode.raft import MessageType
-from tests.sim.__main__ import told
+from tests.sim.__main__ import describe_failure
 from tests.sim.disk import SimulatedDiskSync
-from tests.sim.node import Life
+from tests.sim.node import MemberProcess
 from tests.sim.run import run_plan
-from tests.sim.scenarios import in_every_life, steady, stormy
+from tests.sim.scenarios import frequent_faults_plan, in_every_member, single_fault_plan
 
 #: The simulation replaces methods of the members' classes, which compiled code does not allow.
 pytestmark = [pytest.mark.plain, pytest.mark.slow]
 
 
-def releases_early(kind: MessageType, is_to_itself: bool = False) -> Callable[[Life], None]:
+def releases_early(kind: MessageType, is_to_itself: bool = False) -> Callable[[MemberProcess], None]:
     """Return a bug that delivers messages of `kind` when their write is submitted, if no new term delays them."""
 
-    def spoil(life: Life) -> None:
-        replica: Any = life.member.replica
+    def inject_bug(process: MemberProcess) -> None:
+        replica: Any = process.member.replica
         node, writer = replica.node, replica._log_writer
         submit = writer.submit
 
-        def hasty(write: LogWrite) -> None:
+        def submit_and_release(write: LogWrite) -> None:
             is_held = kind is MessageType.APPEND_RESPONSE and not writer.is_durable(node.term, node.vote)
             early = [one for one in write.responses if one.type is kind and (one.to == node.id) == is_to_itself]
             if early and not is_held:
@@ -37,13 +37,13 @@ def releases_early(kind: MessageType, is_to_itself: bool = False) -> Callable[[L
                 replica.peer_messages.send(node.report_written(early))
             submit(write)
 
-        writer.submit = hasty
+        writer.submit = submit_and_release
 
-    return spoil
+    return inject_bug
 
 
 @pytest.mark.parametrize(
-    ("spoil", "fault"),
+    ("inject_bug", "violation"),
     [
         pytest.param(releases_early(MessageType.APPEND_RESPONSE), "acknowledges entry", id="follower"),
         pytest.param(releases_early(MessageType.APPEND_RESPONSE, True), "counts its own copy", id="leader"),
@@ -51,8 +51,12 @@ def releases_early(kind: MessageType, is_to_itself: bool = False) -> Callable[[L
         pytest.param(releases_early(MessageType.VOTE), "casts its vote", id="candidate"),
     ],
 )
-def test_a_message_that_precedes_its_sync_is_detected(spoil: Callable[[Life], None], fault: str) -> None:
-    assert fault in (run_plan(stormy(0), prepare=in_every_life(spoil)).fault or "no violation")
+def test_a_message_that_precedes_its_sync_is_detected(
+    inject_bug: Callable[[MemberProcess], None], violation: str
+) -> None:
+    assert violation in (
+        run_plan(frequent_faults_plan(0), prepare=in_every_member(inject_bug)).violation or "no violation"
+    )
 
 
 def test_a_leader_is_elected_although_a_sync_outlasts_the_election_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -61,5 +65,5 @@ def test_a_leader_is_elected_although_a_sync_outlasts_the_election_timeout(monke
         sync()
 
     monkeypatch.setattr(SimulatedDiskSync, "sync", sync_slowly)
-    outcome = run_plan(replace(steady(0, "crash the leader"), slow_syncs=1.0, writers=1, lease_holders=0))
-    assert outcome.fault is None, told(outcome)
+    outcome = run_plan(replace(single_fault_plan(0, "crash the leader"), slow_syncs=1.0, writers=1, lease_holders=0))
+    assert outcome.violation is None, describe_failure(outcome)

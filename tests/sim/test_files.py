@@ -31,8 +31,8 @@ def _machines() -> Iterator[None]:
 
 def make_disk(seed: int) -> Disk:
     disk = Disk(f"machine {seed}", random.Random(seed), 1.0, 0.001)
-    disk.folder.mkdir()
-    sync(disk.folder.parent)
+    disk.directory.mkdir()
+    sync(disk.directory.parent)
     return disk
 
 
@@ -42,31 +42,31 @@ def sync(path: Path) -> None:
     os.close(descriptor)
 
 
-def contents(folder: Path) -> dict[str, bytes]:
-    return {path.name: path.read_bytes() for path in folder.iterdir()}
+def contents(directory: Path) -> dict[str, bytes]:
+    return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
 def test_a_kill_preserves_all_writes_and_a_power_cut_preserves_synced_ones() -> None:
     disk = make_disk(1)
-    (disk.folder / "synced").write_bytes(b"old" * 1000)
-    sync(disk.folder / "synced")
-    sync(disk.folder)
-    (disk.folder / "not synced").write_bytes(b"new")
+    (disk.directory / "synced").write_bytes(b"old" * 1000)
+    sync(disk.directory / "synced")
+    sync(disk.directory)
+    (disk.directory / "not synced").write_bytes(b"new")
     disk.crash(is_power_cut=False)
-    assert contents(disk.folder) == {"synced": b"old" * 1000, "not synced": b"new"}
+    assert contents(disk.directory) == {"synced": b"old" * 1000, "not synced": b"new"}
     found = set()
     for seed in range(40):
         disk = make_disk(seed + 2)
-        (disk.folder / "synced").write_bytes(b"old" * 1000)
-        sync(disk.folder / "synced")
-        sync(disk.folder)
-        (disk.folder / "not synced").write_bytes(b"new")
-        (disk.folder / "synced").rename(disk.folder / "renamed")
+        (disk.directory / "synced").write_bytes(b"old" * 1000)
+        sync(disk.directory / "synced")
+        sync(disk.directory)
+        (disk.directory / "not synced").write_bytes(b"new")
+        (disk.directory / "synced").rename(disk.directory / "renamed")
         disk.crash(is_power_cut=True)
-        left = contents(disk.folder)
-        assert left.get("synced", left.get("renamed")) == b"old" * 1000
-        found.add(tuple(sorted(left)))
-        assert left.get("not synced", b"") in (b"", b"\0\0\0", b"new")
+        surviving = contents(disk.directory)
+        assert surviving.get("synced", surviving.get("renamed")) == b"old" * 1000
+        found.add(tuple(sorted(surviving)))
+        assert surviving.get("not synced", b"") in (b"", b"\0\0\0", b"new")
     # Directory changes survive in the order in which they were made.
     assert found == {("synced",), ("not synced", "synced"), ("not synced", "renamed")}
 
@@ -76,17 +76,17 @@ def test_sectors_are_written_atomically(size: int) -> None:
     torn = 0
     for seed in range(60):
         disk = make_disk(seed)
-        path = disk.folder / "file"
+        path = disk.directory / "file"
         path.write_bytes(b"a" * 5 * size)
         sync(path)
-        sync(disk.folder)
+        sync(disk.directory)
         descriptor = os.open(path, os.O_RDWR)
         os.pwrite(descriptor, b"b" * 4 * size, size // 2)
         disk.crash(is_power_cut=True)
-        left = (disk.folder / "file").read_bytes()
-        pieces = [left[at : at + 512] for at in range(0, len(left), 512)]
-        assert all(len(set(piece)) == 1 or at in (0, 4 * size // 512) for at, piece in enumerate(pieces))
-        torn += len(set(left)) == 2
+        surviving = (disk.directory / "file").read_bytes()
+        sectors = [surviving[at : at + 512] for at in range(0, len(surviving), 512)]
+        assert all(len(set(sector)) == 1 or at in (0, 4 * size // 512) for at, sector in enumerate(sectors))
+        torn += len(set(surviving)) == 2
     assert torn > 20
 
 
@@ -94,10 +94,10 @@ def test_data_dropped_by_a_failed_sync_is_readable_until_a_power_cut() -> None:
     lost = 0
     for seed in range(20):
         disk = make_disk(seed)
-        path = disk.folder / "file"
+        path = disk.directory / "file"
         path.write_bytes(bytes(8192))
         sync(path)
-        sync(disk.folder)
+        sync(disk.directory)
         descriptor = os.open(path, os.O_RDWR)
         os.pwrite(descriptor, b"x" * 8192, 0)
         disk.files.failing_syncs = 1
@@ -105,23 +105,23 @@ def test_data_dropped_by_a_failed_sync_is_readable_until_a_power_cut() -> None:
             os.fsync(descriptor)
         os.fsync(descriptor)
         disk.crash(is_power_cut=False)
-        assert (disk.folder / "file").read_bytes() == b"x" * 8192
+        assert (disk.directory / "file").read_bytes() == b"x" * 8192
         disk.crash(is_power_cut=True)
-        lost += (disk.folder / "file").read_bytes() != b"x" * 8192
+        lost += (disk.directory / "file").read_bytes() != b"x" * 8192
     assert lost > 5
 
 
 def test_a_full_disk_accepts_writes_to_preallocated_space() -> None:
     disk = make_disk(1)
-    descriptor = os.open(disk.folder / "file", os.O_RDWR | os.O_CREAT)
+    descriptor = os.open(disk.directory / "file", os.O_RDWR | os.O_CREAT)
     os.posix_fallocate(descriptor, 0, 100)
     disk.files.is_full = True
-    assert os.statvfs(disk.folder).f_bavail == 0
+    assert os.statvfs(disk.directory).f_bavail == 0
     os.pwrite(descriptor, b"x" * 100, 0)
     with pytest.raises(OSError, match="No space left"):
         os.pwrite(descriptor, b"x", 100)
     with pytest.raises(OSError, match="No space left"):
-        (disk.folder / "another").write_bytes(b"")
+        (disk.directory / "another").write_bytes(b"")
 
 
 def test_the_synced_log_prefix_survives_a_power_cut() -> None:
@@ -142,10 +142,10 @@ def test_the_synced_log_prefix_survives_a_power_cut() -> None:
 
 
 def open_log(disk: Disk) -> Any:
-    member_dir = disk.folder / "member"
+    member_dir = disk.directory / "member"
     member_dir.mkdir(parents=True, exist_ok=True)
-    for folder in (member_dir, disk.folder, disk.folder.parent):
-        sync(folder)
+    for directory in (member_dir, disk.directory, disk.directory.parent):
+        sync(directory)
     return open_member(member_dir, member_dir / "wal", BOOTSTRAP, segment_bytes=100_000)
 
 

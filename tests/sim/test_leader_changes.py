@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from dualmode import errors
-from tests.sim.__main__ import told
+from tests.sim.__main__ import describe_failure
 from tests.sim.etcd_behaviour import forward_without_a_term, shorten_leases_on_renewal
-from tests.sim.node import Life
+from tests.sim.node import MemberProcess
 from tests.sim.plan import Plan
 from tests.sim.run import run_plan
-from tests.sim.scenarios import in_every_life, steady
+from tests.sim.scenarios import in_every_member, single_fault_plan
 
 #: The simulation replaces methods of the members' classes, which compiled code does not allow.
 pytestmark = [pytest.mark.plain, pytest.mark.slow]
@@ -23,27 +23,49 @@ pytestmark = [pytest.mark.plain, pytest.mark.slow]
 _SEEDS = 30
 
 
-def etcd_is_taken_for_dualmode(life: Life) -> None:
+def etcd_is_mistaken_for_dualmode(process: MemberProcess) -> None:
     """Replace an etcd leader early, and extend its leases by only one election timeout."""
-    life.transport.runs_dualmode = lambda member_id: True
+    process.transport.runs_dualmode = lambda member_id: True
 
 
-def forwarded_writes_fail_early(life: Life) -> None:
+def forwarded_writes_fail_early(process: MemberProcess) -> None:
     """Fail a forwarded write at a leader change, although the former leader may still pass it on."""
-    pending: Any = life.member.replica.pending
-    forward_without_a_term(life)
+    pending: Any = process.member.replica.pending
+    forward_without_a_term(process)
     pending.settle_earlier_terms = lambda term: pending.fail(
         pending.waiting.take_abandoned(term), errors.TIMEOUT_LEADER_FAIL
+    )
+
+
+def deletions_take_any_waiting_proposal(process: MemberProcess) -> None:
+    """Apply the proposal that waits at the index of a large deletion, even if it is from an earlier term."""
+    waiting: Any = process.member.replica.pending.waiting
+    keep = type(waiting).keep
+
+    class IgnoringTerms(type(waiting)):
+        __slots__ = ()
+
+        def keep(self, index: int, term: int, request_id: int) -> None:
+            stale = self._by_index.get(index)
+            keep(self, index, term if stale is None else stale.term, request_id)
+
+    waiting.__class__ = IgnoringTerms
+
+
+def deletion_plan(seed: int) -> Plan:
+    """Return a plan in which isolated leaders return with uncommitted writes, and most deletions count as large."""
+    return replace(
+        single_fault_plan(seed, "isolate the leader"), writers=6, watchers=1, election_ticks=5, large_deletion_keys=1
     )
 
 
 def lease_plan(seed: int, etcd_members: int) -> Plan:
     """Return a plan in which leaders are replaced while they serve. Transfers let an etcd member lead more often."""
     return replace(
-        steady(seed, "leader refuses all"),
-        accidents={"leader refuses all": 1, "transfer": etcd_members},
+        single_fault_plan(seed, "leader refuses connections"),
+        faults={"leader refuses connections": 1, "leadership transfer": etcd_members},
         seconds=10.0,
-        seconds_between_accidents=1.5,
+        seconds_between_faults=1.5,
         etcd_members=etcd_members,
         lease_holders=6,
         writers=1,
@@ -53,33 +75,41 @@ def lease_plan(seed: int, etcd_members: int) -> Plan:
 
 
 def write_plan(seed: int) -> Plan:
-    return replace(steady(seed, "stalled links"), lease_holders=0, watchers=1, writers=6, election_ticks=5)
+    return replace(single_fault_plan(seed, "stalled links"), lease_holders=0, watchers=1, writers=6, election_ticks=5)
 
 
 @pytest.mark.parametrize(
-    ("spoil", "plan", "fault"),
+    ("inject_bug", "plan", "violation"),
     [
-        (etcd_is_taken_for_dualmode, partial(lease_plan, etcd_members=1), "was promised until"),
+        (etcd_is_mistaken_for_dualmode, partial(lease_plan, etcd_members=1), "was promised until"),
         (shorten_leases_on_renewal, partial(lease_plan, etcd_members=0), "was promised until"),
         (forwarded_writes_fail_early, write_plan, "was applied after it had failed"),
+        (deletions_take_any_waiting_proposal, deletion_plan, "others"),
     ],
-    ids=["etcd is taken for dualmode", "renewals shorten leases", "forwarded writes fail early"],
+    ids=[
+        "etcd is mistaken for dualmode",
+        "renewals shorten leases",
+        "forwarded writes fail early",
+        "deletions take any waiting proposal",
+    ],
 )
-def test_a_broken_member_is_detected(spoil: Callable[[Life], None], plan: Callable[[int], Plan], fault: str) -> None:
+def test_a_broken_member_is_detected(
+    inject_bug: Callable[[MemberProcess], None], plan: Callable[[int], Plan], violation: str
+) -> None:
     for seed in range(_SEEDS):
-        found = run_plan(plan(seed), prepare=in_every_life(spoil)).fault
+        found = run_plan(plan(seed), prepare=in_every_member(inject_bug)).violation
         if found is not None:
-            assert fault in found
+            assert violation in found
             outcome = run_plan(plan(seed))
-            assert outcome.fault is None, told(outcome)
+            assert outcome.violation is None, describe_failure(outcome)
             return
-    pytest.fail(f"{_SEEDS} runs have not shown it")
+    pytest.fail(f"{_SEEDS} runs did not detect the bug")
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_no_write_times_out_during_a_rolling_restart_with_slow_links(seed: int) -> None:
-    plan = replace(steady(seed, "rolling restart"), seconds=10.0, writers=6, lease_holders=0, watchers=1)
+    plan = replace(single_fault_plan(seed, "rolling restart"), seconds=10.0, writers=6, lease_holders=0, watchers=1)
     outcome = run_plan(plan, prepare=lambda world: setattr(world.network, "long_delays", 0.0))
-    assert outcome.fault is None, told(outcome)
+    assert outcome.violation is None, describe_failure(outcome)
     assert outcome.counts["stop"] >= 3
     assert "client timeout" not in outcome.counts

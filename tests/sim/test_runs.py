@@ -16,10 +16,10 @@ from dualmode.raft import Message, MessageType
 from dualmode.storage.backend import Backend
 from dualmode.storage.wal import tail
 from dualmode.storage.wal.segment_end import SegmentEnd
-from tests.sim.__main__ import told
-from tests.sim.node import Life
+from tests.sim.__main__ import describe_failure
+from tests.sim.node import MemberProcess
 from tests.sim.run import run_plan, run_seed
-from tests.sim.scenarios import in_every_life, steady, stormy
+from tests.sim.scenarios import frequent_faults_plan, in_every_member, single_fault_plan
 from tests.sim.world import World
 
 #: The simulation replaces methods of the members' classes, which compiled code does not allow.
@@ -30,7 +30,7 @@ pytestmark = pytest.mark.plain
 @pytest.mark.parametrize("seed", range(40))
 def test_a_sample_seed_passes(seed: int) -> None:
     outcome = run_seed(seed)
-    assert outcome.fault is None, told(outcome)
+    assert outcome.violation is None, describe_failure(outcome)
 
 
 _DIGEST_OF = "import sys; from tests.sim.run import run_seed; print(run_seed(int(sys.argv[1])).digest)"
@@ -39,13 +39,13 @@ _DIGEST_OF = "import sys; from tests.sim.run import run_seed; print(run_seed(int
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [5, 8])
 def test_a_seed_gives_the_same_run_in_every_process(seed: int) -> None:
-    here = run_seed(seed).digest
+    digest = run_seed(seed).digest
     environment = os.environ | {"PYTHONHASHSEED": "77"}
-    there = subprocess.run(
+    subprocess_digest = subprocess.run(
         [sys.executable, "-c", _DIGEST_OF, str(seed)], capture_output=True, text=True, check=True, env=environment
     ).stdout.splitlines()[-1]
-    assert there == here
-    assert run_seed(seed + 1).digest != here
+    assert subprocess_digest == digest
+    assert run_seed(seed + 1).digest != digest
 
 
 @pytest.mark.slow
@@ -61,8 +61,8 @@ def test_a_flapping_link_does_not_depose_the_leader(seed: int) -> None:
 
         world.network.on_sent = on_sent
 
-    outcome = run_plan(steady(seed, "flapping link"), prepare=record_terms)
-    assert outcome.fault is None, told(outcome)
+    outcome = run_plan(single_fault_plan(seed, "flapping link"), prepare=record_terms)
+    assert outcome.violation is None, describe_failure(outcome)
     assert outcome.counts["flap"]
     assert len(terms) == 1
 
@@ -70,70 +70,70 @@ def test_a_flapping_link_does_not_depose_the_leader(seed: int) -> None:
 # --- Injected bugs ----------------------------------------------------------------------------------------------------
 
 
-def disks_lie(world: World) -> None:
+def syncs_persist_nothing(world: World) -> None:
     """Make syncs succeed without persisting anything."""
     for node in world.nodes.values():
-        node.disk.files.lies = True
+        node.disk.files.ignores_syncs = True
 
 
-def votes_are_given_twice(life: Life) -> None:
+def votes_are_granted_twice(process: MemberProcess) -> None:
     """Grant every vote request, even after voting for another candidate in the same term."""
-    messages: Any = life.member.replica.peer_messages
-    take_in, core = messages.take_in, life.member.replica.node.core
+    messages: Any = process.member.replica.peer_messages
+    take_in, core = messages.take_in, process.member.replica.node.core
 
-    def forgetful() -> None:
+    def take_in_and_forget_vote() -> None:
         if any(message.type is MessageType.VOTE and message.term == core.term for message in messages._arrived):
             core.vote = 0
         take_in()
 
-    messages.take_in = forgetful
+    messages.take_in = take_in_and_forget_vote
 
 
-def reads_ask_nobody(life: Life) -> None:
+def reads_skip_the_read_index(process: MemberProcess) -> None:
     """Serve linearizable reads from local state, without a read index."""
-    replica: Any = life.member.replica
-    replica.pending.when_readable = lambda answer, reply: answer()
+    replica: Any = process.member.replica
+    replica.pending.when_readable = lambda respond, reply: respond()
 
 
-def one_member_applies_otherwise(life: Life) -> None:
+def one_member_applies_differently(process: MemberProcess) -> None:
     """Make one member apply requests differently, as an incompatible release would."""
-    if life.node.name != "m1":
+    if process.node.name != "m1":
         return
-    applier: Any = life.member.replica.applier
+    applier: Any = process.member.replica.applier
     put, puts = applier.effects[requests.PUT], 0
 
-    def now_and_then_twice(request: Any) -> bytes:
+    def put_every_third_twice(request: Any) -> bytes:
         nonlocal puts
         puts += 1
         if puts % 3 == 0:
             put(request)
-        answer: bytes = put(request)
-        return answer
+        response: bytes = put(request)
+        return response
 
-    applier.effects[requests.PUT] = now_and_then_twice
+    applier.effects[requests.PUT] = put_every_third_twice
 
 
-def leases_are_short(life: Life) -> None:
+def leases_expire_early(process: MemberProcess) -> None:
     """Run the lease clock at twice the correct rate."""
-    member: Any = life.member
+    member: Any = process.member
     now = member.lease_expiry._now
     member.lease_expiry._now = member.lease._now = member.replica.applier._now = lambda: now() * 2
 
 
-def watches_miss_something(life: Life) -> None:
+def watches_omit_events(process: MemberProcess) -> None:
     """Occasionally omit a commit from the watch events."""
-    passes: Any = life.member.replica._batches
+    batches: Any = process.member.replica._batches
 
     def publish(commits: list[Any]) -> None:
-        life.node.observer.on_commits(life, commits)
-        life.member.watch_hub.publish([one for one in commits if one.revision % 5])
+        process.node.observer.on_commits(process, commits)
+        process.member.watch_hub.publish([one for one in commits if one.revision % 5])
 
-    passes._publish = publish
+    batches._publish = publish
 
 
-def proposals_are_sent_twice(life: Life) -> None:
+def proposals_are_sent_twice(process: MemberProcess) -> None:
     """Silently propose requests twice, like a client that retries a request it believes was lost."""
-    incoming: Any = life.member.replica.pending.incoming
+    incoming: Any = process.member.replica.pending.incoming
     take = incoming.take_batch
 
     def twice() -> list[Any]:
@@ -144,101 +144,105 @@ def proposals_are_sent_twice(life: Life) -> None:
 
 
 #: Faults that avoid elections, because a new leader resets every lease's TTL.
-QUIET: dict[str, Any] = {"accidents": {"slow disk": 1}, "delay_seconds": 0.002}
+NO_ELECTIONS: dict[str, Any] = {"faults": {"slow disk": 1}, "delay_seconds": 0.002}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("prepare", "fault", "changes"),
+    ("prepare", "violation", "changes"),
     [
-        pytest.param(disks_lie, "", {}, id="disks lie"),
-        pytest.param(in_every_life(votes_are_given_twice), "two leaders", {}, id="votes are given twice"),
-        pytest.param(in_every_life(reads_ask_nobody), "was answered at", {}, id="reads ask nobody"),
-        pytest.param(in_every_life(one_member_applies_otherwise), "others", {}, id="one applies otherwise"),
-        pytest.param(in_every_life(leases_are_short), "lease", QUIET, id="leases are short"),
-        pytest.param(in_every_life(watches_miss_something), "the watch of", {}, id="watches miss something"),
-        pytest.param(in_every_life(proposals_are_sent_twice), "operation", {}, id="proposals are sent twice"),
+        pytest.param(syncs_persist_nothing, "", {}, id="syncs persist nothing"),
+        pytest.param(in_every_member(votes_are_granted_twice), "two leaders", {}, id="votes are granted twice"),
+        pytest.param(
+            in_every_member(reads_skip_the_read_index), "after a client had seen", {}, id="reads skip the read index"
+        ),
+        pytest.param(
+            in_every_member(one_member_applies_differently), "others", {}, id="one member applies differently"
+        ),
+        pytest.param(in_every_member(leases_expire_early), "lease", NO_ELECTIONS, id="leases expire early"),
+        pytest.param(in_every_member(watches_omit_events), "the watch of", {}, id="watches omit events"),
+        pytest.param(in_every_member(proposals_are_sent_twice), "operation", {}, id="proposals are sent twice"),
     ],
 )
-def test_injected_bugs_are_detected(prepare: Callable[[World], None], fault: str, changes: dict[str, Any]) -> None:
+def test_injected_bugs_are_detected(prepare: Callable[[World], None], violation: str, changes: dict[str, Any]) -> None:
     for seed in range(8):
-        plan = replace(stormy(seed, delay_seconds=0.05, pre_vote=False), **changes)
+        plan = replace(frequent_faults_plan(seed, delay_seconds=0.05, pre_vote=False), **changes)
         outcome = run_plan(plan, prepare=prepare)
-        if outcome.fault is not None:
-            assert fault in outcome.fault
+        if outcome.violation is not None:
+            assert violation in outcome.violation
             return
-    pytest.fail("eight runs have not shown it")
+    pytest.fail("the bug was not detected in 8 runs")
 
 
-def stores_do_not_wait_for_the_log(life: Life) -> None:
+def stores_do_not_wait_for_the_log(process: MemberProcess) -> None:
     """Flush the store after every apply batch, and never sync the log."""
-    store: Any = life.opened.store
-    wal: Any = life.opened.wal
+    store: Any = process.opened.store
+    wal: Any = process.opened.wal
     end_batch = store.end_batch
 
-    def hasty(index: int, term: int) -> Any:
+    def end_batch_and_flush(index: int, term: int) -> Any:
         commits = end_batch(index, term)
         store.backend.flush()
         return commits
 
-    store.end_batch = hasty
+    store.end_batch = end_batch_and_flush
     wal.sync = lambda: None
 
 
 @pytest.mark.slow
 def test_a_store_ahead_of_its_log_is_detected() -> None:
-    plan = stormy(0, members=1, writers=1, slow_syncs=0.0, accidents={"crash at work": 1})
+    plan = frequent_faults_plan(0, members=1, writers=1, slow_syncs=0.0, faults={"crash during a file operation": 1})
     outcome = run_plan(plan)
-    assert outcome.fault is None, told(outcome)
+    assert outcome.violation is None, describe_failure(outcome)
     for seed in range(8):
-        if run_plan(replace(plan, seed=seed), prepare=in_every_life(stores_do_not_wait_for_the_log)).fault:
+        if run_plan(replace(plan, seed=seed), prepare=in_every_member(stores_do_not_wait_for_the_log)).violation:
             return
-    pytest.fail("eight runs have not shown it")
+    pytest.fail("the bug was not detected in 8 runs")
 
 
 @pytest.mark.slow
 def test_runs_without_injected_bugs_pass() -> None:
-    outcome = run_plan(stormy(0))
-    assert outcome.fault is None, told(outcome)
+    outcome = run_plan(frequent_faults_plan(0))
+    assert outcome.violation is None, describe_failure(outcome)
 
 
 @pytest.mark.slow
 def test_a_start_that_relies_on_unsynced_data_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    plan = stormy(0, members=1, writers=3, accidents={"failed sync": 1})
+    plan = frequent_faults_plan(0, members=1, writers=3, faults={"failed sync": 1})
     outcome = run_plan(plan)
-    assert outcome.fault is None, told(outcome)
+    assert outcome.violation is None, describe_failure(outcome)
     assert outcome.counts["failed sync"]
     monkeypatch.setattr(tail, "write_all", lambda *_: None)
     for seed in range(8):
-        if run_plan(replace(plan, seed=seed)).fault:
+        if run_plan(replace(plan, seed=seed)).violation:
             return
-    pytest.fail("eight runs have not shown it")
+    pytest.fail("the bug was not detected in 8 runs")
 
 
-def what_was_dropped_counts_as_written(end: SegmentEnd) -> None:
+def sync_without_rewriting(end: SegmentEnd) -> None:
     """Sync without rewriting the data that an earlier sync dropped on a full disk."""
     end._disk.sync(end.descriptor)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("owner", "name", "spoilt", "first_seed"),
+    ("owner", "name", "broken", "first_seed"),
     [
-        pytest.param(SegmentEnd, "sync", what_was_dropped_counts_as_written, 4, id="the log trusts a second sync"),
-        pytest.param(Backend, "postpone", lambda backend, rows: None, 1, id="the store forgets what it has refused"),
+        pytest.param(SegmentEnd, "sync", sync_without_rewriting, 4, id="the log trusts a second sync"),
+        pytest.param(Backend, "postpone", lambda backend, rows: None, 1, id="the store drops a refused batch"),
     ],
 )
 def test_data_loss_on_a_full_disk_is_detected(
-    monkeypatch: pytest.MonkeyPatch, owner: type, name: str, spoilt: Callable[..., None], first_seed: int
+    monkeypatch: pytest.MonkeyPatch, owner: type, name: str, broken: Callable[..., None], first_seed: int
 ) -> None:
     """Half of these disks report free space until a write fails. `first_seed` is chosen to expose the bug early."""
-    accidents = {"full disk": 3, "crash": 1}
-    plan = stormy(1, members=1, writers=3, slow_syncs=0.5, delay_seconds=0.0005, accidents=accidents)
+    faults = {"full disk": 3, "crash": 1}
+    plan = frequent_faults_plan(1, members=1, writers=3, slow_syncs=0.5, delay_seconds=0.0005, faults=faults)
     outcome = run_plan(plan)
-    assert outcome.fault is None, told(outcome)
+    assert outcome.violation is None, describe_failure(outcome)
     assert outcome.counts["full disk"]
-    monkeypatch.setattr(owner, name, spoilt)
+    monkeypatch.setattr(owner, name, broken)
     for seed in range(first_seed, first_seed + 8):
-        if run_plan(replace(plan, seed=seed)).fault:
+        if run_plan(replace(plan, seed=seed)).violation:
             return
-    pytest.fail("eight runs have not shown it")
+    pytest.fail("the bug was not detected in 8 runs")

@@ -28,8 +28,8 @@ def check() -> WatchCheck:
 
 
 def response(revision: int, *events: tuple[bytes, int], **fields: Any) -> Any:
-    told = [mvccpb.Event(type=mvccpb.Event.PUT, kv=kv(key, at)) for key, at in events]
-    return pb.WatchResponse(header=pb.ResponseHeader(revision=revision), events=told, **fields)
+    converted = [mvccpb.Event(type=mvccpb.Event.PUT, kv=kv(key, at)) for key, at in events]
+    return pb.WatchResponse(header=pb.ResponseHeader(revision=revision), events=converted, **fields)
 
 
 K2, K3, K5 = (b"k1", 2), (b"k1", 3), (b"k1", 5)
@@ -50,26 +50,28 @@ def test_valid_responses_are_accepted(check: WatchCheck) -> None:
     "responses",
     [
         pytest.param([response(3, K3, K2)], id="out of order"),
-        pytest.param([response(2, K2), response(3, K2, K3)], id="twice"),
-        pytest.param([response(3, K3)], id="left out"),
-        pytest.param([response(4, K2, K3, K4[0])], id="torn apart"),
-        pytest.param([response(3, K2)], id="too early a bookmark"),
+        pytest.param([response(2, K2), response(3, K2, K3)], id="duplicate event"),
+        pytest.param([response(3, K3)], id="missing event"),
+        pytest.param([response(4, K2, K3, K4[0])], id="revision split across responses"),
+        pytest.param([response(3, K2)], id="header revision ahead of the events"),
         pytest.param([response(3)], id="progress before events"),
-        pytest.param([response(7, K2, K3, *K4, K5, (b"k1", 6))], id="a revision that nobody has"),
-        pytest.param([response(4, K2, K3, *K4, (b"x", 4))], id="of another key"),
-        pytest.param([response(0, canceled=True)], id="canceled for nothing"),
-        pytest.param([response(0, canceled=True, compact_revision=2)], id="canceled for what it needs not"),
+        pytest.param([response(7, K2, K3, *K4, K5, (b"k1", 6))], id="uncommitted revision"),
+        pytest.param([response(4, K2, K3, *K4, (b"x", 4))], id="event for an unwatched key"),
+        pytest.param([response(0, canceled=True)], id="canceled without a reason"),
+        pytest.param(
+            [response(0, canceled=True, compact_revision=2)], id="canceled although its revisions are not compacted"
+        ),
     ],
 )
 def test_invalid_responses_are_violations(check: WatchCheck, responses: list[Any]) -> None:
-    *right, wrong = responses
-    for one in right:
+    *valid, invalid = responses
+    for one in valid:
         check.take(one)
     with pytest.raises(Violation):
-        check.take(wrong)
+        check.take(invalid)
 
 
-def test_filters(check: WatchCheck) -> None:
+def test_a_filter_excuses_only_the_events_that_it_excludes(check: WatchCheck) -> None:
     WatchCheck(check._ledger, b"k1", b"", 2, (pb.WatchCreateRequest.NOPUT,)).take(response(6))
     no_deletions = WatchCheck(check._ledger, b"k1", b"", 2, (pb.WatchCreateRequest.NODELETE,))
     with pytest.raises(Violation):

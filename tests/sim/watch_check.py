@@ -63,28 +63,28 @@ class WatchCheck:
             return
         reached = response.header.revision
         if reached > self._ledger.revision:
-            raise Violation(f"{self}: told of revision {reached}, which nobody has")
-        heard = [(event.kv.mod_revision, event.type, event.kv.SerializeToString()) for event in response.events]
-        due = self._due(reached)
-        if heard != due:
-            raise Violation(f"{self}: heard {heard} up to {reached}, due was {due}")
-        self.events += len(heard)
+            raise Violation(f"{self}: received revision {reached}, which no member has applied")
+        received = [(event.kv.mod_revision, event.type, event.kv.SerializeToString()) for event in response.events]
+        expected = self._expected_events(reached)
+        if received != expected:
+            raise Violation(f"{self}: received {received} up to revision {reached}, expected {expected}")
+        self.events += len(received)
         self.next_revision = max(self.next_revision, reached + 1)
 
-    def _due(self, reached: int) -> list[tuple[int, int, bytes]]:
-        due: list[tuple[int, int, bytes]] = []
+    def _expected_events(self, reached: int) -> list[tuple[int, int, bytes]]:
+        expected: list[tuple[int, int, bytes]] = []
         for revision in range(self.next_revision, reached + 1):
             for _, is_delete, kv in self._ledger.changes_of(revision, self._key, self._range_end or None):
                 unwanted = pb.WatchCreateRequest.NODELETE if is_delete else pb.WatchCreateRequest.NOPUT
                 if unwanted not in self._filters:
-                    due.append((revision, int(is_delete), kv))
-        return due
+                    expected.append((revision, int(is_delete), kv))
+        return expected
 
     def _take_cancellation(self, response: Any) -> None:
         if not response.compact_revision:
             raise Violation(f"{self}: canceled: {response.cancel_reason}")
         if response.compact_revision <= self.next_revision:
-            raise Violation(f"{self}: canceled, as all before {response.compact_revision} is compacted")
+            raise Violation(f"{self}: canceled, but only revisions before {response.compact_revision} are compacted")
         self.compactions += 1
         self.next_revision = response.compact_revision
 

@@ -11,7 +11,7 @@ from tests.sim.streams import ClientStream
 from tests.sim.trace import Violation
 from tests.sim.watch_check import WatchCheck
 from tests.sim.world import World
-from tests.sim.writers import KEYS, any_life
+from tests.sim.writers import KEYS, any_voter
 
 _INTERVALS = ((b"k", b"l"), (KEYS[0], b""), (KEYS[1], KEYS[3]), (b"l/", b"l0"))
 _FIRST_REVISION = 2
@@ -23,52 +23,52 @@ class WatchClient:
 
     def __init__(self, world: World, name: str) -> None:
         self._world = world
-        self._dice = world.fork(name)
-        filters = self._dice.choice(((), (), (pb.WatchCreateRequest.NODELETE,), (pb.WatchCreateRequest.NOPUT,)))
+        self._rng = world.fork(name)
+        filters = self._rng.choice(((), (), (pb.WatchCreateRequest.NODELETE,), (pb.WatchCreateRequest.NOPUT,)))
         self.checks = [
-            WatchCheck(world.ledger, *self._dice.choice(_INTERVALS), _FIRST_REVISION, one) for one in ((), filters)
+            WatchCheck(world.ledger, *self._rng.choice(_INTERVALS), _FIRST_REVISION, one) for one in ((), filters)
         ]
         self._stream: ClientStream | None = None
         #: The watches by ID: those requested, and those confirmed as created.
-        self._asked: dict[int, WatchCheck] = {}
+        self._requested: dict[int, WatchCheck] = {}
         self._active: dict[int, WatchCheck] = {}
         self._ids = count(1)
 
     async def run(self) -> None:
         """Watch until cancelled, reconnecting when the connection is lost and occasionally at random."""
         while True:
-            life = await any_life(self._world, self._dice)
-            stream = self._stream = ClientStream(life, self._take)
-            self._asked, self._active = {}, {}
+            process = await any_voter(self._world, self._rng)
+            stream = self._stream = ClientStream(process, self._on_response)
+            self._requested, self._active = {}, {}
             for check in self.checks:
                 self._watch(stream, check)
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(stream.serve, life.member.watch.watch)
-                nursery.start_soon(self._behave, stream)
-                await stream.gone.wait()
+                nursery.start_soon(stream.serve, process.member.watch.watch)
+                nursery.start_soon(self._stall_or_disconnect, stream)
+                await stream.closed.wait()
                 nursery.cancel_scope.cancel()
             await trio.sleep(0.01)
 
-    async def _behave(self, stream: ClientStream) -> None:
-        dice = self._dice
+    async def _stall_or_disconnect(self, stream: ClientStream) -> None:
+        rng = self._rng
         while True:
-            await trio.sleep(dice.expovariate(1 / 0.7))
-            mood = dice.random()
-            if mood < 0.2:
+            await trio.sleep(rng.expovariate(1 / 0.7))
+            choice = rng.random()
+            if choice < 0.2:
                 stream.stall()
-                await trio.sleep(dice.choice((0.3, 1.0)))
-                stream.read_on()
-            elif mood < 0.5:
+                await trio.sleep(rng.choice((0.3, 1.0)))
+                stream.resume_reading()
+            elif choice < 0.5:
                 stream.request(pb.WatchRequest(progress_request={}))
-            elif mood < 0.6:
-                stream.go()
+            elif choice < 0.6:
+                stream.disconnect()
 
     def _watch(self, stream: ClientStream, check: WatchCheck) -> None:
         watch_id = next(self._ids)
-        self._asked[watch_id] = check
+        self._requested[watch_id] = check
         stream.request(check.request(watch_id))
 
-    def _take(self, message: bytes) -> None:
+    def _on_response(self, message: bytes) -> None:
         response = pb.WatchResponse.FromString(message)
         watch_id, stream = response.watch_id, self._stream
         if watch_id == _ALL:
@@ -76,7 +76,7 @@ class WatchClient:
             for check in self._active.values():
                 check.take(response)
             return
-        check = self._asked[watch_id]
+        check = self._requested[watch_id]
         check.take(response)
         if response.created:
             self._active[watch_id] = check
@@ -94,9 +94,9 @@ class WatchClient:
         with trio.move_on_after(30):
             while any(check.next_revision <= due for check in self.checks):
                 if self._stream is not None and not self._stream.has_leader:
-                    self._stream.go()
+                    self._stream.disconnect()
                 elif self._stream is not None:
                     self._stream.request(pb.WatchRequest(progress_request={}))
                 await trio.sleep(0.2)
             return
-        raise Violation(f"{' and '.join(map(str, self.checks))} do not get to revision {due}")
+        raise Violation(f"{' and '.join(map(str, self.checks))} did not reach revision {due}")

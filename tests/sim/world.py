@@ -12,7 +12,7 @@ from tests.sim.disk import Disk
 from tests.sim.ledger import Ledger
 from tests.sim.loop import Clock
 from tests.sim.network import Network
-from tests.sim.node import Life, Node, bootstrap_id
+from tests.sim.node import MemberProcess, Node, bootstrap_id
 from tests.sim.plan import Plan
 from tests.sim.trace import Trace
 
@@ -22,15 +22,15 @@ _DOWN_SECONDS = (0.01, 0.1, 0.3, 1.0)
 class World:
     """The complete state of one run."""
 
-    def __init__(self, plan: Plan, clock: Clock, folder: Path, trace: Trace) -> None:
+    def __init__(self, plan: Plan, clock: Clock, directory: Path, trace: Trace) -> None:
         self.plan = plan
         self.trace = trace
-        self.dice = random.Random(f"world {plan.seed}")
+        self.rng = random.Random(f"world {plan.seed}")
         self.ledger = Ledger(trace)
         self.network = Network(clock, self.fork("network"), trace, self.ledger.on_sent)
         self.nodes: dict[str, Node] = {}
         #: A real directory, because snapshots in transit are memory-mapped.
-        self._folder = folder
+        self._directory = directory
         #: Owns the tasks that last for the whole run.
         self.nursery: trio.Nursery
         #: Set when the faults have ended, which tells the clients to finish.
@@ -47,15 +47,15 @@ class World:
 
     def add_node(self, name: str, bootstrap: Bootstrap, member_id: int) -> Node:
         """Add a machine without starting it."""
-        plan, dice = self.plan, self.fork(f"node {name}")
+        plan, rng = self.plan, self.fork(f"node {name}")
         disk = Disk(name, self.fork(f"disk {name}"), plan.slow_syncs, plan.sync_seconds)
         node = Node(
             name,
             bootstrap,
             member_id,
             disk,
-            self._folder / name,
-            dice,
+            self._directory / name,
+            rng,
             plan=plan,
             network=self.network,
             trace=self.trace,
@@ -66,19 +66,19 @@ class World:
         return node
 
     @property
-    def lives(self) -> list[Life]:
+    def processes(self) -> list[MemberProcess]:
         """The running members, in a fixed order."""
-        return [node.life for node in self.nodes.values() if node.life is not None and node.life.is_alive]
+        return [node.process for node in self.nodes.values() if node.process is not None and node.process.is_alive]
 
     @property
-    def leader(self) -> Life | None:
+    def leader(self) -> MemberProcess | None:
         """The member that considers itself the leader in the highest term."""
-        leading = [life for life in self.lives if life.member.replica.is_leader]
-        return max(leading, key=lambda life: life.member.replica.node.term, default=None)
+        leading = [process for process in self.processes if process.member.replica.is_leader]
+        return max(leading, key=lambda process: process.member.replica.node.term, default=None)
 
     def _start_again(self, node: Node) -> None:
         """Restart a member after a random delay, as a service manager would."""
-        self.network.later(self.dice.choice(_DOWN_SECONDS), lambda: self.start(node))
+        self.network.later(self.rng.choice(_DOWN_SECONDS), lambda: self.start(node))
 
     def start(self, node: Node) -> None:
         """Start a member on `node`, unless one is running or it has been removed."""

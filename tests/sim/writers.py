@@ -13,11 +13,12 @@ from dualmode.errors import RpcError
 from tests.judge.operations import Operation, Outcome
 from tests.judge.traffic import Keys, Traffic
 from tests.sim.history import History
-from tests.sim.node import Life, LostError
+from tests.sim.node import ConnectionLostError, MemberProcess
 from tests.sim.world import World
 
 KEYS = tuple(b"k%d" % number for number in range(5))
 _ALL = Keys(KEYS, b"k", b"l")
+_RANGE_DELETIONS = 0.15
 _RESPONSES = {
     pb.PutRequest: ("put", pb.PutResponse),
     pb.DeleteRangeRequest: ("delete_range", pb.DeleteRangeResponse),
@@ -27,25 +28,25 @@ _RESPONSES = {
 }
 
 
-async def any_life(world: World, dice: random.Random) -> Life:
+async def any_voter(world: World, rng: random.Random) -> MemberProcess:
     """Wait for a running voter and return it."""
-    while not (lives := [life for life in world.lives if not life.member.replica.is_learner]):  # noqa: ASYNC110 - the clock is simulated
+    while not (processes := [process for process in world.processes if not process.member.replica.is_learner]):  # noqa: ASYNC110 - the clock is simulated
         await trio.sleep(0.05)
-    return dice.choice(lives)
+    return rng.choice(processes)
 
 
-async def ask(history: History, life: Life, draw: Callable[[int], Any]) -> Operation:
+async def send_request(history: History, process: MemberProcess, draw: Callable[[int], Any]) -> Operation:
     """Send the KV request that `draw` creates for the operation's number, and return the recorded operation."""
     operation = history.begin(draw)
     name, response_class = _RESPONSES[type(operation.request)]
     try:
-        answer = await life.call(getattr(life.member.kv, name), operation.request.SerializeToString())
-    except LostError:
+        response = await process.call(getattr(process.member.kv, name), operation.request.SerializeToString())
+    except ConnectionLostError:
         history.failed(operation, None)
     except RpcError as error:
         history.failed(operation, error)
     else:
-        history.done(operation, response_class.FromString(answer))
+        history.done(operation, response_class.FromString(response))
     return operation
 
 
@@ -55,16 +56,23 @@ class Writer:
     def __init__(self, world: World, history: History, name: str) -> None:
         self._world = world
         self._history = history
-        self._dice = world.fork(name)
+        self._rng = world.fork(name)
         compactions = 0.1 if world.plan.compacts else 0.0
-        self._traffic = Traffic(self._dice, _ALL, _ALL, lambda: history.checker.store.revision, 20, compactions)
+        self._traffic = Traffic(self._rng, _ALL, _ALL, lambda: history.checker.store.revision, 20, compactions)
+
+    def _draw(self, number: int) -> Any:
+        """Return the next request. If few keys count as a large deletion, some requests delete all keys."""
+        if self._world.plan.large_deletion_keys > len(KEYS) or self._rng.random() >= _RANGE_DELETIONS:
+            return self._traffic.draw(number)
+        deletion = pb.DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=self._rng.random() < 0.5)
+        return self._rng.choice((deletion, pb.TxnRequest(success=[pb.RequestOp(request_delete_range=deletion)])))
 
     async def run(self) -> None:
         """Run until the faults have ended."""
-        world, dice = self._world, self._dice
+        world, rng = self._world, self._rng
         while not world.is_over.is_set():
-            life = await any_life(world, dice)
-            operation = await ask(self._history, life, self._traffic.draw)
+            process = await any_voter(world, rng)
+            operation = await send_request(self._history, process, self._draw)
             if operation.outcome is Outcome.DONE:
                 self._traffic.learn(operation.response)
-            await trio.sleep(dice.expovariate(1 / 0.03))
+            await trio.sleep(rng.expovariate(1 / 0.03))

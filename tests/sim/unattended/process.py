@@ -57,7 +57,7 @@ class Process:
         self._absent_since: dict[int, float] = {}
         self._is_admitting = False
         self.is_serving = False
-        self.steps = self._live()
+        self.steps = self._run()
 
     def report(self) -> Report | None:
         """Return the report that the process would send now."""
@@ -83,7 +83,7 @@ class Process:
             reached=reached,
         )
 
-    def _live(self) -> Iterator[None]:
+    def _run(self) -> Iterator[None]:
         volume = self.machine.volume
         if volume is None or volume.is_damaged:
             self._own = replace(self.empty, state=State.EMPTY if volume is None else State.DAMAGED)
@@ -92,7 +92,7 @@ class Process:
         while True:
             while self.node is not None:
                 yield from self._supervise()
-            yield from self._find_place()
+            yield from self._found_or_join()
 
     def _survey(self) -> Iterator[None]:
         """Collect `self._surveyed` over several rounds, so that it is stale and not from one moment."""
@@ -100,7 +100,7 @@ class Process:
         assert own is not None
         reports, silent = [], []
         for machine in self.world.addresses_known_to(self.machine, own):
-            if self.world.dice.random() < 0.1:
+            if self.world.rng.random() < 0.1:
                 yield
             process = machine.process if self.world.can_reach(self.machine, machine) else None
             if process is not None and (report := process.report()):
@@ -133,7 +133,7 @@ class Process:
         self.world.on_abandoned(self, state, reason)
         self._own, self.node, self.is_serving = replace(own, state=state, is_leader=False), None, False
 
-    def _find_place(self) -> Iterator[None]:
+    def _found_or_join(self) -> Iterator[None]:
         previous = None
         while self.node is None:
             yield from self._survey()
@@ -142,10 +142,10 @@ class Process:
             if isinstance(decision, Join):
                 yield from self._join(decision.leader)
             elif isinstance(decision, Found) and decision == previous:
-                self._found()
+                self._found_cluster()
             previous = decision
 
-    def _found(self) -> None:
+    def _found_cluster(self) -> None:
         self.world.on_founding(self)
         member = Member(self.world.next_id(), self.empty.peer_urls, self.empty.name)
         entries = [conf_changes.add_member_entry(1, 1, member)]
@@ -218,16 +218,16 @@ class Process:
             self.abandon(defect.state, defect.reason)
             return
         self._reached = merge_progress(own, survey.peers_of(own))
-        if self.world.dice.random() < 0.2:
+        if self.world.rng.random() < 0.2:
             self._volume.reached = self._reached
         if not node.leader and isinstance(decision := self.world.decide(own, survey), Start):
             self._floor = self._floor.lowered_to(decision.floor)
         if own.is_leader:
-            self._keep_up(node, own, survey)
+            self._maintain_membership(node, own, survey)
         for _ in range(1 if own.is_leader else 5):
             yield
 
-    def _keep_up(self, node: RawNode, own: Report, survey: Survey) -> None:
+    def _maintain_membership(self, node: RawNode, own: Report, survey: Survey) -> None:
         now, connected = self.world.now, self._connected()
         self._absent_since = {m.id: self._absent_since.get(m.id, now) for m in own.members if m.id not in connected}
         change = next_change(own, survey, {one: now - since for one, since in self._absent_since.items()})
@@ -248,7 +248,7 @@ class Process:
         self._storage.set_hard_state(volume.hard_state)
         self._storage.set_applied_conf_state(self.membership.conf_state())
         config = Config(volume.member_id, 3, applied=volume.applied_index, check_quorum=True, pre_vote=True)
-        self.node, self._floor = RawNode(config, self._storage, _NoLog(), self.world.dice.randrange), floor
+        self.node, self._floor = RawNode(config, self._storage, _NoLog(), self.world.rng.randrange), floor
         self.world.running[volume.member_id] = self
         self.world.note("started", self.machine.name)
 

@@ -1,4 +1,4 @@
-"""One run: random events, and then calm, in which the cluster must become healthy unless it has lost its quorum."""
+"""One run: random events, and then a recovery in which the cluster must become healthy unless it has no quorum."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from dualmode.member.unattended.decision import decide
 from dualmode.peer.member import Member
 from tests.sim.unattended.world import Decide, Machine, ViolationError, World
 
-EVENTFUL_ROUNDS = 220
-CALM_ROUNDS = 400
+FAULT_ROUNDS = 220
+RECOVERY_ROUNDS = 400
 _NEXT_SIZES = {3: (5, 5, 7), 5: (3, 3, 7), 7: (5,)}
 
 
@@ -30,7 +30,7 @@ def is_healthy(world: World) -> bool:
 
 
 class Events:
-    """The operator, Kubernetes and bad luck.
+    """The events that an operator, Kubernetes and failures cause.
 
     No protocol survives the loss of every copy of a write, or knows of data that it cannot see. So between two healthy
     moments, an older copy is restored only once, with at most a minority of volumes lost in all, and not while the size
@@ -57,13 +57,13 @@ class Events:
             self._resize: 1,
         }
 
-    def happen(self) -> None:
-        world, dice = self._world, self._world.dice
+    def inject(self) -> None:
+        world, rng = self._world, self._world.rng
         if (self._lost or self._has_resized) and is_healthy(world):
             self._lost, self._has_rolled_back, self._has_resized = 0, False, False
-        if dice.random() < 0.15:
-            [event] = dice.choices(list(self._weights), list(self._weights.values()))
-            machine = dice.choice(world.wanted)
+        if rng.random() < 0.15:
+            [event] = rng.choices(list(self._weights), list(self._weights.values()))
+            machine = rng.choice(world.wanted)
             if event(machine) is not False:
                 world.note(event.__name__.strip("_"), machine.name)
 
@@ -71,13 +71,13 @@ class Events:
         """Start the machines that are down, and move on with a rolling restart."""
         world = self._world
         for machine in world.wanted:
-            if machine.process is None and world.dice.random() < 0.25:
+            if machine.process is None and world.rng.random() < 0.25:
                 world.start(machine)
-            elif machine.size != world.size and world.dice.random() < 0.05:
+            elif machine.size != world.size and world.rng.random() < 0.05:
                 world.stop(machine)
                 machine.size = world.size
 
-    def calm_down(self) -> None:
+    def repair_all(self) -> None:
         self._world.loss = 0.0
         for machine in self._world.machines.values():
             machine.side, machine.hidden = 0, frozenset()
@@ -91,7 +91,7 @@ class Events:
 
     def _partition(self, _: Machine) -> None:
         for machine in self._world.machines.values():
-            machine.side = self._world.dice.randrange(2)
+            machine.side = self._world.rng.randrange(2)
         self._world.note("sides", [machine.side for machine in self._world.wanted])
 
     def _heal(self, _: Machine) -> None:
@@ -101,7 +101,7 @@ class Events:
     def _change_dns(self, _: Machine) -> None:
         machines = self._world.machines
         for machine in machines.values():
-            machine.hidden = frozenset(name for name in machines if self._world.dice.random() < 0.4)
+            machine.hidden = frozenset(name for name in machines if self._world.rng.random() < 0.4)
 
     def _copy(self, _: Machine) -> None:
         for machine in self._world.wanted:
@@ -117,13 +117,13 @@ class Events:
             return False
         self._lost, self._has_rolled_back = self._lost + 1, True
         self._world.stop(machine)
-        machine.volume = self._world.dice.choice((machine.copies[-1], *machine.copies)).copy()
-        if self._world.dice.random() < 0.5:  # The member that knows best may fail too, and the partition may move.
+        machine.volume = self._world.rng.choice((machine.copies[-1], *machine.copies)).copy()
+        if self._world.rng.random() < 0.5:  # The member that knows best may fail too, and the partition may move.
             self._partition(machine)
         return True
 
     def _forget_last_writes(self, machine: Machine) -> bool:
-        """Cut the power soon after a partition, and lose what one disk was told since, before anyone has noted it."""
+        """Cut the power soon after a partition, and lose one disk's writes since then, before a peer records them."""
         if machine.volume is None or self._has_rolled_back or self._has_resized or not self._may_lose_more():
             return False
         machine.copies = [machine.volume.copy()]
@@ -140,14 +140,14 @@ class Events:
             return False
         self._lost += 1
         self._world.stop(machine)
-        if self._world.dice.random() < 0.5:
+        if self._world.rng.random() < 0.5:
             machine.volume.is_damaged = True
         else:
             machine.volume = None
         return True
 
     def _lose_two_volumes(self, _: Machine) -> bool:
-        return sum(self._lose_volume(machine) for machine in self._world.dice.sample(self._world.wanted, 2)) > 0
+        return sum(self._lose_volume(machine) for machine in self._world.rng.sample(self._world.wanted, 2)) > 0
 
     def _lose_everything(self, _: Machine) -> None:
         for machine in self._world.machines.values():
@@ -159,7 +159,7 @@ class Events:
         world = self._world
         if self._has_rolled_back:
             return False
-        before, world.size, self._has_resized = world.size, world.dice.choice(_NEXT_SIZES[world.size]), True
+        before, world.size, self._has_resized = world.size, world.rng.choice(_NEXT_SIZES[world.size]), True
         world.note("grow" if world.size > before else "shrink", world.size)
         for machine in list(world.machines.values())[min(before, world.size) :]:
             world.stop(machine)
@@ -185,12 +185,12 @@ def run(seed: int, decision: Decide = decide) -> World:
     world = World(seed, decision)
     events = Events(world)
     try:
-        for _ in range(EVENTFUL_ROUNDS):
-            events.happen()
+        for _ in range(FAULT_ROUNDS):
+            events.inject()
             events.restart_pods()
             world.advance()
-        events.calm_down()
-        for number in range(CALM_ROUNDS):
+        events.repair_all()
+        for number in range(RECOVERY_ROUNDS):
             events.restart_pods()
             world.advance()
             if is_healthy(world):

@@ -50,15 +50,15 @@ class World:
     """The complete state of one run."""
 
     def __init__(self, seed: int, decide: Decide) -> None:
-        self.dice = random.Random(seed)
+        self.rng = random.Random(seed)
         self.decide = decide
         self.now = 0.0
         self.next_id = count(1).__next__
         #: The number of machines that should run.
-        self.size = self.dice.choice((3, 3, 3, 5))
+        self.size = self.rng.choice((3, 3, 3, 5))
         self.machines = {f"m{number}": Machine(f"m{number}", self.size) for number in range(MACHINES)}
-        self._has_changing_addresses = self.dice.random() < 0.4
-        self.loss = self.dice.choice((0.0, 0.0, 0.05))
+        self._has_changing_addresses = self.rng.random() < 0.4
+        self.loss = self.rng.choice((0.0, 0.0, 0.05))
         #: The processes that take part in Raft, by member ID.
         self.running: dict[int, Process] = {}
         self._in_flight: list[tuple[Machine, Message]] = []
@@ -83,7 +83,7 @@ class World:
         host = machine.name
         if self._has_changing_addresses:
             taken = {one.process.empty.peer_urls for one in self.machines.values() if one.process}
-            host = self.dice.choice([f"a{n}" for n in range(12) if (f"http://a{n}:2380",) not in taken])
+            host = self.rng.choice([f"a{n}" for n in range(12) if (f"http://a{n}:2380",) not in taken])
         self.note("launch", f"{machine.name} size {machine.size} at {host}")
         machine.process = Process(self, machine, machine.size, f"http://{host}:2380")
 
@@ -111,7 +111,7 @@ class World:
         """Run one round."""
         self.now += ROUND_SECONDS
         for machine in self.machines.values():
-            if machine.process is not None and self.dice.random() < 0.9:
+            if machine.process is not None and self.rng.random() < 0.9:
                 next(machine.process.steps)
         self._requests = [
             (process, steps)
@@ -132,7 +132,7 @@ class World:
         if node.leader != node.id:
             return
         process.is_serving = process.is_serving or len(process.membership.conf_state().voters) > 1
-        if process.is_serving and self.dice.random() < 0.3:
+        if process.is_serving and self.rng.random() < 0.3:
             try:
                 node.propose(b"write %d" % self.next_id())
             except RaftError:
@@ -145,7 +145,7 @@ class World:
             target = self.running.get(message.to)
             if target is None or not self.can_reach(source, target.machine):
                 continue
-            chance = self.dice.random()
+            chance = self.rng.random()
             if chance < self.loss:
                 self._in_flight += [(source, message)] * (chance < self.loss / 2)
             else:
