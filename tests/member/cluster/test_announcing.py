@@ -103,7 +103,7 @@ async def test_peers_are_queried_while_the_cluster_version_is_undecided(
 
 
 async def test_a_joining_member_waits_for_the_membership_before_announcing_itself(tmp_path: Path) -> None:
-    """A joining member knows neither that the cluster version is 3.4 nor who the members are."""
+    """A joining member knows neither that the cluster version is 3.4 nor which members it has."""
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         await leader.announcer.announce_version("3.4.0")

@@ -24,7 +24,7 @@ class FakePeerClient:
     async def version(self, url: str) -> dict[str, str]:
         release = self.releases[url]
         if release is None:
-            raise PeerError(f"{url}: no answer")
+            raise PeerError(f"{url}: no response")
         return {"etcdserver": release, "etcdcluster": "3.6.0", "storage": "3.6.0"}
 
 

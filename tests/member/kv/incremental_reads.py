@@ -8,27 +8,28 @@ from dualmode.member.kv.incremental import IncrementalRange, StepBounds, is_limi
 from dualmode.storage.mvcc.store import Store
 
 HEADER = b"\x0a\x02\x18\x07"
-SMALL = StepBounds(keys=8, size_bytes=1000)
+SMALL_STEPS = StepBounds(keys=8, size_bytes=1000)
 
 
 def incremental_range(store: Store, request: Any, **options: Any) -> IncrementalRange:
+    """Start an incremental read of `request` that takes small steps."""
     revision = request.revision if 0 < request.revision != store.revision else 0
     total = store.count(request.key, request.range_end, revision) if is_limited(request) else 0
     check = options.pop("check", lambda keys, size_bytes: None)
     return IncrementalRange(
-        store.view_at(revision), request, revision, HEADER, total, check, **{"bounds": SMALL} | options
+        store.view_at(revision), request, revision, HEADER, total, check, **{"bounds": SMALL_STEPS} | options
     )
 
 
-def read_response(answer: IncrementalRange) -> bytes:
+def read_response(read: IncrementalRange) -> bytes:
     """Read the whole response, and check that it has the announced size and that its chunks are small."""
-    while not answer.measure():
+    while not read.measure():
         pass
-    pieces = list(answer.chunks())
-    answer.close()
-    message = b"".join(pieces)
-    assert len(message) == answer.size_bytes
-    assert max(map(len, pieces)) < SMALL.size_bytes + 20_100
+    chunks = list(read.chunks())
+    read.close()
+    message = b"".join(chunks)
+    assert len(message) == read.size_bytes
+    assert max(map(len, chunks)) < SMALL_STEPS.size_bytes + 20_100
     return message
 
 

@@ -15,58 +15,58 @@ from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.state.kv import ranges
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from tests.member.kv.incremental_reads import HEADER, RANGE_OPTIONS, SMALL, incremental_range, read_response
+from tests.member.kv.incremental_reads import HEADER, RANGE_OPTIONS, SMALL_STEPS, incremental_range, read_response
 
-KEYS = 100
+KEY_COUNT = 100
 
 
-def write(store: Store, dice: Random) -> None:
+def write_random_batch(store: Store, rng: Random) -> None:
     """Create some keys, delete some, and overwrite most."""
     store.begin_batch()
-    for number in range(KEYS):
-        if dice.randrange(4) == 0:
+    for number in range(KEY_COUNT):
+        if rng.randrange(4) == 0:
             store.delete_range(b"k%03d" % number, b"")
         else:
-            large = 20_000 if dice.randrange(20) == 0 else 100
-            store.put(b"k%03d" % number, dice.randbytes(dice.randrange(large)))
+            max_value_bytes = 20_000 if rng.randrange(20) == 0 else 100
+            store.put(b"k%03d" % number, rng.randbytes(rng.randrange(max_value_bytes)))
     store.end_batch(store.applied_index + 1, 1)
 
 
 @pytest.fixture(scope="module")
 def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
     backend = Backend.open(Path(tmp_path_factory.mktemp("store")) / "store")
-    store, dice = Store(backend), Random(1)
+    store, rng = Store(backend), Random(1)
     for _ in range(4):
-        write(store, dice)
+        write_random_batch(store, rng)
     yield store
     backend.close()
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", RANGE_OPTIONS, ids=str)
+@pytest.mark.parametrize("options", RANGE_OPTIONS, ids=str)
 @pytest.mark.parametrize("kept_bytes", [0, 1 << 20])
 @pytest.mark.parametrize("age", [0, 2, 150])
 def test_an_incremental_read_equals_an_immediate_read(
-    store: Store, kind: dict[str, Any], kept_bytes: int, age: int
+    store: Store, options: dict[str, Any], kept_bytes: int, age: int
 ) -> None:
     for seed in range(3):  # move past the revision that the previous test compacted
-        write(store, Random(seed))
+        write_random_batch(store, Random(seed))
     revision = store.revision - age if age else 0
-    request = pb.RangeRequest(key=b"k0", range_end=b"l", revision=revision, **kind)
+    request = pb.RangeRequest(key=b"k0", range_end=b"l", revision=revision, **options)
     expected = ranges.execute(store, request, HEADER)
-    answer = incremental_range(store, request, kept_bytes=kept_bytes)
-    write(store, Random(revision))
+    read = incremental_range(store, request, kept_bytes=kept_bytes)
+    write_random_batch(store, Random(revision))
     store.begin_batch()
     store.compact(store.revision)
     store.end_batch(store.applied_index + 1, 1)
     while not store.compaction_step(100):
         pass
     assert pb.RangeResponse.FromString(expected).count
-    assert read_response(answer) == expected
+    assert read_response(read) == expected
 
 
 def test_a_sparse_historical_revision_is_read_incrementally(store: Store) -> None:
-    """Many keys that were created later lie between the requested ones."""
+    """Many keys that were created later are stored between the requested ones."""
     store.begin_batch()
     store.put(b"n0000", b"")
     store.end_batch(store.applied_index + 1, 1)
@@ -75,12 +75,12 @@ def test_a_sparse_historical_revision_is_read_incrementally(store: Store) -> Non
     for number in range(1, 300):
         store.put(b"n%04d" % number, b"")
     store.end_batch(store.applied_index + 1, 1)
-    answer = incremental_range(store, pb.RangeRequest(key=b"n", range_end=b"o", revision=revision))
+    read = incremental_range(store, pb.RangeRequest(key=b"n", range_end=b"o", revision=revision))
     steps = 0
-    while not answer.measure():
+    while not read.measure():
         steps += 1
-    assert steps > 300 // SMALL.keys
-    assert pb.RangeResponse.FromString(b"".join(answer.chunks())).count == 1
+    assert steps > 300 // SMALL_STEPS.keys
+    assert pb.RangeResponse.FromString(b"".join(read.chunks())).count == 1
 
 
 @pytest.mark.parametrize(("limit", "fields"), [((50, 0), {}), ((0, 2000), {}), ((50, 0), {"sort_target": "MOD"})])

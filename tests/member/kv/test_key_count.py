@@ -8,38 +8,27 @@ from dualmode.member.kv.key_count import KeyCount
 from dualmode.member.state.kv.counts import COUNT_STEP_KEYS, COUNT_STEPS_AT_ONCE
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from tests.member.state.kv.counting_store import CountingStore
-
-
-def write(store: CountingStore, *keys: bytes, delete: bytes = b"") -> None:
-    store.begin_batch()
-    store.begin_transaction()
-    if delete:
-        store.delete_range(delete)
-    for key in keys:
-        store.put(key, b"v")
-    store.commit_transaction()
-    store.end_batch(store.applied_index + 1, 1)
+from tests.member.state.kv.counting_store import CountingStore, write
 
 
 async def test_keys_are_counted_once_and_then_tracked(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     store = CountingStore(Store(backend))
-    many = COUNT_STEP_KEYS * (COUNT_STEPS_AT_ONCE + 1)
-    write(store, *(b"%06d" % number for number in range(many)))
+    key_total = COUNT_STEP_KEYS * (COUNT_STEPS_AT_ONCE + 1)
+    write(store, *(b"%06d" % metric for metric in range(key_total)))
     counts = store.counts()
-    number = KeyCount(store, counts)  # type: ignore[arg-type]
-    assert number.value() == {}, "nobody has asked for it"
-    await number.update()
-    await number.update()
-    assert number.value() == many
+    metric = KeyCount(store, counts)  # type: ignore[arg-type]
+    assert metric.value() == {}, "the metric is empty until it is first updated"
+    await metric.update()
+    await metric.update()
+    assert metric.value() == key_total
     scans = store.scans
     write(store, b"new", b"000000", delete=b"000001")
-    await number.update()
-    assert number.value() == many
+    await metric.update()
+    assert metric.value() == key_total
     write(store, b"newer", b"000001")
-    assert number.value() == many + 2
-    assert store.scans == scans, "it is not counted again"
+    assert metric.value() == key_total + 2
+    assert store.scans == scans, "the store is not scanned again"
     counts.on_change(None)
-    assert number.value() == {}
+    assert metric.value() == {}
     backend.close()

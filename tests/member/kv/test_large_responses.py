@@ -26,10 +26,10 @@ from tests.rpc.test_step_scheduler import Turns
 
 pytestmark = pytest.mark.slow
 
-KEYS = 60
+KEY_COUNT = 60
 VALUE_BYTES = 100_000
 #: The size of one step plus the record that fills it.
-TURN_BYTES = 256 * 1024 + VALUE_BYTES + 100
+ITERATION_BYTES = 256 * 1024 + VALUE_BYTES + 100
 
 
 class CountingLink(FakeLink):
@@ -37,25 +37,25 @@ class CountingLink(FakeLink):
 
     def __init__(self, nursery: trio.Nursery) -> None:
         super().__init__(nursery)
-        self.turns = Turns()
-        trio.lowlevel.add_instrument(self.turns)
+        self.iterations = Turns()
+        trio.lowlevel.add_instrument(self.iterations)
         self.sent = Counter[int]()
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        self.sent[self.turns.number] += len(data)
+        self.sent[self.iterations.number] += len(data)
         super().send_data(stream_id, data, end)
 
     def respond(self, stream_id: int, *args: Any) -> None:
-        self.sent[self.turns.number] += len(args[1])
+        self.sent[self.iterations.number] += len(args[1])
         super().respond(stream_id, *args)
 
 
 async def fill(member: MemberServer) -> None:
-    for number in range(KEYS):
+    for number in range(KEY_COUNT):
         await submit(member, pb.PutRequest(key=b"a%02d" % number, value=bytes([number]) * VALUE_BYTES))
 
 
-async def until_ended(link: FakeLink) -> None:
+async def wait_for_response(link: FakeLink) -> None:
     with trio.fail_after(20):
         while not link.answer().is_ended:
             await trio.lowlevel.checkpoint()
@@ -75,72 +75,80 @@ async def test_a_large_response_is_consistent_and_does_not_block_writes(tmp_path
         route.serve(link, 1, grpc_head(b"/etcdserverpb.KV/Range"), frame(request))
         written = 0
         while not link.answer().is_ended:
-            await submit(member, pb.PutRequest(key=b"a%02d" % (KEYS - 1 - written % KEYS), value=b"later"))
+            await submit(
+                member,
+                pb.PutRequest(key=b"a%02d" % (KEY_COUNT - 1 - written % KEY_COUNT), value=b"later"),
+            )
             written += 1
         assert link.answer().grpc_status == (0, "")
         [message] = link.answer().messages
-        answer = pb.RangeResponse.FromString(message)
-        assert written, "others were not served in between"
-        assert answer.count == len(answer.kvs) == KEYS
-        assert max(kv.mod_revision for kv in answer.kvs) <= answer.header.revision
-        assert {len(kv.value) for kv in answer.kvs} - {VALUE_BYTES, len(b"later")} == set()
-        assert max(link.sent.values()) < TURN_BYTES
+        response = pb.RangeResponse.FromString(message)
+        assert written, "no write was served during the read"
+        assert response.count == len(response.kvs) == KEY_COUNT
+        assert max(kv.mod_revision for kv in response.kvs) <= response.header.revision
+        assert {len(kv.value) for kv in response.kvs} - {VALUE_BYTES, len(b"later")} == set()
+        assert max(link.sent.values()) < ITERATION_BYTES
 
 
-EVERYTHING = pb.RangeRequest(key=b"a", range_end=b"b")
+ALL_KEYS = pb.RangeRequest(key=b"a", range_end=b"b")
 SORTED = pb.RangeRequest(key=b"a", range_end=b"b", sort_target="MOD", sort_order="DESCEND")
 #: For each path, a request and how often each value appears in its response.
-LONG = {
+LARGE_READS = {
     b"/etcdserverpb.KV/Range": (SORTED, 1),
     b"/etcdserverpb.KV/Txn": (
         pb.TxnRequest(
             compare=[pb.Compare(key=b"a", range_end=b"b", result="GREATER", target="VERSION", version=0)],
             success=[
-                pb.RequestOp(request_range=EVERYTHING),
+                pb.RequestOp(request_range=ALL_KEYS),
                 pb.RequestOp(request_txn=pb.TxnRequest(success=[pb.RequestOp(request_range=SORTED)])),
             ],
         ),
         2,
     ),
-    b"/etcdserverpb.KV/RangeStream": (EVERYTHING, 1),
+    b"/etcdserverpb.KV/RangeStream": (ALL_KEYS, 1),
 }
 #: A transaction of single-key reads takes its own fast path.
-KEY_BY_KEY = pb.TxnRequest(
-    success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"a%02d" % number)) for number in range(KEYS)]
+SINGLE_KEY_READS = pb.TxnRequest(
+    success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"a%02d" % number)) for number in range(KEY_COUNT)]
 )
 
 
 @pytest.mark.parametrize(
-    ("path", "asked", "times"),
-    [*((path, *asked) for path, asked in LONG.items()), (b"/etcdserverpb.KV/Txn", KEY_BY_KEY, 1)],
+    ("path", "read_request", "copies"),
+    [
+        *((path, *read_request) for path, read_request in LARGE_READS.items()),
+        (b"/etcdserverpb.KV/Txn", SINGLE_KEY_READS, 1),
+    ],
 )
 async def test_every_kind_of_large_response_is_sent_incrementally(
-    tmp_path: Path, path: bytes, asked: Any, times: int
+    tmp_path: Path, path: bytes, read_request: Any, copies: int
 ) -> None:
     async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
         await fill(member)
         link = CountingLink(nursery)
-        route_of(member, path).serve(link, 1, grpc_head(path), frame(asked.SerializeToString()))
-        await until_ended(link)
+        route_of(member, path).serve(link, 1, grpc_head(path), frame(read_request.SerializeToString()))
+        await wait_for_response(link)
         assert link.answer().grpc_status == (0, "")
-        answer = b"".join(link.answer().messages)
-        assert {answer.count(bytes([number]) * VALUE_BYTES) for number in range(1, KEYS)} == {times}
-        assert max(link.sent.values()) < TURN_BYTES
+        response = b"".join(link.answer().messages)
+        assert {response.count(bytes([number]) * VALUE_BYTES) for number in range(1, KEY_COUNT)} == {copies}
+        assert max(link.sent.values()) < ITERATION_BYTES
 
 
 @pytest.mark.parametrize(("path", "name"), [("/v3/kv/range", "KV/Range"), ("/v3/kv/txn", "KV/Txn")])
 async def test_a_large_json_response_is_sent_incrementally(tmp_path: Path, path: str, name: str) -> None:
-    request, _ = LONG[b"/etcdserverpb." + name.encode()]
+    request, _ = LARGE_READS[b"/etcdserverpb." + name.encode()]
     async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
         await fill(member)
         link = CountingLink(nursery)
         head = RequestHead(b"POST", b"http", b"localhost", path.encode(), ())
         route_of(member, path.encode()).serve(link, 1, head, json_format.MessageToJson(request).encode())
-        await until_ended(link)
-        whole = CountingLink(nursery)
+        await wait_for_response(link)
+        grpc_link = CountingLink(nursery)
         grpc_path = b"/etcdserverpb." + name.encode()
-        route_of(member, grpc_path).serve(whole, 1, grpc_head(grpc_path), frame(request.SerializeToString()))
-        await until_ended(whole)
-        answer = (pb.RangeResponse if name == "KV/Range" else pb.TxnResponse).FromString(whole.answer().messages[0])
-        assert link.answer().body.decode() == encode(answer)
-        assert max(link.sent.values()) < 2 * TURN_BYTES
+        route_of(member, grpc_path).serve(grpc_link, 1, grpc_head(grpc_path), frame(request.SerializeToString()))
+        await wait_for_response(grpc_link)
+        response = (pb.RangeResponse if name == "KV/Range" else pb.TxnResponse).FromString(
+            grpc_link.answer().messages[0]
+        )
+        assert link.answer().body.decode() == encode(response)
+        assert max(link.sent.values()) < 2 * ITERATION_BYTES

@@ -37,11 +37,11 @@ def write(store: Store, *puts: tuple[bytes, bytes]) -> None:
 
 def test_later_pages_use_the_revision_of_the_first_page(store: Store) -> None:
     views = PinnedViews(store)
-    revision, then = store.revision, store.select(b"0", b"9")
+    revision, original = store.revision, store.select(b"0", b"9")
     views.begin(PAGE_KEYS)
     write(store, *[(b"%03d" % number, b"second") for number in range(0, 400, 3)])
-    assert views.read(b"100", None, 150, revision) == then[100:250]
-    assert views.read(b"2", b"222", 101, revision) == then[200:222]
+    assert views.read(b"100", None, 150, revision) == original[100:250]
+    assert views.read(b"2", b"222", 101, revision) == original[200:222]
     assert views.read(b"2", None, 101, revision - 1) is None
     views.close()
 
@@ -65,8 +65,8 @@ async def test_pinned_views_are_bounded_and_expire_when_idle(
 ) -> None:
     views = PinnedViews(store, trio.current_time)
 
-    def kept(revisions: range) -> list[int]:
-        return [one for one in revisions if one in views._views]
+    def pinned(revisions: range) -> list[int]:
+        return [revision for revision in revisions if revision in views._views]
 
     first = store.revision
     for number in range(MAX_PINNED_VIEWS + 2):
@@ -74,16 +74,16 @@ async def test_pinned_views_are_bounded_and_expire_when_idle(
         assert views.read(b"0", None, 1, first) is not None
         write(store, (b"another", b"%d" % number))
     revisions = range(first, store.revision)
-    assert kept(revisions) == [first, *revisions[3:]]
+    assert pinned(revisions) == [first, *revisions[3:]]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(views.run)
         await trio.sleep(PINNED_VIEW_SECONDS - 1)
-        assert len(kept(revisions)) == MAX_PINNED_VIEWS
+        assert len(pinned(revisions)) == MAX_PINNED_VIEWS
         assert views.read(b"0", None, 1, revisions[4]) is not None
         await trio.sleep(PINNED_VIEW_SECONDS - 1)
-        assert kept(revisions) == [revisions[4]]
+        assert pinned(revisions) == [revisions[4]]
         nursery.cancel_scope.cancel()
-    assert not kept(revisions)
+    assert not pinned(revisions)
 
 
 async def test_a_member_releases_its_store_after_paginated_reads(tmp_path: Path) -> None:

@@ -23,12 +23,12 @@ def test_reads_within_the_limits_are_allowed() -> None:
 
 @pytest.mark.parametrize(("keys", "size_bytes", "option"), [(1001, 0, "max-range-keys"), (2, 5001, "max-range-bytes")])
 def test_exceeding_a_limit_fails_and_names_the_option(keys: int, size_bytes: int, option: str) -> None:
-    heard = list[str]()
+    exceeded = list[str]()
     with pytest.raises(LimitReached, match=f"--{option}") as caught:
-        (limit := RangeLimit(1000, 5000, heard.append)).check(keys, size_bytes)
-    assert heard == [option]
+        (limit := RangeLimit(1000, 5000, exceeded.append)).check(keys, size_bytes)
+    assert exceeded == [option]
     assert limit.refusals[option] == sum(limit.refusals.values()) == 1
-    assert caught.value.retry_after_seconds is None, "the same range will not be smaller later"
+    assert caught.value.retry_after_seconds is None, "retrying the same range cannot succeed"
 
 
 async def test_the_key_limit_applies_on_every_read_path(tmp_path: Path) -> None:
@@ -36,21 +36,21 @@ async def test_the_key_limit_applies_on_every_read_path(tmp_path: Path) -> None:
         for number in range(5):
             await call_unary(member.kv.put, pb.PutRequest(key=b"a%d" % number, value=b"v").SerializeToString())
 
-        async def keys(**fields: Any) -> int:
+        async def count_returned_keys(**fields: Any) -> int:
             request = pb.RangeRequest(key=b"a", range_end=b"b", **fields)
-            answer = await call_unary(member.kv.range, request.SerializeToString())
+            response = await call_unary(member.kv.range, request.SerializeToString())
             txn = pb.TxnRequest(success=[pb.RequestOp(request_range=request)])
             in_txn = pb.TxnResponse.FromString(await call_unary(member.kv.txn, txn.SerializeToString()))
-            found = pb.RangeResponse.FromString(answer).kvs
+            found = pb.RangeResponse.FromString(response).kvs
             assert list(in_txn.responses[0].response_range.kvs) == list(found)
             return len(found)
 
-        assert await keys(limit=3) == 3
-        assert await keys(count_only=True) == 0
-        assert await keys(revision=4) == 3
+        assert await count_returned_keys(limit=3) == 3
+        assert await count_returned_keys(count_only=True) == 0
+        assert await count_returned_keys(revision=4) == 3
         for fields in ({}, {"limit": 4}, {"keys_only": True}, {"sort_order": pb.RangeRequest.DESCEND}, {"revision": 5}):
             with pytest.raises(LimitReached):
-                await keys(**fields)
+                await count_returned_keys(**fields)
         txn = pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"a", range_end=b"b"))])
         with pytest.raises(LimitReached):
             await call_unary(member.kv.txn, txn.SerializeToString())
@@ -76,19 +76,19 @@ async def test_the_byte_limit_applies_on_every_read_path(tmp_path: Path, fields:
         for number in range(4):
             await call_unary(member.kv.put, pb.PutRequest(key=b"a%d" % number, value=bytes(100)).SerializeToString())
 
-        def both(range_end: bytes) -> list[tuple[Any, bytes]]:
+        def range_and_txn(range_end: bytes) -> list[tuple[Any, bytes]]:
             request = pb.RangeRequest(key=b"a0", range_end=range_end, **fields)
             txn = pb.TxnRequest(success=[pb.RequestOp(request_range=request)])
             return [(member.kv.range, request.SerializeToString()), (member.kv.txn, txn.SerializeToString())]
 
-        for method, message in both(b"a2"):
+        for method, message in range_and_txn(b"a2"):
             assert await call_unary(method, message)
-        for method, message in both(b"a3"):
+        for method, message in range_and_txn(b"a3"):
             with pytest.raises(LimitReached):
                 await call_unary(method, message)
 
 
-def reading(*requests: pb.RangeRequest, write: bool = False) -> bytes:
+def encoded_txn(*requests: pb.RangeRequest, write: bool = False) -> bytes:
     operations = [pb.RequestOp(request_range=request) for request in requests]
     puts = [pb.RequestOp(request_put=pb.PutRequest(key=b"written"))] if write else []
     return pb.TxnRequest(success=puts + operations).SerializeToString()
@@ -100,11 +100,13 @@ async def test_the_ranges_of_a_transaction_count_together(tmp_path: Path, fields
     async with running_member(tmp_path, max_range_bytes=250) as member:
         await call_unary(member.kv.put, pb.PutRequest(key=b"a", value=bytes(100)).SerializeToString())
         request = pb.RangeRequest(key=b"a", **fields)
-        response = pb.TxnResponse.FromString(await call_unary(member.kv.txn, reading(request, request, write=write)))
-        assert [len(one.response_range.kvs) for one in response.responses[-2:]] == [1, 1]
+        response = pb.TxnResponse.FromString(
+            await call_unary(member.kv.txn, encoded_txn(request, request, write=write))
+        )
+        assert [len(received.response_range.kvs) for received in response.responses[-2:]] == [1, 1]
         revision = member.store.revision
         with pytest.raises(LimitReached) as caught:
-            await call_unary(member.kv.txn, reading(request, request, request, write=write))
+            await call_unary(member.kv.txn, encoded_txn(request, request, request, write=write))
         assert member.store.revision == revision + write
         assert (f"was applied (revision {revision + 1})" in caught.value.message) == write
 
@@ -117,5 +119,5 @@ async def test_pagination_passes_a_value_above_the_limit(tmp_path: Path, value_b
         for fields in ({}, {"revision": 2}, {"sort_target": "MOD", "sort_order": "ASCEND"}, {"min_mod_revision": 1}):
             request = pb.RangeRequest(key=b"a", range_end=b"b", limit=1, **fields)
             page = pb.RangeResponse.FromString(await call_unary(member.kv.range, request.SerializeToString()))
-            [in_txn] = pb.TxnResponse.FromString(await call_unary(member.kv.txn, reading(request))).responses
+            [in_txn] = pb.TxnResponse.FromString(await call_unary(member.kv.txn, encoded_txn(request))).responses
             assert [kv.key for kv in page.kvs] == [kv.key for kv in in_txn.response_range.kvs] == [b"a1"]

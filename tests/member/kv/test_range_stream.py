@@ -16,19 +16,19 @@ from dualmode.rpc.local_calls import LocalCall
 from tests.member.harness import running_member, submit
 from tests.rpc.calling import call_unary
 
-KEYS = 300
+KEY_COUNT = 300
 
 
 @pytest.fixture
 async def member(tmp_path: Path) -> AsyncIterator[MemberServer]:
     """300 keys of growing values: revisions 2 to 301."""
     async with running_member(tmp_path, max_request_bytes=20_000) as running:
-        for number in range(KEYS):
+        for number in range(KEY_COUNT):
             await submit(running, pb.PutRequest(key=b"%03d" % number, value=b"v" * number))
         yield running
 
 
-class Stream:
+class FakeStream:
     """A stream that collects the responses and calls `after_each` after each one."""
 
     def __init__(self, request: Any, after_each: Callable[[int], Any] | None = None) -> None:
@@ -47,14 +47,14 @@ class Stream:
             await self._after_each(len(self.chunks))
 
 
-async def stream(member: MemberServer, request: Any, after_each: Any = None) -> list[Any]:
+async def read_chunks(member: MemberServer, request: Any, after_each: Any = None) -> list[Any]:
     """Return the RangeResponses of all chunks."""
-    taken: Any = Stream(request, after_each)
-    await member.range_stream.range_stream(taken)
-    return [pb.RangeStreamResponse.FromString(chunk).range_response for chunk in taken.chunks]
+    stream: Any = FakeStream(request, after_each)
+    await member.range_stream.range_stream(stream)
+    return [pb.RangeStreamResponse.FromString(chunk).range_response for chunk in stream.chunks]
 
 
-def together(chunks: list[Any]) -> Any:
+def merged(chunks: list[Any]) -> Any:
     """Merge the chunks by concatenating their encodings, as protobuf defines."""
     return pb.RangeResponse.FromString(b"".join(chunk.SerializeToString() for chunk in chunks))
 
@@ -65,8 +65,8 @@ REQUESTS = [
     {"limit": 10},
     {"limit": 11},
     {"limit": 137},
-    {"limit": KEYS},
-    {"limit": KEYS + 1},
+    {"limit": KEY_COUNT},
+    {"limit": KEY_COUNT + 1},
     {"revision": 100},
     {"revision": 100, "limit": 50},
     {"keys_only": True},
@@ -84,9 +84,9 @@ REQUESTS = [
 @pytest.mark.parametrize("fields", REQUESTS)
 async def test_chunks_add_up_to_the_range_response(member: MemberServer, fields: dict[str, Any]) -> None:
     request = pb.RangeRequest(**({"key": b"001", "range_end": b"\0"} | fields))
-    chunks = await stream(member, request)
+    chunks = await read_chunks(member, request)
     expected = pb.RangeResponse.FromString(await call_unary(member.kv.range, request.SerializeToString()))
-    assert together(chunks) == expected
+    assert merged(chunks) == expected
     for chunk in chunks[:-1]:
         assert not chunk.HasField("header")
         assert (chunk.more, chunk.count) == (False, 0)
@@ -100,15 +100,15 @@ async def test_chunks_add_up_to_the_range_response(member: MemberServer, fields:
 async def test_keys_count_and_header_share_one_revision(member: MemberServer, fields: dict[str, Any]) -> None:
     """A client watches from the revision after the header's, so every change must be in the list or the watch."""
     request = pb.RangeRequest(key=b"\0", range_end=b"\0", **fields)
-    expected = together(await stream(member, request))
+    expected = merged(await read_chunks(member, request))
 
     async def write(number: int) -> None:
         for key in (b"000", b"150", b"299", b"2999%d" % number):
             await submit(member, pb.PutRequest(key=key))
         await submit(member, pb.DeleteRangeRequest(key=b"298"))
 
-    assert together(await stream(member, request, write)) == expected
-    assert (expected.count, expected.header.revision) == (KEYS, KEYS + 1)
+    assert merged(await read_chunks(member, request, write)) == expected
+    assert (expected.count, expected.header.revision) == (KEY_COUNT, KEY_COUNT + 1)
 
 
 @pytest.mark.slow
@@ -120,19 +120,19 @@ async def test_a_count_and_its_header_share_one_revision(member: MemberServer, m
     counts._blocks = KeyBlocks(member.opened.store, 2)
     request = pb.RangeRequest(key=b"\0", range_end=b"\0", count_only=True)
     advance, written = counts.advance, 0
-    monkeypatch.setattr(counts, "advance", lambda long: advance(long) and written > 1)
-    answers: list[list[Any]] = []
+    monkeypatch.setattr(counts, "advance", lambda incomplete: advance(incomplete) and written > 1)
+    responses: list[list[Any]] = []
 
     async def count() -> None:
-        answers.append(await stream(member, request))
+        responses.append(await read_chunks(member, request))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(count)
-        while not answers:
+        while not responses:
             await submit(member, pb.PutRequest(key=b"new%d" % written))
             written += 1
-    [[answer]] = answers
-    assert answer.count == answer.header.revision - 1
+    [[response]] = responses
+    assert response.count == response.header.revision - 1
 
 
 async def test_a_compaction_does_not_affect_a_started_stream(member: MemberServer) -> None:
@@ -141,8 +141,8 @@ async def test_a_compaction_does_not_affect_a_started_stream(member: MemberServe
             await submit(member, pb.PutRequest(key=b"a"))
             await submit(member, pb.CompactionRequest(revision=member.opened.store.revision))
 
-    answer = together(await stream(member, pb.RangeRequest(key=b"\0", range_end=b"\0"), compact))
-    assert (answer.count, len(answer.kvs), answer.header.revision) == (KEYS, KEYS, KEYS + 1)
+    response = merged(await read_chunks(member, pb.RangeRequest(key=b"\0", range_end=b"\0"), compact))
+    assert (response.count, len(response.kvs), response.header.revision) == (KEY_COUNT, KEY_COUNT, KEY_COUNT + 1)
 
 
 @pytest.mark.parametrize(
@@ -163,5 +163,5 @@ def test_unsupported_stream_requests_are_rejected(fields: dict[str, Any], code: 
 
 async def test_a_sort_target_without_an_order_sorts_ascending(member: MemberServer) -> None:
     await submit(member, pb.PutRequest(key=b"000"))
-    chunks = await stream(member, pb.RangeRequest(key=b"\0", range_end=b"\0", sort_target=pb.RangeRequest.MOD))
-    assert [kv.key for kv in together(chunks).kvs] == [b"%03d" % number for number in (*range(1, KEYS), 0)]
+    chunks = await read_chunks(member, pb.RangeRequest(key=b"\0", range_end=b"\0", sort_target=pb.RangeRequest.MOD))
+    assert [kv.key for kv in merged(chunks).kvs] == [b"%03d" % number for number in (*range(1, KEY_COUNT), 0)]

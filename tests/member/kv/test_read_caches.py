@@ -6,19 +6,10 @@ import pytest
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.kv.read_caches import UNDO_LOG_BYTES, ReadCaches
-from dualmode.storage.backend import Backend
-from dualmode.storage.mvcc.store import Store
 
 KEYS = [b"%02d" % number for number in range(20)]
 VALUE_BYTES = 100_000
 FULL_CHANGES = UNDO_LOG_BYTES // VALUE_BYTES
-
-
-@pytest.fixture
-def store(tmp_path):
-    backend = Backend.open(tmp_path / "store")
-    yield Store(backend)
-    backend.close()
 
 
 @pytest.fixture
@@ -36,7 +27,7 @@ def put(store, key, value):
     store.end_batch(store.applied_index + 1, 1)
 
 
-def listed(cache, revision):
+def read_mod_revisions(cache, revision):
     chunks, _, _ = cache.read(b"0", b"9", 0, revision)
     return {kv.key: kv.mod_revision for kv in pb.RangeResponse.FromString(b"".join(chunks)).kvs}
 
@@ -51,7 +42,7 @@ def changes_kept_after_many_puts(store, caches):
 def test_the_undo_log_has_its_full_size_only_while_a_range_is_cached(store, caches, name):
     cache = getattr(caches, name)
     assert FULL_CHANGES / 8 < changes_kept_after_many_puts(store, caches) <= FULL_CHANGES / 4
-    listed(cache, 0)
+    read_mod_revisions(cache, 0)
     assert FULL_CHANGES / 2 < changes_kept_after_many_puts(store, caches) <= FULL_CHANGES
     cache.on_change(None)  # as if its segments were evicted
     assert FULL_CHANGES / 8 < changes_kept_after_many_puts(store, caches) <= FULL_CHANGES / 4
@@ -59,14 +50,14 @@ def test_the_undo_log_has_its_full_size_only_while_a_range_is_cached(store, cach
 
 @pytest.mark.parametrize("seed", range(5))
 def test_older_revisions_are_exact_while_the_undo_log_grows_and_shrinks(store, caches, seed):
-    dice, states, state = Random(seed), {}, {}
+    rng, states, state = Random(seed), {}, {}
     for _ in range(400):
-        key = dice.choice(KEYS)
+        key = rng.choice(KEYS)
         put(store, key, b"small")
         state = states[store.revision] = state | {key: store.revision}
         put(store, b"unlisted", bytes(VALUE_BYTES))
-        if dice.random() < 0.05:
+        if rng.random() < 0.05:
             caches.records.on_change(None)
-        if dice.random() < 0.05:
-            revision = dice.choice(list(states)[-FULL_CHANGES:])
-            assert listed(caches.records, revision) == states[revision]
+        if rng.random() < 0.05:
+            revision = rng.choice(list(states)[-FULL_CHANGES:])
+            assert read_mod_revisions(caches.records, revision) == states[revision]

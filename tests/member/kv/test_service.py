@@ -34,21 +34,21 @@ async def put(member: MemberServer, key: bytes) -> None:
 async def test_cached_records_get_a_current_header(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         await put(member, b"a1")
-        answers = [await read(member) for _ in range(3)]
-        assert answers[0] == answers[1] == answers[2]
+        responses = [await read(member) for _ in range(3)]
+        assert responses[0] == responses[1] == responses[2]
         await put(member, b"b")
         later = await read(member)
-        assert later.header.revision == answers[2].header.revision + 1
-        assert (later.kvs, later.count) == (answers[2].kvs, 1)
+        assert later.header.revision == responses[2].header.revision + 1
+        assert (later.kvs, later.count) == (responses[2].kvs, 1)
         await put(member, b"a2")
         assert (await read(member)).count == 2
         assert member.kv.ranges == 5
 
 
 async def test_a_linearizable_read_waits_even_if_its_records_are_cached(tmp_path: Path) -> None:
-    disk, got, at_once = FaultyDisk(), list[bytes](), list[bytes]()
-    hasty = {"disk_full_retry_seconds": 0.01}
-    async with running_member(tmp_path, disk=disk.calls, **hasty) as member, trio.open_nursery() as nursery:
+    disk, linearizable, serializable = FaultyDisk(), list[bytes](), list[bytes]()
+    options = {"disk_full_retry_seconds": 0.01}
+    async with running_member(tmp_path, disk=disk.calls, **options) as member, trio.open_nursery() as nursery:
         await put(member, b"a1")
         for _ in range(3):
             await read(member)
@@ -57,23 +57,23 @@ async def test_a_linearizable_read_waits_even_if_its_records_are_cached(tmp_path
         nursery.start_soon(put, member, b"a2")
         await trio.testing.wait_all_tasks_blocked()
         member.replica.pending.can_read_now = False
-        for answers, is_serializable in ((got, False), (at_once, True)):
+        for responses, is_serializable in ((linearizable, False), (serializable, True)):
             request = pb.RangeRequest(serializable=is_serializable, **FIELDS)
-            member.kv.range(_Call(answers), request.SerializeToString())  # type: ignore[arg-type]
-        assert (len(got), len(at_once)) == (0, 1)
+            member.kv.range(RecordingCall(responses), request.SerializeToString())  # type: ignore[arg-type]
+        assert (len(linearizable), len(serializable)) == (0, 1)
         # The response includes writes made while the read waits.
         disk.faults.clear()
         with trio.fail_after(20):
-            while not got:
+            while not linearizable:
                 await trio.testing.wait_all_tasks_blocked(0.005)
-        assert pb.RangeResponse.FromString(got[0]).count == 2
+        assert pb.RangeResponse.FromString(linearizable[0]).count == 2
 
 
-class _Call:
+class RecordingCall:
     unread_bytes = 0
 
-    def __init__(self, got: list[bytes]) -> None:
-        self.reply = got.append
+    def __init__(self, responses: list[bytes]) -> None:
+        self.reply = responses.append
 
 
 @pytest.mark.parametrize(("fields", "kvs"), [({"count_only": True}, 0), ({"limit": 7}, 7)])
@@ -85,17 +85,17 @@ async def test_counting_many_keys_does_not_block_other_requests(
         member.kv.counts._blocks = KeyBlocks(member.replica.store, 1)
         for number in range(100):
             await put(member, b"a%02d" % number)
-        answers = []
+        responses = []
 
         async def count() -> None:
-            answers.append(await read(member, **fields))
+            responses.append(await read(member, **fields))
 
         nursery.start_soon(count)
         await trio.lowlevel.checkpoint()
         assert (await read(member, range_end=b"", key=b"a00")).count == 1
-        assert not answers
+        assert not responses
         await trio.testing.wait_all_tasks_blocked()
-        assert [(answer.count, len(answer.kvs)) for answer in answers] == [(100, kvs)]
+        assert [(response.count, len(response.kvs)) for response in responses] == [(100, kvs)]
 
 
 @pytest.mark.plain
@@ -109,21 +109,21 @@ async def test_keys_count_and_header_share_one_revision_during_a_long_count(
         counts._blocks = KeyBlocks(member.replica.store, 1)
         for number in range(20):
             await put(member, b"a%02d" % number)
-        advance, written, answers = counts.advance, 0, []
-        monkeypatch.setattr(counts, "advance", lambda long: advance(long) and written > 1)
+        advance, written, responses = counts.advance, 0, []
+        monkeypatch.setattr(counts, "advance", lambda incomplete: advance(incomplete) and written > 1)
 
         async def count() -> None:
-            answers.append(await read(member, **fields))
+            responses.append(await read(member, **fields))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(count)
-            while not answers:
+            while not responses:
                 await put(member, b"a-%02d" % written)
                 written += 1
-        [answer] = answers
-        assert answer.count == answer.header.revision - 1 >= 20
-        newest = max((kv.mod_revision for kv in answer.kvs), default=0)
-        assert newest <= answer.header.revision
+        [response] = responses
+        assert response.count == response.header.revision - 1 >= 20
+        newest = max((kv.mod_revision for kv in response.kvs), default=0)
+        assert newest <= response.header.revision
 
 
 async def test_a_learner_rejects_linearizable_reads(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from tests.member.harness import running_member
 from tests.rpc.calling import call_unary
 
 
-async def read(member: MemberServer) -> list[Any]:
+async def slow_read_log_lines(member: MemberServer) -> list[Any]:
     """Return the lines logged while serving a range, a read-only transaction and a single-key read."""
     everything = pb.RangeRequest(key=b"\0", range_end=b"\0", serializable=True)
     with structlog.testing.capture_logs() as logged:
@@ -28,7 +28,7 @@ async def read(member: MemberServer) -> list[Any]:
 async def test_slow_reads_are_logged_and_counted(tmp_path: Path) -> None:
     async with running_member(tmp_path, slow_apply_seconds=0.0) as member:
         before = member.replica.counters.slow_applies
-        lines = await read(member)
+        lines = await slow_read_log_lines(member)
         assert [line["prefix"] for line in lines] == ["read-only range ", "read-only txn "]
         assert lines[0]["request"] == r'key: "\000" range_end: "\000" serializable: true'
         assert lines[0]["expected_duration"] == "0ms"
@@ -39,4 +39,4 @@ async def test_slow_reads_are_logged_and_counted(tmp_path: Path) -> None:
 @pytest.mark.parametrize("seconds", [3600.0])
 async def test_fast_reads_are_not_logged(tmp_path: Path, seconds: float) -> None:
     async with running_member(tmp_path, slow_apply_seconds=seconds) as member:
-        assert await read(member) == []
+        assert await slow_read_log_lines(member) == []

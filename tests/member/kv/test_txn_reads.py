@@ -35,22 +35,22 @@ def reference(tmp_path: Path) -> Iterator[ApplierHarness]:
     backend.close()
 
 
-def random_txn(dice: Random, revision: int, value_bytes: int, depth: int = 0) -> pb.TxnRequest:
+def random_txn(rng: Random, revision: int, value_bytes: int, depth: int = 0) -> pb.TxnRequest:
     request = pb.TxnRequest()
-    for _ in range(dice.randrange(1, 7)):
-        key, end = sorted(b"k%02d" % dice.randrange(30) for _ in range(2))
-        operation, choice = request.success.add(), dice.randrange(10)
+    for _ in range(rng.randrange(1, 7)):
+        key, end = sorted(b"k%02d" % rng.randrange(30) for _ in range(2))
+        operation, choice = request.success.add(), rng.randrange(10)
         if choice < 4:
-            operation.request_put.CopyFrom(pb.PutRequest(key=key, value=dice.randbytes(dice.randrange(value_bytes))))
+            operation.request_put.CopyFrom(pb.PutRequest(key=key, value=rng.randbytes(rng.randrange(value_bytes))))
         elif choice == 4:
             operation.request_delete_range.CopyFrom(pb.DeleteRangeRequest(key=key, range_end=key + b"\xff"))
         elif choice == 5 and depth < 2:
-            operation.request_txn.CopyFrom(random_txn(dice, revision, value_bytes, depth + 1))
+            operation.request_txn.CopyFrom(random_txn(rng, revision, value_bytes, depth + 1))
         else:
-            fields: dict[str, Any] = dice.choice([*RANGE_OPTIONS, {"limit": 1}, {"limit": 2, "keys_only": True}])
-            at = dice.choice([0, 0, 0, max(1, revision - dice.randrange(12))])
-            end = dice.choice([b"", end, b"l", b"\0"])
-            operation.request_range.CopyFrom(pb.RangeRequest(key=key, range_end=end, revision=at, **fields))
+            fields: dict[str, Any] = rng.choice([*RANGE_OPTIONS, {"limit": 1}, {"limit": 2, "keys_only": True}])
+            read_revision = rng.choice([0, 0, 0, max(1, revision - rng.randrange(12))])
+            end = rng.choice([b"", end, b"l", b"\0"])
+            operation.request_range.CopyFrom(pb.RangeRequest(key=key, range_end=end, revision=read_revision, **fields))
     return request
 
 
@@ -60,12 +60,12 @@ async def test_ranges_see_exactly_the_writes_before_them(
     tmp_path: Path, reference: ApplierHarness, value_bytes: int
 ) -> None:
     """Several transactions share a batch, and a compaction follows them before their responses are complete."""
-    dice = Random(value_bytes)
+    rng = Random(value_bytes)
     async with running_member(tmp_path) as member:
         for _ in range(15):
             batch: list[tuple[LocalCall, pb.TxnResponse]] = []
             while len(batch) < 8:
-                request = random_txn(dice, reference.store.revision, value_bytes)
+                request = random_txn(rng, reference.store.revision, value_bytes)
                 try:
                     checks.check_txn(parse_transaction(request))
                 except RpcError:
@@ -112,6 +112,6 @@ async def test_only_the_responding_member_reads(tmp_path: Path) -> None:
 class DiscardingCall(LocalCall):
     """A call whose result is the size of its large response."""
 
-    async def reply_large(self, size_bytes: int, pieces: Iterator[bytes], turn: Turn) -> None:
-        assert sum(map(len, pieces)) == size_bytes
+    async def reply_large(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
+        assert sum(map(len, chunks)) == size_bytes
         self.reply(b"%d" % size_bytes)

@@ -18,7 +18,7 @@ UNSAFE = [
     [nested([delete(b"k", b"\0")]), delete(b"z", b"\0"), put(ignore_value=True)],
 ]
 #: The version of `k` is 1.
-HOLDS, FAILS = [pb.Compare(key=b"k", version=1)], [pb.Compare(key=b"k", version=2)]
+TRUE_COMPARE, FALSE_COMPARE = [pb.Compare(key=b"k", version=1)], [pb.Compare(key=b"k", version=2)]
 
 
 @pytest.mark.parametrize("unsafe", UNSAFE)
@@ -28,17 +28,17 @@ async def test_an_unsafe_branch_fails_only_if_it_is_taken(tmp_path: Path, unsafe
         await submit(member, pb.PutRequest(key=b"k", value=b"v"))
         before = member.store.get(b"k")
         for request in (
-            pb.TxnRequest(compare=HOLDS, success=unsafe, failure=safe),
-            pb.TxnRequest(compare=FAILS, success=safe, failure=unsafe),
+            pb.TxnRequest(compare=TRUE_COMPARE, success=unsafe, failure=safe),
+            pb.TxnRequest(compare=FALSE_COMPARE, success=safe, failure=unsafe),
         ):
             with pytest.raises(errors.RpcError) as caught:
                 await call_unary(member.kv.txn, request.SerializeToString())
             assert caught.value == errors.KEY_NOT_FOUND
         assert member.store.revision == 2
         for request in (
-            pb.TxnRequest(compare=HOLDS, success=safe, failure=unsafe),
-            pb.TxnRequest(compare=FAILS, success=unsafe, failure=safe),
+            pb.TxnRequest(compare=TRUE_COMPARE, success=safe, failure=unsafe),
+            pb.TxnRequest(compare=FALSE_COMPARE, success=unsafe, failure=safe),
         ):
             response = pb.TxnResponse.FromString(await call_unary(member.kv.txn, request.SerializeToString()))
-            assert [one.WhichOneof("response") for one in response.responses] == ["response_put"]
+            assert [received.WhichOneof("response") for received in response.responses] == ["response_put"]
         assert (member.store.revision, member.store.get(b"k")) == (4, before)

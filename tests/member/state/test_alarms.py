@@ -36,52 +36,53 @@ REQUESTS = [
 ]
 
 
-def alarm(harness: ApplierHarness, action: int, kind: int, member_id: int = 2) -> list[tuple[int, int]]:
+def apply_alarm(harness: ApplierHarness, action: int, kind: int, member_id: int = 2) -> list[tuple[int, int]]:
+    """Apply an alarm request and return (member ID, alarm type) for each alarm in its response."""
     request = pb.AlarmRequest(action=action, memberID=member_id, alarm=kind)
-    answer = harness.apply(requests.ALARM, request, pb.AlarmResponse)
-    return [(one.memberID, one.alarm) for one in answer.alarms]
+    response = harness.apply(requests.ALARM, request, pb.AlarmResponse)
+    return [(alarm.memberID, alarm.alarm) for alarm in response.alarms]
 
 
 @pytest.fixture
-def leased(harness: ApplierHarness) -> ApplierHarness:
-    """A bench with lease 7."""
+def harness_with_lease(harness: ApplierHarness) -> ApplierHarness:
+    """An applier that has lease 7."""
     harness.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=5), pb.LeaseGrantResponse)
     return harness
 
 
 @pytest.mark.parametrize(("kind", "request_", "response", "no_space", "corrupt"), REQUESTS)
 def test_each_alarm_rejects_the_expected_requests(
-    leased: ApplierHarness, kind: int, request_: Any, response: Any, no_space: bool, corrupt: bool
+    harness_with_lease: ApplierHarness, kind: int, request_: Any, response: Any, no_space: bool, corrupt: bool
 ) -> None:
-    revision = leased.store.revision
-    alarm(leased, ACTIVATE, CORRUPT)
-    alarm(leased, ACTIVATE, NOSPACE)
-    assert leased.apply(kind, request_, response) == errors.CORRUPT
-    alarm(leased, DEACTIVATE, CORRUPT)
-    refused = leased.apply(kind, request_, response)
-    assert (refused == errors.NO_SPACE) is no_space
-    assert leased.store.revision == revision
+    revision = harness_with_lease.store.revision
+    apply_alarm(harness_with_lease, ACTIVATE, CORRUPT)
+    apply_alarm(harness_with_lease, ACTIVATE, NOSPACE)
+    assert harness_with_lease.apply(kind, request_, response) == errors.CORRUPT
+    apply_alarm(harness_with_lease, DEACTIVATE, CORRUPT)
+    result = harness_with_lease.apply(kind, request_, response)
+    assert (result == errors.NO_SPACE) is no_space
+    assert harness_with_lease.store.revision == revision
     if no_space:
-        alarm(leased, DEACTIVATE, NOSPACE)
-        assert not isinstance(leased.apply(kind, request_, response), RpcError)
+        apply_alarm(harness_with_lease, DEACTIVATE, NOSPACE)
+        assert not isinstance(harness_with_lease.apply(kind, request_, response), RpcError)
 
 
 def test_alarms_are_listed_raised_and_disarmed(harness: ApplierHarness) -> None:
-    assert alarm(harness, GET, 0) == []
-    assert alarm(harness, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
-    assert alarm(harness, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
-    assert alarm(harness, ACTIVATE, CORRUPT, 0) == [(0, CORRUPT)]
-    assert alarm(harness, GET, 0) == [(0, CORRUPT), (3, NOSPACE)]
-    assert alarm(harness, GET, NOSPACE) == [(3, NOSPACE)]
-    assert alarm(harness, DEACTIVATE, NOSPACE, 4) == []
-    assert alarm(harness, DEACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
-    assert alarm(harness, GET, 0) == [(0, CORRUPT)]
+    assert apply_alarm(harness, GET, 0) == []
+    assert apply_alarm(harness, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
+    assert apply_alarm(harness, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
+    assert apply_alarm(harness, ACTIVATE, CORRUPT, 0) == [(0, CORRUPT)]
+    assert apply_alarm(harness, GET, 0) == [(0, CORRUPT), (3, NOSPACE)]
+    assert apply_alarm(harness, GET, NOSPACE) == [(3, NOSPACE)]
+    assert apply_alarm(harness, DEACTIVATE, NOSPACE, 4) == []
+    assert apply_alarm(harness, DEACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
+    assert apply_alarm(harness, GET, 0) == [(0, CORRUPT)]
 
 
 def test_disarming_one_members_alarm_leaves_other_alarms_active(harness: ApplierHarness) -> None:
-    alarm(harness, ACTIVATE, NOSPACE, 3)
-    alarm(harness, ACTIVATE, NOSPACE, 4)
-    alarm(harness, DEACTIVATE, NOSPACE, 3)
+    apply_alarm(harness, ACTIVATE, NOSPACE, 3)
+    apply_alarm(harness, ACTIVATE, NOSPACE, 4)
+    apply_alarm(harness, DEACTIVATE, NOSPACE, 3)
     assert harness.apply(requests.PUT, pb.PutRequest(key=b"a"), pb.PutResponse) == errors.NO_SPACE
 
 
@@ -104,8 +105,8 @@ def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(
                 (requests.PUT, pb.PutRequest(key=b"a"), pb.PutResponse),
                 (requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"), pb.DeleteRangeResponse),
             ):
-                answer = harness.apply(kind, request, response)
-                found.append(answer if isinstance(answer, RpcError) else None)
+                result = harness.apply(kind, request, response)
+                found.append(result if isinstance(result, RpcError) else None)
             harness.applier.alarms.load()
         assert found[:2] == found[2:]
         return found[:2]
@@ -119,7 +120,7 @@ def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(
         (DEACTIVATE, CORRUPT),
         (DEACTIVATE, NOSPACE),
     ):
-        alarm(harness, action, kind)
+        apply_alarm(harness, action, kind)
         seen.append(refusals())
     all_corrupt, no_space = [errors.CORRUPT, errors.CORRUPT], [errors.NO_SPACE, None]
     nothing = [None, None]
@@ -130,23 +131,23 @@ def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(
 
 
 def test_alarms_survive_a_restart(harness: ApplierHarness) -> None:
-    alarm(harness, ACTIVATE, NOSPACE, 3)
-    again = Alarms(harness.store)
-    assert again.has(3, NOSPACE)
-    assert not again.is_quiet
-    assert again.refusal(requests.PUT, grows=True) == errors.NO_SPACE
+    apply_alarm(harness, ACTIVATE, NOSPACE, 3)
+    reloaded = Alarms(harness.store)
+    assert reloaded.has(3, NOSPACE)
+    assert not reloaded.is_quiet
+    assert reloaded.refusal(requests.PUT, grows=True) == errors.NO_SPACE
 
 
 def test_a_write_that_exceeds_the_quota_is_applied_but_returns_no_space(harness: ApplierHarness) -> None:
-    told = []
+    exceeded_at = []
     harness.applier.quota = Quota(600)
-    harness.applier.on_quota_exceeded = lambda: told.append(harness.store.revision)
+    harness.applier.on_quota_exceeded = lambda: exceeded_at.append(harness.store.revision)
     put = pb.PutRequest(key=b"a", value=b"v" * 200)
     assert not isinstance(harness.apply(requests.PUT, put, pb.PutResponse), RpcError)
-    assert told == []
+    assert exceeded_at == []
     assert harness.apply(requests.PUT, put, pb.PutResponse) == errors.NO_SPACE
     assert harness.store.revision == 3
-    assert told == [3]
+    assert exceeded_at == [3]
     deletion = harness.apply(requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"), pb.DeleteRangeResponse)
     assert deletion.deleted == 1
 

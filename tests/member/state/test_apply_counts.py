@@ -21,24 +21,24 @@ NESTED = pb.RequestOp(request_txn=pb.TxnRequest(success=[PUT, GET], failure=[DEL
 EXISTS = pb.Compare(key=b"a", target=pb.Compare.VERSION, result=pb.Compare.GREATER, version=0)
 CALLS = {
     "a put": ("Put", {"key": b"a", "value": b"12"}),
-    "a put that reads": ("Put", {"key": b"a", "value": b"1", "prev_kv": True}),
+    "a put with prev_kv": ("Put", {"key": b"a", "value": b"1", "prev_kv": True}),
     "a deletion": ("DeleteRange", {"key": b"c", "range_end": b"d"}),
-    "a deletion that reads": ("DeleteRange", {"key": b"c", "prev_kv": True}),
+    "a deletion with prev_kv": ("DeleteRange", {"key": b"c", "prev_kv": True}),
     "a read": ("Range", {"key": b"a"}),
-    "a transaction of one put": ("Txn", {"success": [PUT]}),
-    "one of many puts": ("Txn", {"success": [PUT, pb.RequestOp(request_put=pb.PutRequest(key=b"b", value=b"12"))]}),
-    "one of each": ("Txn", {"success": [PUT, GET, DELETE]}),
-    "a swap": ("Txn", {"compare": [EXISTS], "success": [PUT], "failure": [GET]}),
-    "a nested one": ("Txn", {"success": [NESTED, DELETE]}),
-    "one that reads": ("Txn", {"success": [GET, GET, GET]}),
-    "one that reads one key": ("Txn", {"success": [GET]}),
-    "one that looks and reads": ("Txn", {"compare": [EXISTS], "success": [GET]}),
-    "one that only looks": ("Txn", {"compare": [EXISTS]}),
-    "one that only looks at two": ("Txn", {"compare": [EXISTS, EXISTS]}),
-    "a swap that looks at two": ("Txn", {"compare": [EXISTS, EXISTS], "success": [PUT]}),
-    "many puts behind two looks": ("Txn", {"compare": [EXISTS, EXISTS], "success": [PUT, GET]}),
+    "a txn with one put": ("Txn", {"success": [PUT]}),
+    "a txn with two puts": ("Txn", {"success": [PUT, pb.RequestOp(request_put=pb.PutRequest(key=b"b", value=b"12"))]}),
+    "a txn with a put, a read and a deletion": ("Txn", {"success": [PUT, GET, DELETE]}),
+    "a compare-and-swap": ("Txn", {"compare": [EXISTS], "success": [PUT], "failure": [GET]}),
+    "a nested txn": ("Txn", {"success": [NESTED, DELETE]}),
+    "a txn with three reads": ("Txn", {"success": [GET, GET, GET]}),
+    "a txn with one read": ("Txn", {"success": [GET]}),
+    "a txn with a compare and a read": ("Txn", {"compare": [EXISTS], "success": [GET]}),
+    "a txn with only a compare": ("Txn", {"compare": [EXISTS]}),
+    "a txn with only two compares": ("Txn", {"compare": [EXISTS, EXISTS]}),
+    "a txn with two compares and a put": ("Txn", {"compare": [EXISTS, EXISTS], "success": [PUT]}),
+    "a txn with two compares, a put and a read": ("Txn", {"compare": [EXISTS, EXISTS], "success": [PUT, GET]}),
 }
-NAMES = (
+METRICS = (
     "mvcc_put_total",
     "mvcc_delete_total",
     "mvcc_range_total",
@@ -47,10 +47,10 @@ NAMES = (
 )
 
 
-def numbers(server: Server) -> list[float]:
+def read_counters(server: Server) -> list[float]:
     page = httpx.get(f"{server.url}/metrics").text
     found = []
-    for name in NAMES:
+    for name in METRICS:
         line = re.search(rf"^etcd_{name} (\S+)", page, re.MULTILINE)
         assert line is not None, name
         found.append(float(line[1]))
@@ -60,37 +60,37 @@ def numbers(server: Server) -> list[float]:
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Server]]:
     with (
-        start_etcd(tmp_path_factory.mktemp("etcd")) as theirs,
-        start_member((*DUALMODE, "member"), "ours", tmp_path_factory.mktemp("ours")) as ours,
+        start_etcd(tmp_path_factory.mktemp("etcd")) as etcd,
+        start_member((*DUALMODE, "member"), "dualmode", tmp_path_factory.mktemp("dualmode")) as dualmode,
     ):
-        for server in (theirs, ours):
+        for server in (etcd, dualmode):
             with Client(server.target) as client:
                 client.Put(key=b"a", value=b"1")
-        yield [theirs, ours]
+        yield [etcd, dualmode]
 
 
 @pytest.mark.interop
 @pytest.mark.parametrize("name", CALLS)
 def test_operation_counts_match_etcd(servers: list[Server], name: str) -> None:
     method, fields = CALLS[name]
-    grown = []
+    increases = []
     for server in servers:
         with Client(server.target) as client:
-            before = numbers(server)
+            before = read_counters(server)
             getattr(client, method)(**fields)
-            grown.append([after - one for after, one in zip(numbers(server), before, strict=True)])
-    assert dict(zip(NAMES, grown[1], strict=True)) == dict(zip(NAMES, grown[0], strict=True))
+            increases.append([new - old for new, old in zip(read_counters(server), before, strict=True)])
+    assert dict(zip(METRICS, increases[1], strict=True)) == dict(zip(METRICS, increases[0], strict=True))
 
 
 @pytest.mark.interop
 def test_keys_deleted_with_their_lease_are_counted(servers: list[Server]) -> None:
-    grown = []
+    increases = []
     for server in servers:
         with Client(server.target) as client:
             client.LeaseGrant(ID=7, TTL=60)
             for key in (b"x", b"y", b"z"):
                 client.Put(key=key, lease=7)
-            before = numbers(server)
+            before = read_counters(server)
             client.LeaseRevoke(ID=7)
-            grown.append([after - one for after, one in zip(numbers(server), before, strict=True)])
-    assert grown[0] == grown[1] == [0, 3, 0, 1, 0]
+            increases.append([new - old for new, old in zip(read_counters(server), before, strict=True)])
+    assert increases[0] == increases[1] == [0, 3, 0, 1, 0]

@@ -11,10 +11,10 @@ def test_successful_and_failed_requests_are_timed_separately(harness: ApplierHar
     times = iter(range(100))
     found = time_effects(harness.applier, lambda: float(next(times)))
     harness.apply(requests.PUT, pb.PutRequest(key=b"k"), pb.PutResponse)
-    refused = harness.apply(requests.PUT, pb.PutRequest(key=b"k", lease=9), pb.PutResponse)
-    assert refused == errors.LEASE_NOT_FOUND
+    error = harness.apply(requests.PUT, pb.PutRequest(key=b"k", lease=9), pb.PutResponse)
+    assert error == errors.LEASE_NOT_FOUND
     harness.apply(requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k"), pb.DeleteRangeResponse)
-    counted = {labels: (one.count, one.total) for labels, one in found.items() if one.count}
+    counted = {labels: (histogram.count, histogram.total) for labels, histogram in found.items() if histogram.count}
     assert counted == {
         ("v3", "Put", "true"): (1, 1.0),
         ("v3", "Put", "false"): (1, 1.0),

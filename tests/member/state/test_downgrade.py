@@ -1,14 +1,10 @@
 """Validation and persistence of cluster downgrades."""
 
-from collections.abc import Iterator
-from pathlib import Path
-
 import pytest
 
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.member.state.downgrade import Downgrade, check_target, parse_version, short_version
-from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 
 
@@ -56,15 +52,8 @@ def test_one_minor_version_down_is_allowed() -> None:
     check_target((3, 5), "3.6.0", is_enabled=False)
 
 
-def test_short_version() -> None:
+def test_a_short_version_omits_the_patch_number() -> None:
     assert short_version("3.6.0") == "3.6"
-
-
-@pytest.fixture
-def store(tmp_path: Path) -> Iterator[Store]:
-    backend = Backend.open(tmp_path / "store")
-    yield Store(backend)
-    backend.close()
 
 
 def test_enabling_and_canceling_a_downgrade_survive_a_restart(store: Store) -> None:
@@ -73,10 +62,10 @@ def test_enabling_and_canceling_a_downgrade_survive_a_restart(store: Store) -> N
     store.begin_batch()
     downgrade.set(True, "3.5.0")
     store.end_batch(1, 1)
-    again = Downgrade(store)
-    assert (again.is_enabled, again.target_version) == (True, "3.5.0")
+    reloaded = Downgrade(store)
+    assert (reloaded.is_enabled, reloaded.target_version) == (True, "3.5.0")
     assert store.bucket_get(b"cluster", b"downgrade") == b'{"target-version":"3.5.0","enabled":true}'
     store.begin_batch()
-    again.set(False, "")
+    reloaded.set(False, "")
     store.end_batch(2, 1)
     assert not Downgrade(store).is_enabled

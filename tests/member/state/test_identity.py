@@ -31,9 +31,9 @@ def test_request_ids_combine_member_id_time_and_an_overflowing_counter() -> None
     first = ids.next()
     assert first >> 48 == 0x1234
     assert first >> 8 & (1 << 40) - 1 == 1
-    made = {first} | {ids.next() for _ in range(600)}
-    assert len(made) == 601
-    assert max(made) == first + 600
+    generated = {first} | {ids.next() for _ in range(600)}
+    assert len(generated) == 601
+    assert max(generated) == first + 600
 
 
 def test_lease_ids_are_positive_int64() -> None:

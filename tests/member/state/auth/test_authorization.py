@@ -82,20 +82,20 @@ def test_single_operations_require_the_expected_permissions(auth: AuthHarness) -
 
 def nestings(inner: Any) -> list[Any]:
     """Return transactions that contain the operation in every possible position."""
-    one = operation(inner)
-    child = operation(pb.TxnRequest(success=[one]))
-    other = operation(pb.TxnRequest(failure=[one]))
+    wrapped = operation(inner)
+    child = operation(pb.TxnRequest(success=[wrapped]))
+    other = operation(pb.TxnRequest(failure=[wrapped]))
     grandchild = operation(pb.TxnRequest(success=[operation(pb.TxnRequest(failure=[child]))]))
     return [
-        pb.TxnRequest(success=[one]),
-        pb.TxnRequest(failure=[one]),
-        *(pb.TxnRequest(success=[place]) for place in (child, other, grandchild)),
-        *(pb.TxnRequest(failure=[place]) for place in (child, other, grandchild)),
+        pb.TxnRequest(success=[wrapped]),
+        pb.TxnRequest(failure=[wrapped]),
+        *(pb.TxnRequest(success=[nested]) for nested in (child, other, grandchild)),
+        *(pb.TxnRequest(failure=[nested]) for nested in (child, other, grandchild)),
         pb.TxnRequest(success=[operation(put(b"w2")), child]),
     ]
 
 
-@pytest.mark.parametrize("inner", [*FORBIDDEN, *FORBIDDEN_READS], ids=lambda one: str(one).replace("\n", " "))
+@pytest.mark.parametrize("inner", [*FORBIDDEN, *FORBIDDEN_READS], ids=lambda request: str(request).replace("\n", " "))
 def test_nesting_does_not_bypass_authorization(auth: AuthHarness, inner: Any) -> None:
     revision = auth.harness.store.revision
     for request in nestings(inner):
@@ -103,7 +103,7 @@ def test_nesting_does_not_bypass_authorization(auth: AuthHarness, inner: Any) ->
     assert auth.harness.store.revision == revision
 
 
-@pytest.mark.parametrize("inner", [*ALLOWED, *ALLOWED_READS], ids=lambda one: str(one).replace("\n", " "))
+@pytest.mark.parametrize("inner", [*ALLOWED, *ALLOWED_READS], ids=lambda request: str(request).replace("\n", " "))
 def test_permitted_operations_are_allowed_at_every_depth(auth: AuthHarness, inner: Any) -> None:
     for request in nestings(inner):
         assert not isinstance(auth.apply(requests.TXN, request, "alice"), RpcError)
@@ -113,8 +113,8 @@ def test_permitted_operations_are_allowed_at_every_depth(auth: AuthHarness, inne
 def test_compares_require_read_permission(auth: AuthHarness, compare: tuple[bytes, bytes]) -> None:
     """A compare reveals one bit of the stored data, even if it is nested or in the branch that is not taken."""
     key, range_end = compare
-    asking = pb.TxnRequest(compare=[pb.Compare(key=key, range_end=range_end, target=3, value=b"old")])
-    for request in (asking, *nestings(asking)):
+    comparing = pb.TxnRequest(compare=[pb.Compare(key=key, range_end=range_end, target=3, value=b"old")])
+    for request in (comparing, *nestings(comparing)):
         assert auth.apply(requests.TXN, request, "alice") == DENIED
     allowed = pb.TxnRequest(compare=[pb.Compare(key=b"r1", target=3, value=b"old")])
     assert auth.apply(requests.TXN, allowed, "alice").succeeded
@@ -124,7 +124,7 @@ def test_compares_require_read_permission(auth: AuthHarness, compare: tuple[byte
 
 
 @pytest.fixture
-def leased(auth: AuthHarness) -> AuthHarness:
+def auth_with_leases(auth: AuthHarness) -> AuthHarness:
     """Lease 7 has a key that alice may not write, lease 8 one that she may, and lease 9 no key."""
     for lease_id in (7, 8, 9):
         auth.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease_id, TTL=100), "root")
@@ -133,26 +133,26 @@ def leased(auth: AuthHarness) -> AuthHarness:
     return auth
 
 
-def test_attaching_a_key_requires_permission_to_revoke_the_lease(leased: AuthHarness) -> None:
+def test_attaching_a_key_requires_permission_to_revoke_the_lease(auth_with_leases: AuthHarness) -> None:
     for request in (pb.TxnRequest(success=[operation(put(b"w2", lease=7))]), *nestings(put(b"w2", lease=7))):
-        assert leased.apply(requests.TXN, request, "alice") == DENIED
-    assert leased.apply(requests.PUT, put(b"w2", lease=7), "alice") == DENIED
+        assert auth_with_leases.apply(requests.TXN, request, "alice") == DENIED
+    assert auth_with_leases.apply(requests.PUT, put(b"w2", lease=7), "alice") == DENIED
     for lease_id in (8, 9):
-        assert not isinstance(leased.apply(requests.PUT, put(b"w2", lease=lease_id), "alice"), RpcError)
-    assert leased.apply(requests.PUT, put(b"w2", lease=99), "alice") == errors.LEASE_NOT_FOUND
+        assert not isinstance(auth_with_leases.apply(requests.PUT, put(b"w2", lease=lease_id), "alice"), RpcError)
+    assert auth_with_leases.apply(requests.PUT, put(b"w2", lease=99), "alice") == errors.LEASE_NOT_FOUND
 
 
-def test_revoking_a_lease_requires_write_permission_on_its_keys(leased: AuthHarness) -> None:
+def test_revoking_a_lease_requires_write_permission_on_its_keys(auth_with_leases: AuthHarness) -> None:
     def revoke(lease_id: int, user: str | Caller) -> Any:
-        return leased.apply(requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id), user)
+        return auth_with_leases.apply(requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id), user)
 
     assert revoke(7, "alice") == DENIED
     assert revoke(7, ANONYMOUS) == errors.USER_EMPTY
-    assert leased.harness.store.get(b"s1") is not None
+    assert auth_with_leases.harness.store.get(b"s1") is not None
     assert not isinstance(revoke(8, "alice"), RpcError)
     assert not isinstance(revoke(9, "alice"), RpcError)
     assert not isinstance(revoke(7, "root"), RpcError)
-    assert leased.harness.store.get(b"s1") is None
+    assert auth_with_leases.harness.store.get(b"s1") is None
 
 
 # --- Callers -----------------------------------------------------------------------------------------------------

@@ -6,7 +6,7 @@ import pytest
 
 from dualmode.member.state.auth.empty_ranges import PermissionTree
 
-SINGLE = [(bytes((letter,)), bytes((letter, 0))) for letter in b"mgtcpwek"]
+SINGLE_KEYS = [(bytes((letter,)), bytes((letter, 0))) for letter in b"mgtcpwek"]
 
 
 @pytest.mark.parametrize(
@@ -28,7 +28,7 @@ def test_allowed_ends_of_an_empty_range_match_etcd(
 
 
 def test_an_empty_range_is_allowed_exactly_at_each_permitted_key() -> None:
-    for count in range(1, len(SINGLE) + 1):
-        tree = PermissionTree(SINGLE[:count])
-        found = [low for low, _ in SINGLE if tree.allows(low, low)]
-        assert found == [low for low, _ in SINGLE[:count]]
+    for count in range(1, len(SINGLE_KEYS) + 1):
+        tree = PermissionTree(SINGLE_KEYS[:count])
+        found = [low for low, _ in SINGLE_KEYS if tree.allows(low, low)]
+        assert found == [low for low, _ in SINGLE_KEYS[:count]]

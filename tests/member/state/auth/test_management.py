@@ -17,10 +17,14 @@ from dualmode.member.state.auth.caller import Caller
 from tests.member.auth.harness import READ, READWRITE, WRITE, AuthHarness, password_hash, permission
 from tests.member.state.harness import ApplierHarness
 
-ADD, DELETE, CHANGE = requests.AUTH_USER_ADD, requests.AUTH_USER_DELETE, requests.AUTH_USER_CHANGE_PASSWORD
-GRANT, REVOKE = requests.AUTH_USER_GRANT_ROLE, requests.AUTH_USER_REVOKE_ROLE
+USER_ADD, USER_DELETE, CHANGE_PASSWORD = (
+    requests.AUTH_USER_ADD,
+    requests.AUTH_USER_DELETE,
+    requests.AUTH_USER_CHANGE_PASSWORD,
+)
+GRANT_ROLE, REVOKE_ROLE = requests.AUTH_USER_GRANT_ROLE, requests.AUTH_USER_REVOKE_ROLE
 ROLE_ADD, ROLE_DELETE = requests.AUTH_ROLE_ADD, requests.AUTH_ROLE_DELETE
-PERMIT, FORBID = requests.AUTH_ROLE_GRANT_PERMISSION, requests.AUTH_ROLE_REVOKE_PERMISSION
+GRANT_PERMISSION, REVOKE_PERMISSION = requests.AUTH_ROLE_GRANT_PERMISSION, requests.AUTH_ROLE_REVOKE_PERMISSION
 ENABLE, DISABLE = requests.AUTH_ENABLE, requests.AUTH_DISABLE
 
 
@@ -29,7 +33,7 @@ def auth(harness: ApplierHarness) -> AuthHarness:
     return AuthHarness(harness)
 
 
-def refused(auth: AuthHarness, kind: int, error: RpcError, **fields: Any) -> None:
+def assert_rejected(auth: AuthHarness, kind: int, error: RpcError, **fields: Any) -> None:
     """Assert that the entry fails with `error` and changes nothing."""
     before = (auth.accounts.revision, auth.accounts.users(), auth.accounts.roles())
     assert auth.change(kind, **fields) == error
@@ -37,7 +41,7 @@ def refused(auth: AuthHarness, kind: int, error: RpcError, **fields: Any) -> Non
 
 
 def test_a_user_is_stored_in_the_etcd_format(auth: AuthHarness) -> None:
-    auth.must_change(ADD, name="alice", password="", hashedPassword="aGFzaA==")
+    auth.must_change(USER_ADD, name="alice", password="", hashedPassword="aGFzaA==")
     # The row has the name, the password and an empty options message.
     assert auth.harness.store.bucket_get(b"authUsers", b"alice") == b"\x0a\x05alice\x12\x04hash\x22\x00"
     assert auth.accounts.revision == 2
@@ -45,71 +49,71 @@ def test_a_user_is_stored_in_the_etcd_format(auth: AuthHarness) -> None:
 
 
 def test_users_are_added_changed_and_deleted(auth: AuthHarness) -> None:
-    refused(auth, ADD, errors.USER_EMPTY, name="")
-    auth.must_change(ADD, name="bob", hashedPassword=password_hash("b"))
-    refused(auth, ADD, errors.USER_EXISTS, name="bob")
-    refused(auth, ADD, errors.NO_PASSWORD_USER, name="eve", hashedPassword="no base64!")
-    refused(auth, DELETE, errors.USER_NOT_FOUND, name="eve")
-    refused(auth, CHANGE, errors.USER_NOT_FOUND, name="eve", hashedPassword=password_hash("x"))
-    refused(auth, CHANGE, errors.NO_PASSWORD_USER, name="bob", hashedPassword="a")
-    auth.must_change(CHANGE, name="bob", hashedPassword=password_hash("c"))
+    assert_rejected(auth, USER_ADD, errors.USER_EMPTY, name="")
+    auth.must_change(USER_ADD, name="bob", hashedPassword=password_hash("b"))
+    assert_rejected(auth, USER_ADD, errors.USER_EXISTS, name="bob")
+    assert_rejected(auth, USER_ADD, errors.NO_PASSWORD_USER, name="eve", hashedPassword="no base64!")
+    assert_rejected(auth, USER_DELETE, errors.USER_NOT_FOUND, name="eve")
+    assert_rejected(auth, CHANGE_PASSWORD, errors.USER_NOT_FOUND, name="eve", hashedPassword=password_hash("x"))
+    assert_rejected(auth, CHANGE_PASSWORD, errors.NO_PASSWORD_USER, name="bob", hashedPassword="a")
+    auth.must_change(CHANGE_PASSWORD, name="bob", hashedPassword=password_hash("c"))
     assert bcrypt.checkpw(b"c", auth.accounts.user("bob").password)
-    auth.must_change(DELETE, name="bob")
+    auth.must_change(USER_DELETE, name="bob")
     assert auth.accounts.user("bob") is None
     assert auth.accounts.revision == 4
 
 
 def test_a_user_without_password_never_gets_one(auth: AuthHarness) -> None:
     auth.must_change(
-        ADD, name="cert", hashedPassword=password_hash("x"), options=authpb.UserAddOptions(no_password=True)
+        USER_ADD, name="cert", hashedPassword=password_hash("x"), options=authpb.UserAddOptions(no_password=True)
     )
     assert auth.accounts.user("cert").password == b""
-    auth.must_change(CHANGE, name="cert", hashedPassword=password_hash("x"))
+    auth.must_change(CHANGE_PASSWORD, name="cert", hashedPassword=password_hash("x"))
     assert auth.accounts.user("cert").password == b""
     assert auth.accounts.user("cert").options.no_password
 
 
 def test_an_etcd_3_4_entry_carries_the_plaintext_password(auth: AuthHarness) -> None:
-    auth.must_change(ADD, name="old", password="plain")
+    auth.must_change(USER_ADD, name="old", password="plain")
     assert bcrypt.checkpw(b"plain", auth.accounts.user("old").password)
 
 
 def test_roles_are_granted_and_revoked(auth: AuthHarness) -> None:
-    auth.must_change(ADD, name="bob")
-    refused(auth, GRANT, errors.USER_NOT_FOUND, user="eve", role="root")
-    refused(auth, GRANT, errors.ROLE_NOT_FOUND, user="bob", role="r")
-    auth.must_change(GRANT, user="bob", role="root")  # the root role needs no record
+    auth.must_change(USER_ADD, name="bob")
+    assert_rejected(auth, GRANT_ROLE, errors.USER_NOT_FOUND, user="eve", role="root")
+    assert_rejected(auth, GRANT_ROLE, errors.ROLE_NOT_FOUND, user="bob", role="r")
+    auth.must_change(GRANT_ROLE, user="bob", role="root")  # the root role needs no record
     auth.must_change(ROLE_ADD, name="r")
     auth.must_change(ROLE_ADD, name="\u00e9")
     auth.must_change(ROLE_ADD, name="Z")
     for role in ("\u00e9", "r", "Z"):
-        auth.must_change(GRANT, user="bob", role=role)
+        auth.must_change(GRANT_ROLE, user="bob", role=role)
     assert list(auth.accounts.user("bob").roles) == ["Z", "r", "root", "\u00e9"]
     revision = auth.accounts.revision
-    auth.must_change(GRANT, user="bob", role="r")
+    auth.must_change(GRANT_ROLE, user="bob", role="r")
     assert auth.accounts.revision == revision, "granting twice changes nothing"
-    refused(auth, REVOKE, errors.USER_NOT_FOUND, name="eve", role="r")
-    refused(auth, REVOKE, errors.ROLE_NOT_GRANTED, name="bob", role="q")
-    auth.must_change(REVOKE, name="bob", role="r")
+    assert_rejected(auth, REVOKE_ROLE, errors.USER_NOT_FOUND, name="eve", role="r")
+    assert_rejected(auth, REVOKE_ROLE, errors.ROLE_NOT_GRANTED, name="bob", role="q")
+    auth.must_change(REVOKE_ROLE, name="bob", role="r")
     assert list(auth.accounts.user("bob").roles) == ["Z", "root", "\u00e9"]
 
 
 def test_roles_are_sorted_bytewise(auth: AuthHarness) -> None:
     """etcd members search for roles in this order. One name is the byte 0x80, which is not valid UTF-8."""
-    auth.must_change(ADD, name="bob", hashedPassword="aGFzaA==")
+    auth.must_change(USER_ADD, name="bob", hashedPassword="aGFzaA==")
     for role in ("\u00fc", "\U0010ff80", "r"):
         auth.must_change(ROLE_ADD, name=role)
-        auth.must_change(GRANT, user="bob", role=role)
+        auth.must_change(GRANT_ROLE, user="bob", role=role)
     stored = auth.harness.store.bucket_get(b"authUsers", b"bob")
     assert stored == b"\x0a\x03bob\x12\x04hash" + b"\x1a\x01r\x1a\x01\x80\x1a\x02\xc3\xbc" + b"\x22\x00"
 
 
 def test_a_deleted_role_is_revoked_from_all_users(auth: AuthHarness) -> None:
-    refused(auth, ROLE_ADD, errors.ROLE_EMPTY, name="")
+    assert_rejected(auth, ROLE_ADD, errors.ROLE_EMPTY, name="")
     auth.add_user(permission(READ, b"a"))
-    auth.must_change(ADD, name="bob")
-    refused(auth, ROLE_ADD, errors.ROLE_EXISTS, name="reader")
-    refused(auth, ROLE_DELETE, errors.ROLE_NOT_FOUND, role="writer")
+    auth.must_change(USER_ADD, name="bob")
+    assert_rejected(auth, ROLE_ADD, errors.ROLE_EXISTS, name="reader")
+    assert_rejected(auth, ROLE_DELETE, errors.ROLE_NOT_FOUND, role="writer")
     revision = auth.accounts.revision
     auth.must_change(ROLE_DELETE, role="reader")
     assert auth.accounts.revision == revision + 1
@@ -118,25 +122,25 @@ def test_a_deleted_role_is_revoked_from_all_users(auth: AuthHarness) -> None:
 
 
 def test_permissions_are_granted_and_revoked(auth: AuthHarness) -> None:
-    refused(auth, PERMIT, errors.PERMISSION_NOT_GIVEN, name="r")
-    refused(auth, PERMIT, errors.INVALID_AUTH_MANAGEMENT, name="r", perm=permission(READ, b"", b"\0"))
-    refused(auth, PERMIT, errors.INVALID_AUTH_MANAGEMENT, name="r", perm=permission(READ, b"b", b"a"))
-    refused(auth, PERMIT, errors.ROLE_NOT_FOUND, name="r", perm=permission(READ, b"b"))
-    refused(auth, FORBID, errors.ROLE_NOT_FOUND, role="r", key=b"b")
+    assert_rejected(auth, GRANT_PERMISSION, errors.PERMISSION_NOT_GIVEN, name="r")
+    assert_rejected(auth, GRANT_PERMISSION, errors.INVALID_AUTH_MANAGEMENT, name="r", perm=permission(READ, b"", b"\0"))
+    assert_rejected(auth, GRANT_PERMISSION, errors.INVALID_AUTH_MANAGEMENT, name="r", perm=permission(READ, b"b", b"a"))
+    assert_rejected(auth, GRANT_PERMISSION, errors.ROLE_NOT_FOUND, name="r", perm=permission(READ, b"b"))
+    assert_rejected(auth, REVOKE_PERMISSION, errors.ROLE_NOT_FOUND, role="r", key=b"b")
     auth.must_change(ROLE_ADD, name="r")
-    for one in (permission(READ, b"m"), permission(WRITE, b"a", b"c"), permission(READWRITE, b"m")):
-        auth.must_change(PERMIT, name="r", perm=one)
+    for perm in (permission(READ, b"m"), permission(WRITE, b"a", b"c"), permission(READWRITE, b"m")):
+        auth.must_change(GRANT_PERMISSION, name="r", perm=perm)
     assert list(auth.accounts.role("r").keyPermission) == [permission(WRITE, b"a", b"c"), permission(READWRITE, b"m")]
-    refused(auth, FORBID, errors.PERMISSION_NOT_GRANTED, role="r", key=b"a", range_end=b"d")
-    refused(auth, FORBID, errors.PERMISSION_NOT_GRANTED, role="r", key=b"a")
-    auth.must_change(FORBID, role="r", key=b"a", range_end=b"c")
+    assert_rejected(auth, REVOKE_PERMISSION, errors.PERMISSION_NOT_GRANTED, role="r", key=b"a", range_end=b"d")
+    assert_rejected(auth, REVOKE_PERMISSION, errors.PERMISSION_NOT_GRANTED, role="r", key=b"a")
+    auth.must_change(REVOKE_PERMISSION, role="r", key=b"a", range_end=b"c")
     assert list(auth.accounts.role("r").keyPermission) == [permission(READWRITE, b"m")]
 
 
 def test_unknown_permission_fields_are_not_stored(auth: AuthHarness) -> None:
     auth.must_change(ROLE_ADD, name="r")
     perm = authpb.Permission.FromString(permission(WRITE, b"a").SerializeToString() + b"\x88\x01\x01")
-    auth.must_change(PERMIT, name="r", perm=perm)
+    auth.must_change(GRANT_PERMISSION, name="r", perm=perm)
     assert list(auth.accounts.role("r").keyPermission) == [permission(WRITE, b"a")]
     assert auth.harness.store.bucket_get(b"authRoles", b"r") == b"\x0a\x01r\x12\x05\x08\x01\x12\x01a"
 
@@ -145,24 +149,24 @@ def test_ranges_with_the_same_start_key_are_stored_as_in_etcd(auth: AuthHarness)
     """Only the first range of a key is found, so granting another again duplicates it. Revoking removes all copies."""
     auth.must_change(ROLE_ADD, name="r")
     granted = [permission(WRITE, b"a", b"c"), permission(READ, b"a", b"d"), permission(READWRITE, b"a", b"d")]
-    for one in granted:
-        auth.must_change(PERMIT, name="r", perm=one)
+    for perm in granted:
+        auth.must_change(GRANT_PERMISSION, name="r", perm=perm)
     assert list(auth.accounts.role("r").keyPermission) == granted
-    auth.must_change(FORBID, role="r", key=b"a", range_end=b"d")
+    auth.must_change(REVOKE_PERMISSION, role="r", key=b"a", range_end=b"d")
     assert list(auth.accounts.role("r").keyPermission) == granted[:1]
 
 
 def test_authentication_is_enabled_and_disabled(auth: AuthHarness) -> None:
-    refused(auth, ENABLE, errors.ROOT_USER_MISSING)
-    auth.must_change(ADD, name="root")
-    refused(auth, ENABLE, errors.ROOT_ROLE_MISSING)
+    assert_rejected(auth, ENABLE, errors.ROOT_USER_MISSING)
+    auth.must_change(USER_ADD, name="root")
+    assert_rejected(auth, ENABLE, errors.ROOT_ROLE_MISSING)
     auth.must_change(DISABLE)
-    auth.must_change(GRANT, user="root", role="root")
+    auth.must_change(GRANT_ROLE, user="root", role="root")
     revision = auth.accounts.revision
     auth.must_change(ENABLE)
     auth.must_change(ENABLE)
     assert auth.accounts.is_enabled
-    assert auth.accounts.revision == revision, "turning it on is no change of users and roles"
+    assert auth.accounts.revision == revision, "enabling authentication does not advance the auth revision"
     assert auth.harness.store.bucket_get(b"auth", b"authEnabled") == b"\x01"
     auth.must_change(DISABLE)
     assert not auth.accounts.is_enabled
@@ -173,24 +177,24 @@ def test_authentication_is_enabled_and_disabled(auth: AuthHarness) -> None:
 def test_root_is_protected_while_authentication_is_enabled(auth: AuthHarness) -> None:
     auth.enable()
     auth.must_change(ROLE_ADD, name="root")
-    refused(auth, DELETE, errors.INVALID_AUTH_MANAGEMENT, name="root")
-    refused(auth, ROLE_DELETE, errors.INVALID_AUTH_MANAGEMENT, role="root")
-    refused(auth, REVOKE, errors.INVALID_AUTH_MANAGEMENT, name="root", role="root")
+    assert_rejected(auth, USER_DELETE, errors.INVALID_AUTH_MANAGEMENT, name="root")
+    assert_rejected(auth, ROLE_DELETE, errors.INVALID_AUTH_MANAGEMENT, role="root")
+    assert_rejected(auth, REVOKE_ROLE, errors.INVALID_AUTH_MANAGEMENT, name="root", role="root")
     auth.must_change(DISABLE)
     auth.must_change(ROLE_DELETE, role="root")
-    auth.must_change(DELETE, name="root")
+    auth.must_change(USER_DELETE, name="root")
 
 
 def test_auth_state_survives_a_restart(auth: AuthHarness) -> None:
     auth.add_user(permission(READ, b"a", b"c"))
     auth.enable()
-    again = Accounts(auth.harness.store)
-    assert again.is_enabled
-    assert again.revision == auth.accounts.revision
-    assert again.users() == auth.accounts.users()
-    rights = again.user_permissions("alice")
-    assert rights is not None
-    assert rights.readable.intervals == [(b"a", b"c")]
+    reloaded = Accounts(auth.harness.store)
+    assert reloaded.is_enabled
+    assert reloaded.revision == auth.accounts.revision
+    assert reloaded.users() == auth.accounts.users()
+    permissions = reloaded.user_permissions("alice")
+    assert permissions is not None
+    assert permissions.readable.intervals == [(b"a", b"c")]
 
 
 def test_a_store_without_rows_begins_at_revision_one(auth: AuthHarness) -> None:
@@ -208,9 +212,9 @@ def log_in(auth: AuthHarness, name: str, prefix: str = "x" * 16) -> Any:
 def test_a_token_contains_the_index_before_its_log_entry(auth: AuthHarness) -> None:
     assert log_in(auth, "root") == errors.AUTH_NOT_ENABLED
     auth.enable()
-    answer = log_in(auth, "root")
-    assert answer.token == "x" * 16 + f".{auth.harness.index - 1}"  # as in etcd, the index of the previous entry
-    assert answer.header.revision == 1
+    response = log_in(auth, "root")
+    assert response.token == "x" * 16 + f".{auth.harness.index - 1}"  # as in etcd, the index of the previous entry
+    assert response.header.revision == 1
 
 
 def test_login_fails_for_a_missing_or_passwordless_user(auth: AuthHarness) -> None:
@@ -223,19 +227,19 @@ def test_login_fails_for_a_missing_or_passwordless_user(auth: AuthHarness) -> No
 @pytest.mark.parametrize(
     ("kind", "fields"),
     [
-        (CHANGE, {"name": "bob", "hashedPassword": password_hash("new")}),
-        (DELETE, {"name": "bob"}),
+        (CHANGE_PASSWORD, {"name": "bob", "hashedPassword": password_hash("new")}),
+        (USER_DELETE, {"name": "bob"}),
         (DISABLE, {}),
     ],
 )
 def test_account_changes_invalidate_tokens(auth: AuthHarness, kind: int, fields: dict[str, Any]) -> None:
-    auth.must_change(ADD, name="bob", hashedPassword=password_hash("old"))
+    auth.must_change(USER_ADD, name="bob", hashedPassword=password_hash("old"))
     auth.enable()
     tokens = auth.harness.applier._management.tokens
-    text = log_in(auth, "bob").token
-    other = log_in(auth, "root", "y" * 16).token
+    token = log_in(auth, "bob").token
+    root_token = log_in(auth, "root", "y" * 16).token
     auth.must_change(ROLE_ADD, name="r")
-    assert tokens.caller_of(text, 9) == Caller("bob", 9), "changes of roles leave tokens alone"
+    assert tokens.caller_of(token, 9) == Caller("bob", 9), "a role change does not invalidate tokens"
     auth.must_change(kind, **fields)
-    assert tokens.caller_of(text, 9) is None
-    assert (tokens.caller_of(other, 9) is None) is (kind == DISABLE)
+    assert tokens.caller_of(token, 9) is None
+    assert (tokens.caller_of(root_token, 9) is None) is (kind == DISABLE)

@@ -35,7 +35,7 @@ ONE = Member(1, ("http://one:2380",), "one", ("http://one:2379",))
 TWO = Member(2, ("http://two:2380",), "two")
 
 
-class Quiet:
+class NullLogger:
     def debug(self, text: str) -> None: ...
     def info(self, text: str) -> None: ...
     def warning(self, text: str) -> None: ...
@@ -46,10 +46,10 @@ class Quiet:
 def node(*voters: int) -> RawNode:
     storage = MemoryStorage()
     storage.apply_snapshot(Snapshot(b"", SnapshotMetadata(ConfState(voters=voters), 10, 1)))
-    return RawNode(Config(id=1), storage, Quiet(), lambda n: 0)
+    return RawNode(Config(id=1), storage, NullLogger(), lambda n: 0)
 
 
-class Group:
+class MembershipHarness:
     """A membership of two voters, and the Raft node that receives its changes."""
 
     def __init__(self, directory: Path) -> None:
@@ -57,9 +57,9 @@ class Group:
         self.membership = Membership(self.store)
         self.node = node(1, 2)
         self._index = 10
-        self.change(lambda: [self.membership.put(one) for one in (ONE, TWO)])
+        self.in_batch(lambda: [self.membership.put(member) for member in (ONE, TWO)])
 
-    def change(self, work: Callable[[], object]) -> object:
+    def in_batch(self, work: Callable[[], object]) -> object:
         self.store.begin_batch()
         try:
             return work()
@@ -69,40 +69,40 @@ class Group:
     def apply(self, change: ConfChange) -> tuple[RpcError | None, tuple[int, ...]]:
         self._index += 1
         entry = Entry(EntryType.CONF_CHANGE, 1, self._index, change.encode())
-        applied = self.change(lambda: apply_conf_change(self.node, self.membership, entry))
+        applied = self.in_batch(lambda: apply_conf_change(self.node, self.membership, entry))
         assert applied.change_id == change.id  # type: ignore[attr-defined]
         state = applied.conf_state  # type: ignore[attr-defined]
-        assert state == self.membership.conf_state(), "Raft and the store know the same members"
+        assert state == self.membership.conf_state(), "Raft and the store must agree on the members"
         return applied.error, (state.voters, state.learners)  # type: ignore[attr-defined]
 
 
 @pytest.fixture
-def group(tmp_path: Path) -> Group:
-    return Group(tmp_path)
+def cluster(tmp_path: Path) -> MembershipHarness:
+    return MembershipHarness(tmp_path)
 
 
 NEW = Member(3, ("http://three:2380",))
 LEARNER = Member(3, ("http://three:2380",), is_learner=True)
 
 
-def test_a_member_is_added_promoted_updated_removed(group: Group) -> None:
-    heard: list[int] = []
-    group.membership.on_change = heard.append
-    assert group.apply(add_change(7, LEARNER)) == (None, ((1, 2), (3,)))
-    assert group.apply(promote_change(8, 3)) == (None, ((1, 2, 3), ()))
+def test_a_member_is_added_promoted_updated_and_removed(cluster: MembershipHarness) -> None:
+    changed_ids: list[int] = []
+    cluster.membership.on_change = changed_ids.append
+    assert cluster.apply(add_change(7, LEARNER)) == (None, ((1, 2), (3,)))
+    assert cluster.apply(promote_change(8, 3)) == (None, ((1, 2, 3), ()))
     moved = Member(3, ("http://elsewhere:2380",))
-    assert group.apply(update_change(9, moved)) == (None, ((1, 2, 3), ()))
-    assert group.membership.get(3) == moved
-    assert group.apply(remove_change(10, 3)) == (None, ((1, 2), ()))
-    assert group.membership.is_removed(3)
-    assert heard == [3, 3, 3, 3]
-    again = Membership(group.store)
-    assert (again.members(), again.removed) == ([ONE, TWO], [3])
+    assert cluster.apply(update_change(9, moved)) == (None, ((1, 2, 3), ()))
+    assert cluster.membership.get(3) == moved
+    assert cluster.apply(remove_change(10, 3)) == (None, ((1, 2), ()))
+    assert cluster.membership.is_removed(3)
+    assert changed_ids == [3, 3, 3, 3]
+    reloaded = Membership(cluster.store)
+    assert (reloaded.members(), reloaded.removed) == ([ONE, TWO], [3])
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("change", "fault"),
+    ("change", "error"),
     [
         (add_change(1, Member(2, ("http://new:2380",))), errors.MEMBER_EXISTS),
         (add_change(1, Member(3, ("http://two:2380",))), errors.PEER_URL_EXISTS),
@@ -115,47 +115,49 @@ def test_a_member_is_added_promoted_updated_removed(group: Group) -> None:
         (ConfChange(add_change(1, NEW).type, 3, b"[]", 1), errors.BAD_MEMBER_URLS),
     ],
 )
-def test_an_invalid_change_has_no_effect(group: Group, change: ConfChange, fault: RpcError) -> None:
-    assert group.apply(change) == (fault, ((1, 2), ()))
-    assert group.membership.members() == [ONE, TWO]
-    assert group.membership.removed == []
+def test_an_invalid_change_has_no_effect(cluster: MembershipHarness, change: ConfChange, error: RpcError) -> None:
+    assert cluster.apply(change) == (error, ((1, 2), ()))
+    assert cluster.membership.members() == [ONE, TWO]
+    assert cluster.membership.removed == []
 
 
-@pytest.mark.parametrize("forgets", [True, False])
-def test_a_learner_that_etcd_stores_as_a_voter_stays_a_raft_learner(group: Group, forgets: bool) -> None:
+@pytest.mark.parametrize("drops_learner_flag", [True, False])
+def test_a_learner_that_etcd_stores_as_a_voter_stays_a_raft_learner(
+    cluster: MembershipHarness, drops_learner_flag: bool
+) -> None:
     """If an update drops the learner flag, the member cannot be promoted until another update restores it."""
-    group.membership.forgets_learners = lambda: forgets
-    moved, url = (None, ((1, 2), (3,))), ("http://elsewhere:2380",)
-    assert group.apply(add_change(1, LEARNER)) == moved
-    assert group.apply(update_change(2, Member(3, url))) == moved
-    if forgets:
-        group.membership.load()
-        assert group.apply(promote_change(3, 3)) == (errors.MEMBER_NOT_LEARNER, ((1, 2), (3,)))
-        assert group.membership.learners == 0
-        assert group.apply(update_change(4, Member(3, url, is_learner=True))) == moved
-    assert group.apply(promote_change(5, 3)) == (None, ((1, 2, 3), ()))
-    assert group.membership.get(3) == Member(3, url)
+    cluster.membership.forgets_learners = lambda: drops_learner_flag
+    still_a_learner, url = (None, ((1, 2), (3,))), ("http://elsewhere:2380",)
+    assert cluster.apply(add_change(1, LEARNER)) == still_a_learner
+    assert cluster.apply(update_change(2, Member(3, url))) == still_a_learner
+    if drops_learner_flag:
+        cluster.membership.load()
+        assert cluster.apply(promote_change(3, 3)) == (errors.MEMBER_NOT_LEARNER, ((1, 2), (3,)))
+        assert cluster.membership.learners == 0
+        assert cluster.apply(update_change(4, Member(3, url, is_learner=True))) == still_a_learner
+    assert cluster.apply(promote_change(5, 3)) == (None, ((1, 2, 3), ()))
+    assert cluster.membership.get(3) == Member(3, url)
 
 
-def test_a_learner_stored_as_a_voter_cannot_be_promoted_with_newer_etcd(group: Group) -> None:
+def test_a_learner_stored_as_a_voter_cannot_be_promoted_with_newer_etcd(cluster: MembershipHarness) -> None:
     """Later etcd releases update only the URLs, so they permanently treat the member as a voter."""
-    group.apply(add_change(1, LEARNER))
-    group.membership.forgets_learners = lambda: True
-    group.apply(update_change(2, Member(3, LEARNER.peer_urls)))
-    group.membership.forgets_learners = lambda: False
-    group.apply(update_change(3, LEARNER))
-    assert group.apply(promote_change(4, 3)) == (errors.MEMBER_NOT_LEARNER, ((1, 2), (3,)))
+    cluster.apply(add_change(1, LEARNER))
+    cluster.membership.forgets_learners = lambda: True
+    cluster.apply(update_change(2, Member(3, LEARNER.peer_urls)))
+    cluster.membership.forgets_learners = lambda: False
+    cluster.apply(update_change(3, LEARNER))
+    assert cluster.apply(promote_change(4, 3)) == (errors.MEMBER_NOT_LEARNER, ((1, 2), (3,)))
 
 
-def test_an_id_is_never_used_again(group: Group) -> None:
-    group.apply(remove_change(1, 2))
-    assert group.apply(add_change(2, TWO)) == (errors.MEMBER_NOT_FOUND, ((1,), ()))
+def test_an_id_is_never_used_again(cluster: MembershipHarness) -> None:
+    cluster.apply(remove_change(1, 2))
+    assert cluster.apply(add_change(2, TWO)) == (errors.MEMBER_NOT_FOUND, ((1,), ()))
 
 
-def test_the_number_of_learners_is_limited(group: Group) -> None:
-    assert group.apply(add_change(1, LEARNER))[0] is None
-    more = Member(4, ("http://four:2380",), is_learner=True)
-    assert group.apply(add_change(2, more)) == (errors.TOO_MANY_LEARNERS, ((1, 2), (3,)))
+def test_the_number_of_learners_is_limited(cluster: MembershipHarness) -> None:
+    assert cluster.apply(add_change(1, LEARNER))[0] is None
+    second_learner = Member(4, ("http://four:2380",), is_learner=True)
+    assert cluster.apply(add_change(2, second_learner)) == (errors.TOO_MANY_LEARNERS, ((1, 2), (3,)))
 
 
 # --- Forcing a new cluster -----------------------------------------------------------------------------------
@@ -165,24 +167,27 @@ def entry(index: int, change: ConfChange) -> Entry:
     return Entry(EntryType.CONF_CHANGE, 1, index, change.encode())
 
 
-def after(own_id: int, state: ConfState, *changes: ConfChange) -> tuple[tuple[int, ...], tuple[int, ...]]:
+def force_new_cluster(own_id: int, state: ConfState, *changes: ConfChange) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """Return Raft's (voters, learners) after the entries of a forced new cluster are applied."""
     entries = [entry(index, change) for index, change in enumerate(changes, 11)]
     added = single_member_entries(own_id, ("http://me:2380",), state, entries, 4, 10 + len(entries))
-    assert [one.index for one in added] == list(range(11 + len(entries), 11 + len(entries) + len(added)))
+    assert [log_entry.index for log_entry in added] == list(range(11 + len(entries), 11 + len(entries) + len(added)))
     storage = MemoryStorage()
     storage.apply_snapshot(Snapshot(b"", SnapshotMetadata(state, 10, 1)))
-    raft = RawNode(Config(id=own_id), storage, Quiet(), lambda n: 0)
+    raft = RawNode(Config(id=own_id), storage, NullLogger(), lambda n: 0)
     found = state
-    for one in (*entries, *added):
-        found = raft.apply_conf_change(ConfChange.decode(one.data), one.index)
+    for log_entry in (*entries, *added):
+        found = raft.apply_conf_change(ConfChange.decode(log_entry.data), log_entry.index)
     return found.voters, found.learners
 
 
-def test_a_lone_member_is_the_only_voter() -> None:
-    assert after(1, ConfState(voters=(1, 2, 3))) == ((1,), ())
-    assert after(1, ConfState(voters=(1,))) == ((1,), ())
-    assert after(1, ConfState(voters=(2, 3), learners=(1,))) == ((1,), ())
-    assert after(1, ConfState(voters=(2, 3))) == ((1,), ())
-    assert after(1, ConfState(voters=(1, 2), learners=(3,)), remove_change(0, 2), add_change(0, NEW)) == ((1,), ())
-    assert after(1, ConfState(voters=(1, 2)), update_change(0, TWO), add_change(0, LEARNER)) == ((1,), ())
+def test_forcing_a_new_cluster_leaves_this_member_as_the_only_voter() -> None:
+    assert force_new_cluster(1, ConfState(voters=(1, 2, 3))) == ((1,), ())
+    assert force_new_cluster(1, ConfState(voters=(1,))) == ((1,), ())
+    assert force_new_cluster(1, ConfState(voters=(2, 3), learners=(1,))) == ((1,), ())
+    assert force_new_cluster(1, ConfState(voters=(2, 3))) == ((1,), ())
+    assert force_new_cluster(1, ConfState(voters=(1, 2), learners=(3,)), remove_change(0, 2), add_change(0, NEW)) == (
+        (1,),
+        (),
+    )
+    assert force_new_cluster(1, ConfState(voters=(1, 2)), update_change(0, TWO), add_change(0, LEARNER)) == ((1,), ())

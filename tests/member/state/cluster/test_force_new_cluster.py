@@ -11,7 +11,7 @@ from dualmode.raft import ConfChange, ConfChangeType, ConfState, Entry, EntryTyp
 URLS = ("http://one:2380",)
 
 
-def changes(entries: list[Entry]) -> list[tuple[ConfChangeType, int]]:
+def decoded_changes(entries: list[Entry]) -> list[tuple[ConfChangeType, int]]:
     found = []
     for entry in entries:
         change = decode_change(entry)
@@ -22,19 +22,19 @@ def changes(entries: list[Entry]) -> list[tuple[ConfChangeType, int]]:
 
 def test_all_other_members_are_removed() -> None:
     entries = single_member_entries(1, URLS, ConfState((1, 2, 3), (4,)), [], 7, 20)
-    assert changes(entries) == [(ConfChangeType.REMOVE_NODE, one) for one in (2, 3, 4)]
-    assert [(one.term, one.index) for one in entries] == [(7, 21), (7, 22), (7, 23)]
+    assert decoded_changes(entries) == [(ConfChangeType.REMOVE_NODE, member_id) for member_id in (2, 3, 4)]
+    assert [(entry.term, entry.index) for entry in entries] == [(7, 21), (7, 22), (7, 23)]
 
 
 def test_a_learner_becomes_a_voter_first() -> None:
     entries = single_member_entries(4, URLS, ConfState((1, 2), (4,)), [], 7, 20)
-    assert changes(entries)[0] == (ConfChangeType.ADD_NODE, 4)
+    assert decoded_changes(entries)[0] == (ConfChangeType.ADD_NODE, 4)
     assert b'"isPromote":true' in entries[0].data
 
 
 def test_a_removed_member_is_added_again() -> None:
     entries = single_member_entries(9, URLS, ConfState((1, 2)), [], 7, 20)
-    assert changes(entries)[0] == (ConfChangeType.ADD_NODE, 9)
+    assert decoded_changes(entries)[0] == (ConfChangeType.ADD_NODE, 9)
     assert b"http://one:2380" in entries[0].data
 
 
@@ -51,7 +51,7 @@ def test_membership_changes_after_the_snapshot_are_included() -> None:
         Entry(EntryType.CONF_CHANGE, 7, 25, promote_change(3, 6).encode()),
     ]
     entries = single_member_entries(1, URLS, ConfState((1, 2)), log, 7, 25)
-    assert changes(entries) == [(ConfChangeType.REMOVE_NODE, 5), (ConfChangeType.REMOVE_NODE, 6)]
+    assert decoded_changes(entries) == [(ConfChangeType.REMOVE_NODE, 5), (ConfChangeType.REMOVE_NODE, 6)]
     assert entries[0].index == 26
 
 
@@ -62,14 +62,16 @@ ids = st.lists(st.integers(1, 6), unique=True, max_size=4)
 def test_any_membership_is_reduced_to_one_voter_and_never_to_none(
     voters: list[int], learners: list[int], own_id: int
 ) -> None:
-    now, later = set(voters), set(learners) - set(voters)
-    for kind, member_id in changes(single_member_entries(own_id, URLS, ConfState(tuple(now), tuple(later)), [], 1, 0)):
+    current_voters, current_learners = set(voters), set(learners) - set(voters)
+    for kind, member_id in decoded_changes(
+        single_member_entries(own_id, URLS, ConfState(tuple(current_voters), tuple(current_learners)), [], 1, 0)
+    ):
         if kind is ConfChangeType.ADD_NODE:
-            now.add(member_id)
-            later.discard(member_id)
+            current_voters.add(member_id)
+            current_learners.discard(member_id)
         else:
-            now.discard(member_id)
-            later.discard(member_id)
-        assert now
-    assert now == {own_id}
-    assert not later
+            current_voters.discard(member_id)
+            current_learners.discard(member_id)
+        assert current_voters
+    assert current_voters == {own_id}
+    assert not current_learners

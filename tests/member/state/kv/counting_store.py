@@ -36,3 +36,15 @@ class CountingStore:
         counts = Counts(store, CountBounds(**bounds))
         self.wrapped.on_change = counts.on_change
         return counts
+
+
+def write(store: CountingStore, *keys: bytes, delete: bytes = b"", delete_end: bytes = b"") -> None:
+    """Apply one transaction in its own batch."""
+    store.begin_batch()
+    store.begin_transaction()
+    if delete:
+        store.delete_range(delete, delete_end)
+    for key in keys:
+        store.put(key, b"v")
+    store.commit_transaction()
+    store.end_batch(store.applied_index + 1, 1)

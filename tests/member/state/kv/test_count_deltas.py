@@ -9,24 +9,25 @@ from dualmode.member.state.kv.counts import LONG_BLOCK_PARTS, SHORT_BLOCK_DELTAS
 
 @pytest.mark.parametrize("seed", range(6))
 def test_a_delta_equals_the_difference_of_two_counts(seed: int) -> None:
-    dice = random.Random(seed)
-    deltas = KeyCountDeltas(1, dice.choice((1, 10, 100)))
+    rng = random.Random(seed)
+    deltas = KeyCountDeltas(1, rng.choice((1, 10, 100)))
     keys: set[bytes] = set()
-    then = {1: set(keys)}
+    history = {1: set(keys)}
     for revision in range(2, 120):
-        for number in dice.sample(range(30), dice.randrange(4)):
+        for number in rng.sample(range(30), rng.randrange(4)):
             key = b"%02d" % number
             deltas.add(revision, key, -1 if key in keys else 1)
             keys ^= {key}
-        then[revision] = set(keys)
-        if dice.random() < 0.05:
-            deltas.forget_compacted(dice.randrange(1, revision + 1))
-        low, high = b"%02d" % dice.randrange(30), dice.choice((None, b"%02d" % dice.randrange(30)))
+        history[revision] = set(keys)
+        if rng.random() < 0.05:
+            deltas.forget_compacted(rng.randrange(1, revision + 1))
+        low, high = b"%02d" % rng.randrange(30), rng.choice((None, b"%02d" % rng.randrange(30)))
         for past in range(deltas.start, revision):
-            between = [
-                len([key for key in at if low <= key and (high is None or key < high)]) for at in (then[past], keys)
+            totals = [
+                len([key for key in snapshot if low <= key and (high is None or key < high)])
+                for snapshot in (history[past], keys)
             ]
-            assert deltas.since(past, low, high) == between[1] - between[0]
+            assert deltas.since(past, low, high) == totals[1] - totals[0]
     assert deltas.start > 1
 
 

@@ -14,7 +14,7 @@ from dualmode.member.state.kv import ranges
 from dualmode.member.state.kv.counts import CountIncompleteError, Counts
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from tests.member.state.kv.counting_store import CountingStore
+from tests.member.state.kv.counting_store import CountingStore, write
 
 ALL = (b"\0", b"\0")
 
@@ -28,18 +28,6 @@ def store(tmp_path: Path) -> Iterator[CountingStore]:
         write(store, b"%03d" % number)
     yield store
     backend.close()
-
-
-def write(store: CountingStore, *keys: bytes, delete: bytes = b"", delete_end: bytes = b"") -> None:
-    """Apply one transaction in its own batch."""
-    store.begin_batch()
-    store.begin_transaction()
-    if delete:
-        store.delete_range(delete, delete_end)
-    for key in keys:
-        store.put(key, b"v")
-    store.commit_transaction()
-    store.end_batch(store.applied_index + 1, 1)
 
 
 def test_cached_counts_are_summed(store: CountingStore) -> None:
@@ -106,11 +94,11 @@ def test_counting_an_unreadable_revision_fails(store: CountingStore, revision: i
     assert caught.value is error
 
 
-@pytest.mark.parametrize("end", [lambda store: write(store, b"k" * 2000), lambda store: store.on_change(None)])
-def test_counts_stay_exact_when_the_deltas_are_reset(store: CountingStore, end: Any) -> None:
+@pytest.mark.parametrize("reset", [lambda store: write(store, b"k" * 2000), lambda store: store.on_change(None)])
+def test_counts_stay_exact_when_the_deltas_are_reset(store: CountingStore, reset: Any) -> None:
     counts = store.counts()
     counts.total(store, *ALL, 0)
-    end(store)
+    reset(store)
     assert counts.total(store, *ALL, 0) == store.wrapped.count(*ALL)
     assert counts.total(store, *ALL, 100) == 99
 
@@ -168,40 +156,40 @@ def count(counts: Counts, store: CountingStore, key: bytes, range_end: bytes) ->
     while True:
         try:
             return counts.total(store, key, range_end, 0)
-        except CountIncompleteError as long:
-            while not counts.advance(long):
+        except CountIncompleteError as incomplete:
+            while not counts.advance(incomplete):
                 pass
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_counts_stay_exact_under_random_operations(store: CountingStore, seed: int) -> None:
-    dice = random.Random(seed)
-    counts = store.counts(step_keys=dice.choice((4, 7, 16)), deltas=dice.choice((5, 100)))
-    counts._blocks._most_kept = dice.choice((20, 10_000))
+    rng = random.Random(seed)
+    counts = store.counts(step_keys=rng.choice((4, 7, 16)), deltas=rng.choice((5, 100)))
+    counts._blocks._most_kept = rng.choice((20, 10_000))
     for _ in range(100):
-        key = b"%03d" % dice.randrange(150)
-        write(store, *([key] if dice.random() < 0.5 else []), delete=key if dice.random() < 0.5 else b"")
-        if dice.random() < 0.1:
-            write(store, *{b"%03d%02d" % (dice.randrange(150), number) for number in range(20)})
-        if dice.random() < 0.05:
-            write(store, delete=b"%03d" % dice.randrange(150), delete_end=b"%03d" % dice.randrange(150))
-        if dice.random() < 0.05 and store.revision > store.compacted:
+        key = b"%03d" % rng.randrange(150)
+        write(store, *([key] if rng.random() < 0.5 else []), delete=key if rng.random() < 0.5 else b"")
+        if rng.random() < 0.1:
+            write(store, *{b"%03d%02d" % (rng.randrange(150), number) for number in range(20)})
+        if rng.random() < 0.05:
+            write(store, delete=b"%03d" % rng.randrange(150), delete_end=b"%03d" % rng.randrange(150))
+        if rng.random() < 0.05 and store.revision > store.compacted:
             store.begin_batch()
-            store.compact(dice.randint(max(store.compacted, 0) + 1, store.revision))
+            store.compact(rng.randint(max(store.compacted, 0) + 1, store.revision))
             store.end_batch(store.applied_index + 1, 1)
-            store.compaction_step(dice.randrange(1, 300))
-        interval = dice.choice([ALL, (b"05", b"\0"), (b"%03d" % dice.randrange(150), b"%03d" % dice.randrange(150))])
+            store.compaction_step(rng.randrange(1, 300))
+        interval = rng.choice([ALL, (b"05", b"\0"), (b"%03d" % rng.randrange(150), b"%03d" % rng.randrange(150))])
         assert count(counts, store, *interval) == store.wrapped.count(*interval)
-        past = dice.randint(max(store.compacted, store.revision - 30, 1), store.revision)
+        past = rng.randint(max(store.compacted, store.revision - 30, 1), store.revision)
         assert counts.total(store, *interval, past) == store.wrapped.count(*interval, past)
 
 
 def test_paging_the_current_revision_counts_once_despite_writes(store: CountingStore) -> None:
     counts, key, view = store.counts(), b"0", cast(Any, store)
-    for left in range(100, 0, -10):
+    for remaining in range(100, 0, -10):
         request = pb.RangeRequest(key=key, range_end=b"\0", limit=10)
         page = pb.RangeResponse.FromString(ranges.execute(view, request, b"", counts))
-        assert page.count == left == store.wrapped.count(key, b"\0")
+        assert page.count == remaining == store.wrapped.count(key, b"\0")
         key = page.kvs[-1].key + b"\0"
         write(store, delete=b"000")
         write(store, b"099")

@@ -13,19 +13,19 @@ from dualmode.storage.mvcc.interval import FROM_KEY
 BLOCK_KEYS = 8
 
 
-class Keys:
+class FakeKeyScanner:
     """A `KeyScanner` that has only keys and counts its scans."""
 
     def __init__(self) -> None:
         self.all: list[bytes] = []
-        self.walks = 0
+        self.scans = 0
 
     def between(self, low: bytes, high: bytes) -> list[bytes]:
         end = len(self.all) if high == FROM_KEY else bisect_left(self.all, high)
         return self.all[bisect_left(self.all, low) : end]
 
     def count_page(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]:
-        self.walks += 1
+        self.scans += 1
         found = self.between(key, range_end)[:limit]
         return len(found), found[-1] + b"\0" if len(found) == limit else None
 
@@ -33,42 +33,42 @@ class Keys:
         return self.between(key, range_end)
 
 
-def name(number: int) -> bytes:
+def key_of(number: int) -> bytes:
     return b"k%03d" % number
 
 
-@pytest.mark.parametrize("kept", [1000, 20])
+@pytest.mark.parametrize("max_blocks", [1000, 20])
 @pytest.mark.parametrize("seed", range(30))
-def test_a_count_matches_the_store(seed: int, kept: int) -> None:
-    draw, store = Random(seed), Keys()
-    blocks = KeyBlocks(store, BLOCK_KEYS, kept)
+def test_a_count_matches_the_store(seed: int, max_blocks: int) -> None:
+    rng, store = Random(seed), FakeKeyScanner()
+    blocks = KeyBlocks(store, BLOCK_KEYS, max_blocks)
     for _ in range(600):
-        key = name(draw.randrange(300))
-        if draw.random() < 0.7:
-            is_there = key in store.all
-            if is_there and draw.random() < draw.choice((0.2, 0.9)):
+        key = key_of(rng.randrange(300))
+        if rng.random() < 0.7:
+            exists = key in store.all
+            if exists and rng.random() < rng.choice((0.2, 0.9)):
                 store.all.remove(key)
                 blocks.add(key, -1)
-            elif not is_there:
+            elif not exists:
                 insort(store.all, key)
                 blocks.add(key, 1)
             continue
-        high = draw.choice((None, name(draw.randrange(300)), b"z"))
+        high = rng.choice((None, key_of(rng.randrange(300)), b"z"))
         total, position = 0, key
         while position is not None:
-            number, position = blocks.count(position, high, draw.randrange(1, 4))
+            number, position = blocks.count(position, high, rng.randrange(1, 4))
             total += number
         assert total == len(store.between(key, FROM_KEY if high is None else high)) * (high is None or high > key)
 
 
-@pytest.mark.parametrize("high", [None, b"z", name(299), name(95)])
+@pytest.mark.parametrize("high", [None, b"z", key_of(299), key_of(95)])
 def test_a_repeated_count_needs_no_scan(high: bytes | None) -> None:
     """This also holds if the interval ends inside its last block, as that of a prefix does."""
-    store = Keys()
-    store.all = [name(number) for number in range(100)]
+    store = FakeKeyScanner()
+    store.all = [key_of(number) for number in range(100)]
     blocks = KeyBlocks(store, BLOCK_KEYS)
     blocks.count(b"a", high, 1000)
-    store.walks = 0
+    store.scans = 0
     for number in range(0, 90, 7):
-        blocks.count(name(number), high, 1000)
-    assert store.walks == 0
+        blocks.count(key_of(number), high, 1000)
+    assert store.scans == 0

@@ -14,26 +14,28 @@ from tests.differential.operations import Draw, World
 from tests.member.state.harness import ApplierHarness
 
 
-def test_random_transactions(harness: ApplierHarness, other_harness: ApplierHarness) -> None:
+def test_nesting_the_ranges_of_random_transactions_changes_no_result(
+    harness: ApplierHarness, other_harness: ApplierHarness
+) -> None:
     world = World(is_one_cluster=True)
-    draw, done, refused = Draw(Random(1), world), 0, 0
-    while done < 150:
+    draw, succeeded, failed = Draw(Random(1), world), 0, 0
+    while succeeded < 150:
         request = draw.txn()
         try:
             checks.check_txn(parse_transaction(request))
         except RpcError:
             continue
-        made = nested_ranges.nested(request)
-        assert not any(one.HasField("request_range") for one in (*made.success, *made.failure))
+        wrapped = nested_ranges.nested(request)
+        assert not any(operation.HasField("request_range") for operation in (*wrapped.success, *wrapped.failure))
         expected = harness.apply(requests.TXN, request, pb.TxnResponse)
-        found = other_harness.apply(requests.TXN, made, pb.TxnResponse)
+        found = other_harness.apply(requests.TXN, wrapped, pb.TxnResponse)
         if isinstance(expected, RpcError):
             assert found == expected
-            refused += 1
+            failed += 1
             continue
-        answer = nested_ranges.unnested(found.SerializeToString(), request)
-        assert pb.TxnResponse.FromString(answer) == expected
+        unwrapped = nested_ranges.unnested(found.SerializeToString(), request)
+        assert pb.TxnResponse.FromString(unwrapped) == expected
         world.revision = expected.header.revision
-        done += 1
-    assert refused > 20
+        succeeded += 1
+    assert failed > 20
     assert harness.store.hash_by_revision(0) == other_harness.store.hash_by_revision(0)

@@ -17,21 +17,21 @@ KEYS = st.one_of(st.binary(max_size=3), st.sampled_from([b"k" * 127, b"k" * 128,
 VALUES = st.one_of(st.binary(max_size=3), st.sampled_from([b"v" * 127, b"v" * 128, b"v" * 20_000]))
 
 
-def facts(request: Any) -> list[Any]:
+def fields_of(request: Any) -> list[Any]:
     return [getattr(request, name) for name in FIELDS]
 
 
 @given(KEYS, VALUES)
 def test_a_put_of_key_and_value_is_parsed(key: bytes, value: bytes) -> None:
     request = pb.PutRequest(key=key, value=value)
-    read = fast_path.parse_put(request.SerializeToString())
-    assert (read is None) == (not key or not value)
-    assert read is None or facts(read) == facts(request)
+    parsed = fast_path.parse_put(request.SerializeToString())
+    assert (parsed is None) == (not key or not value)
+    assert parsed is None or fields_of(parsed) == fields_of(request)
 
 
-@pytest.mark.parametrize("more", [{"lease": 7}, {"prev_kv": True}, {"ignore_value": True}, {"ignore_lease": True}])
-def test_any_other_put_is_left_to_protobuf(more: dict[str, Any]) -> None:
-    assert fast_path.parse_put(pb.PutRequest(key=b"a", value=b"b", **more).SerializeToString()) is None
+@pytest.mark.parametrize("fields", [{"lease": 7}, {"prev_kv": True}, {"ignore_value": True}, {"ignore_lease": True}])
+def test_any_other_put_is_left_to_protobuf(fields: dict[str, Any]) -> None:
+    assert fast_path.parse_put(pb.PutRequest(key=b"a", value=b"b", **fields).SerializeToString()) is None
 
 
 @given(st.binary(max_size=12))
@@ -39,15 +39,15 @@ def test_any_other_put_is_left_to_protobuf(more: dict[str, Any]) -> None:
 @example(b"\x0a\x81\x00a\x12\x01b")  # a length that no serialiser writes
 @example(b"\x0a\x01a\x12" + b"\xff" * 11)
 def test_accepted_bytes_are_parsed_as_by_protobuf(data: bytes) -> None:
-    read = fast_path.parse_put(data)
-    if read is not None:
-        assert facts(read) == facts(pb.PutRequest.FromString(data))
+    parsed = fast_path.parse_put(data)
+    if parsed is not None:
+        assert fields_of(parsed) == fields_of(pb.PutRequest.FromString(data))
 
 
 def test_malformed_bytes_are_left_to_protobuf() -> None:
-    whole = pb.PutRequest(key=b"key", value=b"value").SerializeToString()
-    for end in range(len(whole)):
-        if fast_path.parse_put(whole[:end]) is not None:
+    message = pb.PutRequest(key=b"key", value=b"value").SerializeToString()
+    for end in range(len(message)):
+        if fast_path.parse_put(message[:end]) is not None:
             pytest.fail(f"{end} bytes were taken")
     with pytest.raises(DecodeError):
-        pb.PutRequest.FromString(whole[:-1])
+        pb.PutRequest.FromString(message[:-1])

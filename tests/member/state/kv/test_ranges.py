@@ -27,7 +27,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
     backend.close()
 
 
-def answer(store: Store, counts: Counts, chunk_keys: int = KEYS_ONLY_CHUNK, **fields: Any) -> Any:
+def read_range(store: Store, counts: Counts, chunk_keys: int = KEYS_ONLY_CHUNK, **fields: Any) -> Any:
     request = pb.RangeRequest(**fields)
     return pb.RangeResponse.FromString(ranges.execute(store, request, b"", counts, chunk_keys=chunk_keys))
 
@@ -38,7 +38,7 @@ def test_pages_cover_the_range_and_report_the_remaining_count(store: Store, limi
     store.on_change = counts.on_change
     found: list[Any] = []
     while True:
-        page = answer(store, counts, key=key, range_end=b"\0", limit=limit, revision=21)
+        page = read_range(store, counts, key=key, range_end=b"\0", limit=limit, revision=21)
         assert page.count == 20 - len(found)
         found += page.kvs
         store.begin_batch()
@@ -50,7 +50,7 @@ def test_pages_cover_the_range_and_report_the_remaining_count(store: Store, limi
     assert [kv.key for kv in found] == [b"%02d" % number for number in range(20)]
 
 
-@pytest.mark.parametrize("piece", [1, 7, 20, 21, 512])
+@pytest.mark.parametrize("chunk_keys", [1, 7, 20, 21, 512])
 @pytest.mark.parametrize(
     "fields",
     [
@@ -62,14 +62,14 @@ def test_pages_cover_the_range_and_report_the_remaining_count(store: Store, limi
         {"min_mod_revision": 7, "limit": 2},
     ],
 )
-def test_keys_only_is_the_same_without_values(store: Store, piece: int, fields: dict[str, Any]) -> None:
+def test_keys_only_is_the_same_without_values(store: Store, chunk_keys: int, fields: dict[str, Any]) -> None:
     counts = Counts(store)
-    expected = answer(store, counts, key=b"0", range_end=b"\0", **fields)
+    expected = read_range(store, counts, key=b"0", range_end=b"\0", **fields)
     for kv in expected.kvs:
         kv.value = b""
-    assert answer(store, counts, piece, key=b"0", range_end=b"\0", keys_only=True, **fields) == expected
+    assert read_range(store, counts, chunk_keys, key=b"0", range_end=b"\0", keys_only=True, **fields) == expected
 
 
-def test_keys_only_of_one_key(store: Store) -> None:
-    (kv,) = answer(store, Counts(store), key=b"07", keys_only=True).kvs
+def test_a_keys_only_read_of_one_key_omits_only_its_value(store: Store) -> None:
+    (kv,) = read_range(store, Counts(store), key=b"07", keys_only=True).kvs
     assert (kv.key, kv.value, kv.lease) == (b"07", b"", 1)

@@ -42,24 +42,25 @@ def test_parsing_preserves_all_fields(request_: Any) -> None:
         assert compare.wanted == (b"v" if compare.target == 3 else 0)
 
 
-def operations_of(transaction: Transaction) -> int:
+def count_operations(transaction: Transaction) -> int:
     return sum(
-        1 + (operations_of(one.request) if one.kind == TXN else 0) for one in transaction.success + transaction.failure
+        1 + (count_operations(operation.request) if operation.kind == TXN else 0)
+        for operation in transaction.success + transaction.failure
     )
 
 
 def test_an_oversized_transaction_is_not_parsed() -> None:
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
-    assert operations_of(parse_transaction(pb.TxnRequest(success=[put] * 3), 3)) == 3
+    assert count_operations(parse_transaction(pb.TxnRequest(success=[put] * 3), 3)) == 3
     too_long = parse_transaction(pb.TxnRequest(success=[put] * 4), 3)
     assert too_long.is_too_long
-    assert operations_of(too_long) == 0
+    assert count_operations(too_long) == 0
 
 
-@pytest.mark.parametrize(("inside", "is_too_long"), [(1, False), (2, False), (3, True)])
-def test_a_nested_transaction_gets_the_remaining_operation_budget(inside: int, is_too_long: bool) -> None:
+@pytest.mark.parametrize(("nested_operations", "is_too_long"), [(1, False), (2, False), (3, True)])
+def test_a_nested_transaction_gets_the_remaining_operation_budget(nested_operations: int, is_too_long: bool) -> None:
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
-    child = pb.RequestOp(request_txn=pb.TxnRequest(failure=[put] * inside))
+    child = pb.RequestOp(request_txn=pb.TxnRequest(failure=[put] * nested_operations))
     transaction = parse_transaction(pb.TxnRequest(success=[child]), 3)
     assert not transaction.is_too_long
     assert transaction.success[0].request.is_too_long is is_too_long

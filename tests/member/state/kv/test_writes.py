@@ -70,8 +70,8 @@ def test_revoking_a_lease_deletes_its_keys_at_one_revision(harness: ApplierHarne
     harness.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60), pb.LeaseGrantResponse)
     put(harness, b"b", lease=7)
     put(harness, b"a", lease=7)
-    answer = harness.apply(requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=7), pb.LeaseRevokeResponse)
-    assert answer.header.revision == 4
+    response = harness.apply(requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=7), pb.LeaseRevokeResponse)
+    assert response.header.revision == 4
     assert harness.store.select(b"\0", b"\0", 0, 0) == []
     assert harness.apply(requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=7), pb.LeaseRevokeResponse) == (
         errors.LEASE_NOT_FOUND
@@ -79,11 +79,11 @@ def test_revoking_a_lease_deletes_its_keys_at_one_revision(harness: ApplierHarne
 
 
 def test_alarms_are_deduplicated_and_persisted(harness: ApplierHarness) -> None:
-    raise_it = pb.AlarmRequest(action=1, memberID=5, alarm=1)
+    activate = pb.AlarmRequest(action=1, memberID=5, alarm=1)
     for _ in range(2):
-        assert len(harness.apply(requests.ALARM, raise_it, pb.AlarmResponse).alarms) == 1
+        assert len(harness.apply(requests.ALARM, activate, pb.AlarmResponse).alarms) == 1
     reread = type(harness.applier.alarms)(harness.store)
-    assert [(one.memberID, one.alarm) for one in reread.raised()] == [(5, 1)]
+    assert [(alarm.memberID, alarm.alarm) for alarm in reread.raised()] == [(5, 1)]
     clear = pb.AlarmRequest(action=2, memberID=5, alarm=1)
     assert len(harness.apply(requests.ALARM, clear, pb.AlarmResponse).alarms) == 1
     assert len(harness.apply(requests.ALARM, clear, pb.AlarmResponse).alarms) == 0

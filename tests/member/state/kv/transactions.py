@@ -35,8 +35,14 @@ def to_request(transaction: Transaction) -> Any:
         ]
 
     compares = [
-        pb.Compare(key=one.key, range_end=one.range_end, target=one.target, result=one.result, value=b"v")
-        for one in transaction.compares
+        pb.Compare(
+            key=condition.key,
+            range_end=condition.range_end,
+            target=condition.target,
+            result=condition.result,
+            value=b"v",
+        )
+        for condition in transaction.compares
     ]
     return pb.TxnRequest(compare=compares, success=branch(transaction.success), failure=branch(transaction.failure))
 
@@ -44,12 +50,16 @@ def to_request(transaction: Transaction) -> Any:
 KEYS = st.one_of(st.sampled_from([b"a", b"b", b"c", b"long" * 40]), st.binary(max_size=3))
 VALUES = st.one_of(st.just(b""), st.binary(max_size=4), st.sampled_from([b"v" * 127, b"v" * 128, b"v" * 20_000]))
 NUMBERS = st.one_of(st.sampled_from([0, 1, 127, 128, 2**40, 2**63 - 1, -1]), st.integers(-(2**63), 2**63 - 1))
-UNION = ("version", "create_revision", "mod_revision", "value", "lease")
+OPERAND_FIELDS = ("version", "create_revision", "mod_revision", "value", "lease")
 
 
 def compare(key: bytes, target: int, result: int, field: int, number: int, value: bytes, range_end: bytes) -> Any:
-    wanted = {} if field == len(UNION) else {UNION[field]: value if UNION[field] == "value" else number}
-    return pb.Compare(key=key, target=target, result=result, range_end=range_end, **wanted)
+    operand = (
+        {}
+        if field == len(OPERAND_FIELDS)
+        else {OPERAND_FIELDS[field]: value if OPERAND_FIELDS[field] == "value" else number}
+    )
+    return pb.Compare(key=key, target=target, result=result, range_end=range_end, **operand)
 
 
 COMPARES = st.builds(
@@ -63,7 +73,7 @@ COMPARES = st.builds(
     st.sampled_from([b"", b"", b"z"]),
 )
 PLAIN_PUTS = st.builds(lambda key, value: pb.RequestOp(request_put=pb.PutRequest(key=key, value=value)), KEYS, VALUES)
-OTHERS = st.sampled_from(
+OTHER_OPERATIONS = st.sampled_from(
     [
         pb.RequestOp(),
         pb.RequestOp(request_put=pb.PutRequest(key=b"a", value=b"v", lease=7)),
@@ -76,12 +86,15 @@ OTHERS = st.sampled_from(
 TRANSACTIONS = st.builds(
     lambda compare, success, failure: pb.TxnRequest(compare=compare, success=success, failure=failure),
     st.lists(COMPARES, max_size=3),
-    st.one_of(st.lists(PLAIN_PUTS, max_size=5), st.lists(st.one_of(PLAIN_PUTS, OTHERS), max_size=3)),
-    st.lists(st.one_of(PLAIN_PUTS, OTHERS), max_size=3),
+    st.one_of(st.lists(PLAIN_PUTS, max_size=5), st.lists(st.one_of(PLAIN_PUTS, OTHER_OPERATIONS), max_size=3)),
+    st.lists(st.one_of(PLAIN_PUTS, OTHER_OPERATIONS), max_size=3),
 )
 
 
 def fields_of(transaction: Transaction) -> Any:
     """Return all fields of a transaction, for comparison."""
-    compares = [(one.key, one.range_end, one.result, one.target, one.wanted) for one in transaction.compares]
+    compares = [
+        (condition.key, condition.range_end, condition.result, condition.target, condition.wanted)
+        for condition in transaction.compares
+    ]
     return compares, transaction.is_too_long, to_request(transaction)

@@ -16,18 +16,18 @@ def role(*permissions: Any) -> Any:
 
 
 def test_read_and_write_permissions_are_merged_separately_across_roles() -> None:
-    rights = permissions_of(
+    permissions = permissions_of(
         authpb.User(name=b"u", roles=["r", "s"]),
         [role(permission(READ, b"a", b"c"), permission(WRITE, b"x")), role(permission(READWRITE, b"c", b"d"))],
     )
-    assert not rights.is_root
-    assert rights.readable.intervals == [(b"a", b"d")]
-    assert rights.writable.intervals == [(b"c", b"d"), (b"x", b"x\0")]
+    assert not permissions.is_root
+    assert permissions.readable.intervals == [(b"a", b"d")]
+    assert permissions.writable.intervals == [(b"c", b"d"), (b"x", b"x\0")]
 
 
 def test_a_from_key_permission_is_open_ended() -> None:
-    rights = permissions_of(authpb.User(roles=["r"]), [role(permission(READ, b"m", b"\0"))])
-    assert rights.readable.intervals == [(b"m", None)]
+    permissions = permissions_of(authpb.User(roles=["r"]), [role(permission(READ, b"m", b"\0"))])
+    assert permissions.readable.intervals == [(b"m", None)]
 
 
 def test_root_needs_no_record_of_its_role() -> None:
@@ -35,18 +35,18 @@ def test_root_needs_no_record_of_its_role() -> None:
 
 
 def test_a_user_without_roles_has_no_permissions() -> None:
-    rights = permissions_of(authpb.User(), [])
-    assert (rights.is_root, rights.readable.intervals, rights.writable.intervals) == (False, [], [])
+    permissions = permissions_of(authpb.User(), [])
+    assert (permissions.is_root, permissions.readable.intervals, permissions.writable.intervals) == (False, [], [])
 
 
 def test_invalid_permissions_from_an_older_etcd_grant_nothing() -> None:
     """The cases are an empty key, a range that ends before it begins, and a permission type of a later version."""
-    odd = [permission(READ, b"", b"\0"), permission(READ, b"x", b"a"), permission(7, b"k")]
-    assert permissions_of(authpb.User(roles=["r"]), [role(*odd)]).readable.intervals == []
+    invalid = [permission(READ, b"", b"\0"), permission(READ, b"x", b"a"), permission(7, b"k")]
+    assert permissions_of(authpb.User(roles=["r"]), [role(*invalid)]).readable.intervals == []
 
 
 @pytest.mark.parametrize(
-    ("key", "range_end", "is_one"),
+    ("key", "range_end", "is_valid"),
     [
         (b"", b"", False),
         (b"", b"\0", False),
@@ -60,5 +60,5 @@ def test_invalid_permissions_from_an_older_etcd_grant_nothing() -> None:
         (b"a", b"a\0", True),
     ],
 )
-def test_permission_ranges_are_validated(key: bytes, range_end: bytes, is_one: bool) -> None:
-    assert is_permission_range(key, range_end) is is_one
+def test_permission_ranges_are_validated(key: bytes, range_end: bytes, is_valid: bool) -> None:
+    assert is_permission_range(key, range_end) is is_valid
