@@ -33,7 +33,7 @@ def forwarded_writes_fail_early(process: MemberProcess) -> None:
     pending: Any = process.member.replica.pending
     forward_without_a_term(process)
     pending.settle_earlier_terms = lambda term: pending.fail(
-        pending.waiting.take_abandoned(term), errors.TIMEOUT_LEADER_FAIL
+        pending.waiting.take_abandoned(term), errors.TIMEOUT_LEADER_FAIL()
     )
 
 
@@ -84,7 +84,7 @@ def write_plan(seed: int) -> Plan:
         (etcd_is_mistaken_for_dualmode, partial(lease_plan, etcd_members=1), "was promised until"),
         (shorten_leases_on_renewal, partial(lease_plan, etcd_members=0), "was promised until"),
         (forwarded_writes_fail_early, write_plan, "was applied after it had failed"),
-        (deletions_take_any_waiting_proposal, deletion_plan, "others"),
+        (deletions_take_any_waiting_proposal, deletion_plan, "after a client had seen"),
     ],
     ids=[
         "etcd is mistaken for dualmode",
