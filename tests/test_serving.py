@@ -13,8 +13,8 @@ from dualmode.edge.mux import MuxBuilder
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link
 from dualmode.serving import Serving
+from tests.edge.fakes import BufferedRoute
 from tests.edge.peers import H2Peer, dial
-from tests.edge.toy import Whole
 from tests.interop.processes import free_port
 from tests.proxy.settings import proxy_settings
 
@@ -27,7 +27,7 @@ def respond_ok(link: Link, stream_id: int, head: RequestHead, body: bytes) -> No
 
 async def statuses(directory: Path, *urls: str) -> dict[str, tuple[int, int]]:
     """Return the statuses of a gRPC call and an HTTP request at each client address."""
-    mux = MuxBuilder().grpc(b"/a/b", Whole(respond_ok)).path(b"/a/b", Whole(respond_ok)).build()
+    mux = MuxBuilder().grpc(b"/a/b", BufferedRoute(respond_ok)).path(b"/a/b", BufferedRoute(respond_ok)).build()
     serving = Serving(proxy_settings(*urls).serving, directory, Flusher())
     found = {}
     async with trio.open_nursery() as nursery:
@@ -52,7 +52,7 @@ async def test_a_drain_fails_readiness_before_goaway(tmp_path: Path, mock_clock:
     client, metrics = (f"127.0.0.1:{free_port()}" for _ in range(2))
     flags = f"--listen-client-urls=http://{client}", f"--listen-metrics-urls=http://{metrics}", "--drain-delay=3s"
     serving = Serving(proxy_settings(*flags).serving, tmp_path, Flusher())
-    mux = MuxBuilder().fallback(Whole(respond_ok)).build()
+    mux = MuxBuilder().fallback(BufferedRoute(respond_ok)).build()
 
     async def stop() -> None:
         await serving.drain()

@@ -26,8 +26,8 @@ from dualmode.http.routing import Link, Sink
 from dualmode.rpc.grpc.framing import frame
 from tests.client.channel import Channel, open_channel
 from tests.edge import certificates
+from tests.edge.fakes import BufferedRoute, EchoSink, RecordingSink, StreamedRoute
 from tests.edge.peers import serving, until
-from tests.edge.toy import Echo, Notes, Streamed, Whole
 
 HEAD = Fields((b":status", b"200"), (b"content-type", b"application/grpc"))
 DONE = Fields((b"grpc-status", b"0"))
@@ -38,7 +38,7 @@ def echo(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
 
 
 def echo_stream(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-    class GrpcEcho(Echo):
+    class GrpcEcho(EchoSink):
         def on_end(self, trailers: Any) -> None:
             link.end_stream(stream_id, DONE)
 
@@ -51,9 +51,9 @@ Routes = Callable[[Link, int, RequestHead, bytes], Any]
 
 @asynccontextmanager
 async def channel_to(options: ServerOptions | None = None, **routes: Routes) -> AsyncIterator[tuple[Channel, Server]]:
-    builder = MuxBuilder().grpc(b"/s/echo", Whole(echo, 1 << 30)).grpc(b"/s/stream", Streamed(echo_stream))
+    builder = MuxBuilder().grpc(b"/s/echo", BufferedRoute(echo, 1 << 30)).grpc(b"/s/stream", StreamedRoute(echo_stream))
     for name, function in routes.items():
-        builder.grpc(b"/s/" + name.encode(), Whole(function))
+        builder.grpc(b"/s/" + name.encode(), BufferedRoute(function))
     async with (
         serving(builder.build(), options=options) as (server, address),
         open_channel(f"http://{address}") as channel,
@@ -145,10 +145,10 @@ async def test_a_status_is_raised() -> None:
 
 
 async def test_a_timeout_fails_the_call_and_notifies_the_server() -> None:
-    sinks: list[Notes] = []
+    sinks: list[RecordingSink] = []
 
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        sinks.append(Notes(link, stream_id))
+        sinks.append(RecordingSink(link, stream_id))
         return sinks[-1]
 
     async with channel_to(park=park) as (channel, _):
@@ -165,7 +165,7 @@ async def test_a_timeout_fails_the_call_and_notifies_the_server() -> None:
             nursery.start_soon(channel.unary, "/s/park", b"")
             await until(lambda: len(sinks) > timed_out)
             nursery.cancel_scope.cancel()
-        await until(lambda: all(sink.heard == [("reset", ErrorCode.CANCEL)] for sink in sinks))
+        await until(lambda: all(sink.events == [("reset", ErrorCode.CANCEL)] for sink in sinks))
 
 
 async def test_streams_carry_messages_both_ways() -> None:
@@ -192,17 +192,17 @@ async def test_streams_carry_messages_both_ways() -> None:
 
 
 async def test_a_stream_waits_while_the_server_does_not_read() -> None:
-    notes: list[Notes] = []
+    notes: list[RecordingSink] = []
 
-    class Lazy(Notes):
+    class Lazy(RecordingSink):
         def on_data(self, data: bytes, flow_bytes: int) -> None:
-            self.heard.append(flow_bytes)
+            self.events.append(flow_bytes)
 
     def lazy(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
         notes.append(Lazy(link, stream_id))
         return notes[-1]
 
-    mux = MuxBuilder().grpc(b"/s/lazy", Streamed(lazy)).build()
+    mux = MuxBuilder().grpc(b"/s/lazy", StreamedRoute(lazy)).build()
     async with serving(mux) as (_, address), open_channel(f"http://{address}") as channel:
         with await channel.stream("/s/lazy") as stream:
             sent = 0
@@ -215,10 +215,10 @@ async def test_a_stream_waits_while_the_server_does_not_read() -> None:
 
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(send_on)
-                await until(lambda: bool(notes) and sum(notes[0].heard) >= HTTP2_STREAM_WINDOW_BYTES)
+                await until(lambda: bool(notes) and sum(notes[0].events) >= HTTP2_STREAM_WINDOW_BYTES)
                 await trio.testing.wait_all_tasks_blocked(0.1)
                 nursery.cancel_scope.cancel()
-            taken = sum(notes[0].heard)
+            taken = sum(notes[0].events)
             assert taken == HTTP2_STREAM_WINDOW_BYTES
             assert sent <= taken + CLIENT_UNSENT_BYTES + 100_005
             notes[0].link.acknowledge(notes[0].stream_id, taken)
@@ -233,9 +233,9 @@ async def test_an_unread_stream_applies_backpressure_to_the_server() -> None:
         for _ in range(100):
             link.send_data(stream_id, frame(b"y" * 100_000))
         links.append((link, stream_id))
-        return Notes(link, stream_id)
+        return RecordingSink(link, stream_id)
 
-    mux = MuxBuilder().grpc(b"/s/flood", Streamed(flood)).build()
+    mux = MuxBuilder().grpc(b"/s/flood", StreamedRoute(flood)).build()
     async with serving(mux) as (_, address), open_channel(f"http://{address}") as channel:
         with await channel.stream("/s/flood") as stream:
             await until(lambda: bool(links))
@@ -417,7 +417,7 @@ async def test_tls_and_unix(tmp_path: Path) -> None:
     options = ServerOptions(
         tls=ServerTls(TlsOptions(certs.cert, certs.key, trusted_ca_file=certs.ca, client_cert_auth=True), print)
     )
-    mux = MuxBuilder().grpc(b"/s/echo", Whole(echo)).build()
+    mux = MuxBuilder().grpc(b"/s/echo", BufferedRoute(echo)).build()
     mine = ClientTlsOptions(certs.ca, certs.client_cert, certs.client_key)
     async with serving(mux, "https://127.0.0.1:0", f"unixs://{tmp_path}/s", options=options) as (_, address):
         for url in (f"https://{address}", f"unixs://{tmp_path}/s"):

@@ -9,8 +9,8 @@ from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import PeerError
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link
+from tests.edge.fakes import BufferedRoute
 from tests.edge.peers import serving
-from tests.edge.toy import Whole
 
 SIZE = b'{"action":"get","node":{"key":"/T/_config/size","value":"%s","modifiedIndex":4,"createdIndex":4}}\n'
 NO_MEMBERS = b'{"action":"get","node":{"key":"/T","dir":true,"modifiedIndex":4,"createdIndex":4}}\n'
@@ -28,7 +28,7 @@ async def look_up(size: bytes, members: bytes, status: int = 200) -> list[str] |
         text = size if head.path.endswith(b"/_config/size") else members
         link.respond(stream_id, Fields((b":status", b"%d" % status)), text)
 
-    async with serving(MuxBuilder().prefix(b"/T", Whole(respond)).build()) as (_, address):
+    async with serving(MuxBuilder().prefix(b"/T", BufferedRoute(respond)).build()) as (_, address):
         try:
             return [str(url) for url in await registered_peers(f"http://{address}/T/")]
         except PeerError as error:

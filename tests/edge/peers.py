@@ -134,28 +134,28 @@ class H2Peer:
         if body:
             self.h2.send_data(stream_id, body, end_stream=True)
         await self.flush()
-        return await self.answer(stream_id)
+        return await self.wait_for_response(stream_id)
 
-    async def answer(self, stream_id: int) -> tuple[int, bytes]:
+    async def wait_for_response(self, stream_id: int) -> tuple[int, bytes]:
         """Wait for a stream's status and body. The status is -1 after a reset, and -2 if the connection closed."""
-        while not self.of(stream_id, h2.events.StreamEnded, h2.events.StreamReset):
+        while not self.events_of(stream_id, h2.events.StreamEnded, h2.events.StreamReset):
             if self.is_ended:
                 return -2, b""
             await self.pump()
-        if self.of(stream_id, h2.events.StreamEnded):  # a reset with NO_ERROR may follow (RFC 9113 section 8.1)
+        if self.events_of(stream_id, h2.events.StreamEnded):  # a reset with NO_ERROR may follow (RFC 9113 section 8.1)
             return self.status(stream_id), self.body(stream_id)
-        (reset,) = self.of(stream_id, h2.events.StreamReset)
+        (reset,) = self.events_of(stream_id, h2.events.StreamReset)
         return -1, str(int(reset.error_code)).encode()
 
-    def of(self, stream_id: int, *kinds: type) -> list[Any]:
+    def events_of(self, stream_id: int, *kinds: type) -> list[Any]:
         return [event for event in self.events if isinstance(event, kinds) and event.stream_id == stream_id]
 
     def status(self, stream_id: int) -> int:
-        (response,) = self.of(stream_id, h2.events.ResponseReceived)
+        (response,) = self.events_of(stream_id, h2.events.ResponseReceived)
         return int(dict(response.headers)[b":status"])
 
     def body(self, stream_id: int) -> bytes:
-        return b"".join(event.data for event in self.of(stream_id, h2.events.DataReceived))
+        return b"".join(event.data for event in self.events_of(stream_id, h2.events.DataReceived))
 
 
 async def get(stream: trio.abc.Stream, path: str, body: bytes = b"", extra: str = "") -> bytes:

@@ -17,14 +17,14 @@ from dualmode.http.interface import Classifier, RequestHead
 from dualmode.http.native import ServerConnection
 from dualmode.http.routing import Link
 from tests.edge.certificates import Certificates
+from tests.edge.fakes import OK, BufferedRoute
 from tests.edge.peers import H2Peer, dial, dial_tls, read_all, serving, until
-from tests.edge.toy import OK, Whole
 from tests.http import wire
 
 REQUESTS = 1000
 
 
-class SlowRoute(Whole):
+class SlowRoute(BufferedRoute):
     """A route that takes 50 µs per request, and records the bodies and the requests per event-loop iteration."""
 
     def __init__(self) -> None:
@@ -115,7 +115,7 @@ async def test_an_exception_while_a_failed_task_is_reset_closes_only_that_connec
     async def crash() -> None:
         raise KeyError
 
-    mux = MuxBuilder().path(b"/crash", Whole(lambda link, *_: link.spawn(crash))).build()
+    mux = MuxBuilder().path(b"/crash", BufferedRoute(lambda link, *_: link.spawn(crash))).build()
     async with serving(mux, options=ServerOptions(http2=Faulty)) as (_, address):
         assert (await H2Peer(await dial(address)).request(b"/crash"))[0] == -2
         assert (await H2Peer(await dial(address)).request(b"/"))[0] == 404

@@ -9,10 +9,10 @@ import trio
 from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.server import TICKS_PER_ROUND, Server
+from tests.edge.fakes import StreamedRoute, echo
 from tests.edge.peers import H2Peer, dial, read_all, serving, until
-from tests.edge.toy import Streamed, echo
 
-MUX = MuxBuilder().path(b"/echo", Streamed(echo)).build()
+MUX = MuxBuilder().path(b"/echo", StreamedRoute(echo)).build()
 
 
 def tick_after(server: Server, seconds: float) -> None:

@@ -8,7 +8,7 @@ from dualmode.edge.mux import NOT_FOUND, FixedRoute, MuxBuilder, is_grpc, text_r
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import PeerIdentity, Route
 from dualmode.rpc.resolved_paths import resolved
-from tests.edge.toy import RecordingLink
+from tests.edge.fakes import RecordingLink
 
 PEER = PeerIdentity("127.0.0.1:1", is_tls=False)
 

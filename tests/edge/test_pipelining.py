@@ -15,8 +15,8 @@ from dualmode.edge.options import ServerOptions
 from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link
+from tests.edge.fakes import OK, BufferedRoute
 from tests.edge.peers import dial, serving, until
-from tests.edge.toy import OK, Whole
 
 REQUEST = b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n"
 
@@ -48,7 +48,7 @@ async def received(client: trio.SocketStream, at_least_bytes: int) -> int:
 
 async def test_pipelined_requests_are_not_served_recursively() -> None:
     responder, depths = LargeResponder(), []
-    async with serving(MuxBuilder().path(b"/", Whole(responder.respond)).build()) as (_, address):
+    async with serving(MuxBuilder().path(b"/", BufferedRoute(responder.respond)).build()) as (_, address):
         for count in (2, 30):
             client = await dial(address)
             await client.send_all(REQUEST * count)
@@ -60,7 +60,7 @@ async def test_pipelined_requests_are_not_served_recursively() -> None:
 @pytest.mark.parametrize("size_bytes", [LARGE_RESPONSE_BYTES, LARGE_RESPONSE_BYTES - 1])
 async def test_responses_pause_while_the_client_does_not_read(size_bytes: int) -> None:
     responder, count = LargeResponder(size_bytes), 1000
-    async with serving(MuxBuilder().path(b"/", Whole(responder.respond)).build()) as (server, address):
+    async with serving(MuxBuilder().path(b"/", BufferedRoute(responder.respond)).build()) as (server, address):
         client = await dial(address)
         await client.send_all(REQUEST * count)
         await client.send_eof()  # the EOF must not overtake the responses
@@ -79,7 +79,10 @@ async def test_a_client_that_never_reads_is_disconnected() -> None:
     responder = LargeResponder()
     short_timeout_http1 = partial(Http1ServerConnection, idle_timeout_seconds=0.1)
     options = ServerOptions(http1=short_timeout_http1, linger_seconds=0.1, tick_seconds=0.02)
-    async with serving(MuxBuilder().path(b"/", Whole(responder.respond)).build(), options=options) as (server, address):
+    async with serving(MuxBuilder().path(b"/", BufferedRoute(responder.respond)).build(), options=options) as (
+        server,
+        address,
+    ):
         client = await dial(address)
         await client.send_all(REQUEST * 1000)
         await until(lambda: responder.count > 0)

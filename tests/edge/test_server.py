@@ -31,8 +31,8 @@ from dualmode.http.native import Http2Options, ServerConnection
 from dualmode.http.routing import Link, Sink
 from tests.edge import peers
 from tests.edge.certificates import Certificates, context_trusting
+from tests.edge.fakes import OK, BufferedRoute, RecordingSink, StreamedRoute, describe_request, mux_with
 from tests.edge.peers import H2Peer, dial, dial_tls, get, read_all, serving, until
-from tests.edge.toy import OK, Notes, Streamed, Whole, describe_request, mux_with
 
 
 @pytest.fixture(params=ENGINES, autouse=True)
@@ -78,7 +78,7 @@ async def test_the_first_bytes_may_arrive_one_at_a_time() -> None:
         stream_id = peer.open(b"/reply")
         for byte in peer.h2.data_to_send():
             await peer.stream.send_all(bytes([byte]))
-        assert await peer.answer(stream_id) == (200, b"/reply||")
+        assert await peer.wait_for_response(stream_id) == (200, b"/reply||")
 
 
 @pytest.fixture
@@ -109,12 +109,14 @@ async def test_http1_requests_have_the_scheme_of_their_connection(
     def respond_with_scheme(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.respond(stream_id, OK, b"<" + head.scheme + b">")
 
-    async with serving(mux_with(scheme=Whole(respond_with_scheme)), "https://127.0.0.1:0", options=tls_options) as (
+    async with serving(
+        mux_with(scheme=BufferedRoute(respond_with_scheme)), "https://127.0.0.1:0", options=tls_options
+    ) as (
         _,
         address,
     ):
         assert b"<https>" in await get(await dial_tls(address, context_trusting(certs), ["http/1.1"]), "/scheme")
-    async with serving(mux_with(scheme=Whole(respond_with_scheme))) as (_, address):
+    async with serving(mux_with(scheme=BufferedRoute(respond_with_scheme))) as (_, address):
         assert b"<http>" in await get(await dial(address), "/scheme")
 
 
@@ -206,7 +208,7 @@ async def test_a_half_closed_probe_gets_its_response() -> None:
 
         link.spawn(respond)
 
-    async with serving(mux_with(later=Whole(later))) as (server, address):
+    async with serving(mux_with(later=BufferedRoute(later))) as (server, address):
         stream = await dial(address)
         await stream.send_all(b"GET /later HTTP/1.1\r\nhost: a\r\n\r\n")
         await stream.send_eof()
@@ -250,7 +252,7 @@ async def test_responses_to_the_calls_of_one_read_are_sent_in_one_write() -> Non
         streams = [peer.open(b"/reply") for _ in range(50)]
         await peer.flush()
         for stream_id in streams:
-            assert await peer.answer(stream_id) == (200, b"/reply||")
+            assert await peer.wait_for_response(stream_id) == (200, b"/reply||")
         assert len([size for size in writes if size > 100]) == 1
 
 
@@ -260,7 +262,7 @@ async def test_a_parked_call_can_be_completed_outside_its_read() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         parked.append((link, stream_id))
 
-    async with serving(mux_with(park=Whole(park))) as (server, address):
+    async with serving(mux_with(park=BufferedRoute(park))) as (server, address):
         peers = [H2Peer(await dial(address)) for _ in range(3)]
         for peer in peers:
             peer.open(b"/park")
@@ -270,7 +272,7 @@ async def test_a_parked_call_can_be_completed_outside_its_read() -> None:
             for link, stream_id in parked:
                 link.respond(stream_id, OK, b"applied")
         for peer in peers:
-            assert await peer.answer(1) == (200, b"applied")
+            assert await peer.wait_for_response(1) == (200, b"applied")
         for peer in peers:
             peer.open(b"/park")
             await peer.flush()
@@ -278,7 +280,7 @@ async def test_a_parked_call_can_be_completed_outside_its_read() -> None:
         for link, stream_id in parked[3:]:  # as a task that does not use the flusher
             link.respond(stream_id, OK, b"later")
         for peer in peers:
-            assert await peer.answer(3) == (200, b"later")
+            assert await peer.wait_for_response(3) == (200, b"later")
 
 
 @pytest.mark.slow
@@ -292,28 +294,28 @@ async def test_an_exception_in_a_route_resets_only_that_stream() -> None:
     def crash_later(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.spawn(task)
 
-    class Crashing(Notes):
+    class Crashing(RecordingSink):
         def on_data(self, data: bytes, flow_bytes: int) -> None:
             raise ZeroDivisionError
 
-    sinks: list[Notes] = []
+    sinks: list[RecordingSink] = []
 
     def crash_at_data(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
         sinks.append(Crashing(link, stream_id))
         return sinks[-1]
 
-    routes = {"crash": Whole(crash), "later": Whole(crash_later), "data": Streamed(crash_at_data)}
+    routes = {"crash": BufferedRoute(crash), "later": BufferedRoute(crash_later), "data": StreamedRoute(crash_at_data)}
     async with serving(mux_with(**routes)) as (_, address):
         peer = H2Peer(await dial(address))
         for path in (b"/crash", b"/later", b"/data"):
             assert await peer.request(path, b"x") == (-1, str(int(ErrorCode.INTERNAL_ERROR)).encode())
-        assert sinks[0].heard == [("reset", ErrorCode.INTERNAL_ERROR)]
+        assert sinks[0].events == [("reset", ErrorCode.INTERNAL_ERROR)]
         assert await peer.request(b"/reply") == (200, b"/reply||")
 
 
 @pytest.mark.slow
 async def test_exceptions_outside_a_read_do_not_stop_the_server() -> None:
-    class Crashing(Notes):
+    class Crashing(RecordingSink):
         def on_drained(self) -> None:
             super().on_drained()
             raise ZeroDivisionError
@@ -322,7 +324,7 @@ async def test_exceptions_outside_a_read_do_not_stop_the_server() -> None:
             super().on_reset(error_code)
             raise ZeroDivisionError
 
-    sinks: list[Notes] = []
+    sinks: list[RecordingSink] = []
 
     def push(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
         link.start_response(stream_id, OK)
@@ -337,7 +339,7 @@ async def test_exceptions_outside_a_read_do_not_stop_the_server() -> None:
             raise ZeroDivisionError
 
     options = ServerOptions(on_tick=(crash_in_tick,), tick_seconds=0.01)
-    async with serving(mux_with(push=Streamed(push)), options=options) as (server, address):
+    async with serving(mux_with(push=StreamedRoute(push)), options=options) as (server, address):
         peer = H2Peer(await dial(address), window_bytes=2**30)
         peer.h2.increment_flow_control_window(2**30)
         peer.open(b"/push", end=False)
@@ -347,16 +349,16 @@ async def test_exceptions_outside_a_read_do_not_stop_the_server() -> None:
         while sinks[1].link.unsent_bytes(stream_id) == 0:
             sinks[1].link.send_data(stream_id, b"y" * 100_000)
             server.flusher.flush()
-        while not sinks[0].heard or not sinks[1].heard:
+        while not sinks[0].events or not sinks[1].events:
             await peer.pump()
-        assert [sink.heard[0] for sink in sinks] == ["drained"] * 2
+        assert [sink.events[0] for sink in sinks] == ["drained"] * 2
         peer.open(b"/push", end=False)
         peer.open(b"/push", end=False)
         await peer.flush()
         await until(lambda: len(sinks) == 4)
         await peer.stream.aclose()
         await until(lambda: not server.connections)
-        assert [len(sink.heard) for sink in sinks[2:]] == [1, 1]
+        assert [len(sink.events) for sink in sinks[2:]] == [1, 1]
         await until(lambda: len(crashes) > 1)
         assert await H2Peer(await dial(address)).request(b"/reply") == (200, b"/reply||")
 
@@ -381,36 +383,36 @@ async def test_an_exception_in_an_engine_timer_closes_only_that_connection() -> 
 
 
 async def test_a_body_over_the_limit_is_refused() -> None:
-    async with serving(mux_with(small=Whole(describe_request, limit=10))) as (_, address):
+    async with serving(mux_with(small=BufferedRoute(describe_request, limit=10))) as (_, address):
         peer = H2Peer(await dial(address))
         assert await peer.request(b"/small", b"x" * 10) == (200, b"/small|xxxxxxxxxx|")
         assert await peer.request(b"/small", b"x" * 11) == (413, b"too large")
 
 
 async def test_a_sink_is_notified_of_a_reset_and_of_a_lost_connection() -> None:
-    sinks: list[Notes] = []
+    sinks: list[RecordingSink] = []
 
     def listen(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        sinks.append(Notes(link, stream_id))
+        sinks.append(RecordingSink(link, stream_id))
         return sinks[-1]
 
-    async with serving(mux_with(listen=Streamed(listen), whole=Whole(listen))) as (server, address):
+    async with serving(mux_with(listen=StreamedRoute(listen), whole=BufferedRoute(listen))) as (server, address):
         peer = H2Peer(await dial(address))
         first, second, third = (peer.open(path, end=path == b"/whole") for path in (b"/listen", b"/listen", b"/whole"))
         peer.h2.send_data(first, b"abc")
         peer.h2.reset_stream(first, ErrorCode.CANCEL)
         await peer.flush()
         await until(lambda: len(sinks) == 3)
-        assert sinks[0].heard == [b"abc", ("reset", ErrorCode.CANCEL)]
-        assert sinks[1].heard == []
-        assert sinks[2].heard == []
+        assert sinks[0].events == [b"abc", ("reset", ErrorCode.CANCEL)]
+        assert sinks[1].events == []
+        assert sinks[2].events == []
         # Close with a TCP reset instead of a graceful shutdown.
         raw = peer.stream.socket  # type: ignore[attr-defined]
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         raw.close()
         await until(lambda: not server.connections)
-        assert [kind for kind, _ in sinks[1].heard] == ["reset"]
-        assert [kind for kind, _ in sinks[2].heard] == ["reset"]
+        assert [kind for kind, _ in sinks[1].events] == ["reset"]
+        assert [kind for kind, _ in sinks[2].events] == ["reset"]
         sinks[1].link.send_data(second, b"too late")
         sinks[2].link.respond(third, OK, b"too late")
         await trio.testing.wait_all_tasks_blocked()
@@ -428,7 +430,7 @@ async def test_a_task_is_cancelled_when_its_connection_closes() -> None:
     def start(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.spawn(task, body.decode())
 
-    async with serving(mux_with(start=Whole(start))) as (server, address):
+    async with serving(mux_with(start=BufferedRoute(start))) as (server, address):
         peers = [H2Peer(await dial(address)) for _ in range(2)]
         for name, peer in zip("ab", peers, strict=True):
             stream_id = peer.open(b"/start", end=False)
@@ -448,7 +450,7 @@ async def test_a_large_response_reaches_a_half_closed_client() -> None:
     def respond(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.respond(stream_id, OK.plus((b"content-length", b"%d" % len(big))), big)
 
-    async with serving(mux_with(big=Whole(respond))) as (_, address):
+    async with serving(mux_with(big=BufferedRoute(respond))) as (_, address):
         stream = await dial(address)
         await stream.send_all(b"GET /big HTTP/1.1\r\nhost: a\r\n\r\n")
         await stream.send_eof()
@@ -466,7 +468,7 @@ async def test_a_slow_reader_is_not_read_from_and_loses_nothing() -> None:
         link.respond(stream_id, OK, chunk)
 
     served: list[int] = []
-    async with serving(mux_with(big=Whole(big))) as (server, address):
+    async with serving(mux_with(big=BufferedRoute(big))) as (server, address):
         peer = H2Peer(await dial(address), window_bytes=2**30)
         peer.h2.increment_flow_control_window(2**30)
         assert await peer.request(b"/reply") == (200, b"/reply||")
@@ -479,7 +481,7 @@ async def test_a_slow_reader_is_not_read_from_and_loses_nothing() -> None:
         assert connection._socket_stream.unsent_bytes <= limits.CONNECTION_UNSENT_BYTES + len(chunk) + 1000
         assert len(served) < 40
         for stream_id in range(3, 3 + 2 * 60, 2):
-            assert await peer.answer(stream_id) == (200, chunk)
+            assert await peer.wait_for_response(stream_id) == (200, chunk)
         assert len(served) == 60
         assert connection._socket_stream.unsent_bytes == 0
 
@@ -491,7 +493,7 @@ async def test_a_slow_half_closed_reader_receives_everything() -> None:
         link.respond(stream_id, OK.plus((b"content-length", b"%d" % len(large_body))), large_body)
 
     options = ServerOptions(unsent_bytes=2**30)  # so that the EOF is read immediately
-    async with serving(mux_with(big=Whole(big)), options=options) as (server, address):
+    async with serving(mux_with(big=BufferedRoute(big)), options=options) as (server, address):
         stream = await dial(address)
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
         await stream.send_all(b"GET /big HTTP/1.1\r\nhost: a\r\n\r\n")
@@ -506,9 +508,9 @@ async def test_a_slow_half_closed_reader_receives_everything() -> None:
 async def test_an_http1_upload_is_not_read_faster_than_it_is_consumed() -> None:
     """HTTP/1.1 has no other flow control."""
 
-    class Slow(Notes):
+    class Slow(RecordingSink):
         def on_data(self, data: bytes, flow_bytes: int) -> None:
-            self.heard.append(data)
+            self.events.append(data)
 
     sinks: list[Slow] = []
 
@@ -517,34 +519,34 @@ async def test_an_http1_upload_is_not_read_faster_than_it_is_consumed() -> None:
         return sinks[-1]
 
     size_bytes = 8_000_000
-    async with serving(mux_with(take=Streamed(take))) as (_, address), trio.open_nursery() as nursery:
+    async with serving(mux_with(take=StreamedRoute(take))) as (_, address), trio.open_nursery() as nursery:
         stream = await dial(address)
         await stream.send_all(b"POST /take HTTP/1.1\r\nhost: a\r\ncontent-length: %d\r\n\r\n" % size_bytes)
         nursery.start_soon(stream.send_all, b"x" * size_bytes)
         await until(lambda: bool(sinks))
         await trio.testing.wait_all_tasks_blocked(0.01)
         (sink,) = sinks
-        waiting_bytes = sum(map(len, sink.heard))
+        waiting_bytes = sum(map(len, sink.events))
         assert HTTP1_UNREAD_BYTES <= waiting_bytes <= HTTP1_UNREAD_BYTES + limits.RECEIVE_BYTES
         acknowledged = 0
-        while "end" not in sink.heard:
-            taken = sum(len(chunk) for chunk in sink.heard if chunk != "end")
+        while "end" not in sink.events:
+            taken = sum(len(chunk) for chunk in sink.events if chunk != "end")
             if taken > acknowledged:
                 sink.link.acknowledge(sink.stream_id, taken - acknowledged)
                 acknowledged = taken
             await trio.testing.wait_all_tasks_blocked()
-        assert sum(len(chunk) for chunk in sink.heard if chunk != "end") == size_bytes
+        assert sum(len(chunk) for chunk in sink.events if chunk != "end") == size_bytes
 
 
 async def test_a_sender_is_notified_of_backpressure_and_of_the_drain() -> None:
-    sinks: list[Notes] = []
+    sinks: list[RecordingSink] = []
 
     def push(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
         link.start_response(stream_id, OK)
-        sinks.append(Notes(link, stream_id))
+        sinks.append(RecordingSink(link, stream_id))
         return sinks[-1]
 
-    async with serving(mux_with(push=Streamed(push))) as (server, address):
+    async with serving(mux_with(push=StreamedRoute(push))) as (server, address):
         peer = H2Peer(await dial(address), window_bytes=2**30)
         peer.h2.increment_flow_control_window(2**30)
         stream_id = peer.open(b"/push", end=False)
@@ -555,23 +557,23 @@ async def test_a_sender_is_notified_of_backpressure_and_of_the_drain() -> None:
             link.send_data(stream_id, b"y" * 100_000)
             sent += 100_000
             server.flusher.flush()
-        assert sinks[0].heard == []
-        while "drained" not in sinks[0].heard:
+        assert sinks[0].events == []
+        while "drained" not in sinks[0].events:
             await peer.pump()
         link.end_stream(stream_id)
-        assert await peer.answer(stream_id) == (200, b"y" * sent)
+        assert await peer.wait_for_response(stream_id) == (200, b"y" * sent)
 
 
 async def test_flow_control_is_end_to_end() -> None:
-    sinks: list[Notes] = []
+    sinks: list[RecordingSink] = []
 
     def push(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
         link.start_response(stream_id, OK)
         link.send_data(stream_id, b"z" * 300_000)
-        sinks.append(Notes(link, stream_id))
+        sinks.append(RecordingSink(link, stream_id))
         return sinks[-1]
 
-    async with serving(mux_with(push=Streamed(push))) as (_, address):
+    async with serving(mux_with(push=StreamedRoute(push))) as (_, address):
         peer = H2Peer(await dial(address), auto_credit=False)
         stream_id = peer.open(b"/push", end=False)
         await peer.flush()
@@ -583,7 +585,7 @@ async def test_flow_control_is_end_to_end() -> None:
         await peer.flush()
         while len(peer.body(stream_id)) < 300_000:
             await peer.pump()
-        assert sinks[0].heard == ["drained"]
+        assert sinks[0].events == ["drained"]
 
 
 async def test_bandwidth_pings_are_allowed_while_data_flows() -> None:
@@ -593,7 +595,7 @@ async def test_bandwidth_pings_are_allowed_while_data_flows() -> None:
     def big(link: Link, stream_id: int, head: RequestHead, body_: bytes) -> None:
         link.respond(stream_id, OK, body)
 
-    async with serving(mux_with(big=Whole(big))) as (_, address):
+    async with serving(mux_with(big=BufferedRoute(big))) as (_, address):
         peer = H2Peer(await dial(address), auto_credit=False)
         stream_id = peer.open(b"/big", end=True)
         await peer.flush()
@@ -607,7 +609,7 @@ async def test_bandwidth_pings_are_allowed_while_data_flows() -> None:
             while len(peer.body(stream_id)) < min(received + 65535, len(body)) and not peer.is_ended:
                 await peer.pump()
         assert not any(isinstance(event, h2.events.ConnectionTerminated) for event in peer.events)
-        assert await peer.answer(stream_id) == (200, body)
+        assert await peer.wait_for_response(stream_id) == (200, body)
 
 
 # --- Time ----------------------------------------------------------------------------------------------------
@@ -615,17 +617,20 @@ async def test_bandwidth_pings_are_allowed_while_data_flows() -> None:
 
 async def test_too_much_unread_data_across_streams_closes_the_connection() -> None:
     """Each stream is within its own limit, but the total is not, so all streams are reset."""
-    sinks: list[Notes] = []
+    sinks: list[RecordingSink] = []
 
     def serve(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
         link.start_response(stream_id, OK)
-        sinks.append(Notes(link, stream_id))
+        sinks.append(RecordingSink(link, stream_id))
         return sinks[-1]
 
-    def last_event(sink: Notes) -> Any:
-        return sink.heard[-1] if sink.heard else None
+    def last_event(sink: RecordingSink) -> Any:
+        return sink.events[-1] if sink.events else None
 
-    async with serving(mux_with(feed=Streamed(serve)), http2=Http2Options(streamed_bytes=500_000)) as (server, address):
+    async with serving(mux_with(feed=StreamedRoute(serve)), http2=Http2Options(streamed_bytes=500_000)) as (
+        server,
+        address,
+    ):
         peer = H2Peer(await dial(address), auto_credit=False)
         for _ in range(20):
             peer.open(b"/feed", end=False)
@@ -667,7 +672,9 @@ async def test_a_tick_callback_can_complete_a_parked_call() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         parked.append((link, stream_id))
 
-    async with serving(mux_with(park=Whole(park)), options=ServerOptions(on_tick=(expire,), tick_seconds=0.01)) as (
+    async with serving(
+        mux_with(park=BufferedRoute(park)), options=ServerOptions(on_tick=(expire,), tick_seconds=0.01)
+    ) as (
         _,
         address,
     ):
@@ -679,7 +686,7 @@ async def test_a_peer_that_does_not_read_its_last_response_is_disconnected() -> 
         link.respond(stream_id, OK.plus((b"content-length", b"20000000")), b"x" * 20_000_000)
 
     options = ServerOptions(linger_seconds=0.1, tick_seconds=0.02)
-    async with serving(mux_with(big=Whole(big)), options=options) as (server, address):
+    async with serving(mux_with(big=BufferedRoute(big)), options=options) as (server, address):
         stream = await dial(address)
         await stream.send_all(b"GET /big HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")
         await until(lambda: bool(server.connections))
@@ -700,7 +707,7 @@ async def test_calls_in_flight_finish_before_shutdown() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         parked.append((link, stream_id))
 
-    async with serving(mux_with(park=Whole(park)), close=False) as (server, address):
+    async with serving(mux_with(park=BufferedRoute(park)), close=False) as (server, address):
         peer = H2Peer(await dial(address))
         idle = H2Peer(await dial(address))
         assert await idle.request(b"/reply") == (200, b"/reply||")
@@ -726,7 +733,7 @@ async def test_calls_in_flight_finish_before_shutdown() -> None:
                 await dial(address)
             assert not closed.is_set()
             parked[0][0].respond(parked[0][1], OK, b"done")
-            assert await peer.answer(stream_id) == (200, b"done")
+            assert await peer.wait_for_response(stream_id) == (200, b"done")
             while not peer.is_ended:
                 await peer.pump()
         assert closed.is_set()
@@ -751,13 +758,13 @@ async def test_calls_that_outlast_the_drain_are_aborted() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         pass
 
-    async with serving(mux_with(park=Whole(park)), close=False) as (server, address):
+    async with serving(mux_with(park=BufferedRoute(park)), close=False) as (server, address):
         peer = H2Peer(await dial(address))
         stream_id = peer.open(b"/park")
         await peer.flush()
         await until(lambda: bool(server.connections))
         await server.close(drain_seconds=0.05)
-        assert await peer.answer(stream_id) in ((-2, b""), (-1, b"8"))
+        assert await peer.wait_for_response(stream_id) in ((-2, b""), (-1, b"8"))
 
 
 async def test_serve_returns_the_server_and_stops_with_its_nursery() -> None:
@@ -772,29 +779,29 @@ async def test_serve_returns_the_server_and_stops_with_its_nursery() -> None:
 
 async def test_connections_close_when_their_server_stops() -> None:
     """Sinks and their tasks are notified however the server stops."""
-    sinks: list[Notes] = []
+    sinks: list[RecordingSink] = []
 
     async def task() -> None:
         try:
             await trio.sleep_forever()
         finally:
-            sinks[0].heard.append("task ended")
+            sinks[0].events.append("task ended")
 
     def listen(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        sinks.append(Notes(link, stream_id))
+        sinks.append(RecordingSink(link, stream_id))
         link.spawn(task)
         return sinks[-1]
 
     listeners = bind_all(listen_sockets(["http://127.0.0.1:0"]))
     async with trio.open_nursery() as nursery:
-        server = await nursery.start(serve, listeners, mux_with(listen=Streamed(listen)), ServerOptions())
+        server = await nursery.start(serve, listeners, mux_with(listen=StreamedRoute(listen)), ServerOptions())
         peer = H2Peer(await dial(listeners[0].address))
         peer.open(b"/listen", end=False)
         await peer.flush()
         await until(lambda: bool(sinks))
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
-    assert sorted(sinks[0].heard, key=str) == [("reset", ErrorCode.CANCEL), "task ended"]
+    assert sorted(sinks[0].events, key=str) == [("reset", ErrorCode.CANCEL), "task ended"]
     assert not server.connections
 
 
@@ -809,11 +816,11 @@ async def test_connections_above_the_limit_wait_to_be_accepted() -> None:
         stream_id = third.open(b"/reply")
         await third.flush()
         with trio.move_on_after(0.1) as scope:
-            await third.answer(stream_id)
+            await third.wait_for_response(stream_id)
         assert scope.cancelled_caught
         assert len(server.connections) == 2
         await first.stream.aclose()
-        assert await third.answer(stream_id) == (200, b"/reply||")
+        assert await third.wait_for_response(stream_id) == (200, b"/reply||")
 
 
 async def is_refused(address: str) -> bool:

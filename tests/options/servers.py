@@ -21,7 +21,7 @@ from dualmode.member import start as member_start
 from dualmode.proxy import start as proxy_start
 from dualmode.serving import Serving
 from tests.client.channel import open_channel
-from tests.edge.toy import OK, Whole
+from tests.edge.fakes import OK, BufferedRoute
 from tests.interop.processes import free_port
 
 
@@ -101,8 +101,8 @@ async def proxy_client(directory: Path, *flags: str) -> AsyncIterator[EtcdClient
 
 def stub_mux() -> Mux:
     """Return a mux that never responds to /hang and responds to everything else with status 200."""
-    responds = Whole(lambda link, stream_id, head, body: link.respond(stream_id, OK, b""))
-    return MuxBuilder().path(b"/hang", Whole(lambda *request: None)).fallback(responds).build()
+    responds = BufferedRoute(lambda link, stream_id, head, body: link.respond(stream_id, OK, b""))
+    return MuxBuilder().path(b"/hang", BufferedRoute(lambda *request: None)).fallback(responds).build()
 
 
 @asynccontextmanager

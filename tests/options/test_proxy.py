@@ -15,7 +15,7 @@ from dualmode.client.status import CallError
 from dualmode.edge.mux import MuxBuilder
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, Mux
-from tests.edge.toy import Whole
+from tests.edge.fakes import BufferedRoute
 from tests.options.servers import (
     HTTP2_GREETING,
     HTTP2_PING,
@@ -43,8 +43,8 @@ def stub_member(member_id: int) -> Mux:
 
     builder = MuxBuilder()
     for path in ("etcdserverpb.Maintenance/Status", "grpc.health.v1.Health/Check", "etcdserverpb.KV/Range"):
-        builder.grpc(f"/{path}".encode(), Whole(respond))
-    return builder.grpc(b"/etcdserverpb.KV/Put", Whole(respond)).build()
+        builder.grpc(f"/{path}".encode(), BufferedRoute(respond))
+    return builder.grpc(b"/etcdserverpb.KV/Put", BufferedRoute(respond)).build()
 
 
 async def responders(etcd: EtcdClient) -> Counter[int]:

@@ -9,7 +9,7 @@ from dualmode.http.native import Http2Options
 from dualmode.http.routing import Link, Sink
 from dualmode.proxy.start import PROXY_CONNECTION_WINDOW_BYTES, PROXY_STREAM_WINDOW_BYTES
 from dualmode.rpc.grpc.framing import frame
-from tests.edge.toy import Echo, Notes, Streamed, Whole
+from tests.edge.fakes import BufferedRoute, EchoSink, RecordingSink, StreamedRoute
 
 RESPONSE_HEAD = Fields((b":status", b"200"), (b"content-type", b"application/grpc"), (b"x-member", b"yes"))
 OK_TRAILERS = Fields((b"grpc-status", b"0"), (b"x-end", b"bye"))
@@ -26,8 +26,8 @@ class Member:
     def __init__(self, name: bytes) -> None:
         self.name = name
         self.requests: list[RequestHead] = []
-        self.parked: list[Notes] = []
-        self.streams: list[Notes] = []
+        self.parked: list[RecordingSink] = []
+        self.streams: list[RecordingSink] = []
         self.behaviour: Any = self.respond
         self.server: Server
         self.url = ""
@@ -40,7 +40,7 @@ class Member:
         link.respond(stream_id, RESPONSE_HEAD, body + frame(self.name), OK_TRAILERS)
 
     def park(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        self.parked.append(Notes(link, stream_id))
+        self.parked.append(RecordingSink(link, stream_id))
         return self.parked[-1]
 
     def refuse(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
@@ -54,7 +54,7 @@ class Member:
             connection.abort()
 
     def stream(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        class GrpcEcho(Echo):
+        class GrpcEcho(EchoSink):
             def on_end(self, trailers: Any) -> None:
                 link.end_stream(stream_id, OK_TRAILERS)
 
@@ -64,4 +64,9 @@ class Member:
         return self.streams[-1]
 
     def mux(self) -> Any:
-        return MuxBuilder().grpc(b"/any/Stream", Streamed(self.stream)).grpc_fallback(Whole(self.serve)).build()
+        return (
+            MuxBuilder()
+            .grpc(b"/any/Stream", StreamedRoute(self.stream))
+            .grpc_fallback(BufferedRoute(self.serve))
+            .build()
+        )

@@ -16,8 +16,8 @@ from dualmode.edge.tls.peer_address import PeerNameVerifier, addresses_of, is_on
 from dualmode.errors import PeerError
 from tests.edge import certificates
 from tests.edge.certificates import Certificates, context_trusting
+from tests.edge.fakes import mux_with
 from tests.edge.peers import dial_tls, get, serving
-from tests.edge.toy import mux_with
 
 
 def names(*sans: str) -> tuple[tuple[str, str], ...]:

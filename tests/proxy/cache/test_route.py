@@ -17,7 +17,7 @@ from dualmode.proxy.cache.route import RANGE, CachedRangeRoute
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.rpc.grpc.framing import frame
-from tests.edge.toy import Whole
+from tests.edge.fakes import BufferedRoute
 from tests.proxy.fake_upstreams import FakeUpstreams
 from tests.rpc.fake_link import FakeLink, grpc_head
 
@@ -52,7 +52,7 @@ async def request_twice(member: FakeMember, request: bytes = REQUEST) -> FakeLin
     link = FakeLink()
     async with trio.open_nursery() as nursery:
         await nursery.start(watches.run)
-        route = CachedRangeRoute(Whole(member.respond), watches, 10 * limits.MIB)
+        route = CachedRangeRoute(BufferedRoute(member.respond), watches, 10 * limits.MIB)
         for stream_id in (1, 3):
             route.serve(link, stream_id, grpc_head(RANGE), request)
         nursery.cancel_scope.cancel()
@@ -68,7 +68,7 @@ async def test_a_cached_response_expires_within_seconds_for_every_caller(
     watches = SharedWatchService(upstreams, TokenUsers(upstreams))
     async with trio.open_nursery() as nursery:
         await nursery.start(watches.run)
-        route = CachedRangeRoute(Whole(member.respond), watches, 10 * limits.MIB)
+        route = CachedRangeRoute(BufferedRoute(member.respond), watches, 10 * limits.MIB)
         for stream_id, pause_seconds in ((1, 4), (3, 2), (5, 0)):
             route.serve(FakeLink(), stream_id, grpc_head(RANGE, *fields), REQUEST)
             await trio.sleep(pause_seconds)
@@ -83,7 +83,7 @@ async def test_a_response_is_dropped_when_its_invalidation_watch_fails() -> None
     refusal = pb.WatchResponse(watch_id=-1, created=True, canceled=True, cancel_reason="no")
     async with trio.open_nursery() as nursery:
         await nursery.start(watches.run)
-        route = CachedRangeRoute(Whole(member.respond), watches, 10 * limits.MIB)
+        route = CachedRangeRoute(BufferedRoute(member.respond), watches, 10 * limits.MIB)
         route.serve(FakeLink(), 1, grpc_head(RANGE), REQUEST)
         await wait_all_tasks_blocked()
         assert len(route.cache) == 1

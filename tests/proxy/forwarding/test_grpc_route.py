@@ -26,8 +26,8 @@ from dualmode.proxy.start import PROXY_STREAM_WINDOW_BYTES
 from dualmode.rpc.grpc.framing import frame
 from dualmode.urls import parse_address
 from tests.client.channel import Channel, open_channel
+from tests.edge.fakes import RecordingSink, StreamedRoute
 from tests.edge.peers import H2Peer, dial, serving, until
-from tests.edge.toy import Notes, Streamed
 from tests.proxy.grpc_member import OK_TRAILERS, PROXY_OPTIONS, PUT, RANGE, RESPONSE_HEAD, Member
 from tests.proxy.mock_members import forwarding_to, upstreams_to
 
@@ -112,7 +112,7 @@ async def test_a_cancelled_call_is_cancelled_at_the_member() -> None:
         while not member.parked:  # a slow machine may miss the deadline before the call is there
             with pytest.raises(CallError):
                 await channel.unary(PUT, b"", timeout=0.1)
-        await until(lambda: member.parked[0].heard == [("reset", ErrorCode.CANCEL)])
+        await until(lambda: member.parked[0].events == [("reset", ErrorCode.CANCEL)])
 
 
 async def test_a_stream_reset_by_the_member_is_forwarded_to_the_client() -> None:
@@ -145,9 +145,9 @@ async def test_a_slow_client_applies_backpressure_without_blocking_other_calls()
 
 
 async def test_a_slow_member_applies_backpressure_to_the_client() -> None:
-    class StalledSink(Notes):
+    class StalledSink(RecordingSink):
         def on_data(self, data: bytes, flow_bytes: int) -> None:
-            self.heard.append(flow_bytes)
+            self.events.append(flow_bytes)
 
     stalled_sinks: list[StalledSink] = []
 
@@ -155,7 +155,7 @@ async def test_a_slow_member_applies_backpressure_to_the_client() -> None:
         stalled_sinks.append(StalledSink(link, stream_id))
         return stalled_sinks[-1]
 
-    async with serving(MuxBuilder().grpc(b"/any/Lazy", Streamed(serve)).build()) as (_, address):
+    async with serving(MuxBuilder().grpc(b"/any/Lazy", StreamedRoute(serve)).build()) as (_, address):
         upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(PROXY_OPTIONS), 1.0)
         async with forwarding_to(upstreams) as (channel, _):
             with await channel.stream("/any/Lazy") as stream:
@@ -167,7 +167,7 @@ async def test_a_slow_member_applies_backpressure_to_the_client() -> None:
                 proxy_bytes = HTTP2_STREAM_WINDOW_BYTES + UNSENT_BYTES + CLIENT_UNSENT_BYTES
                 assert sent <= HTTP2_STREAM_WINDOW_BYTES + proxy_bytes + 300_000
                 await until(lambda: bool(stalled_sinks))
-                stalled_sinks[0].link.acknowledge(stalled_sinks[0].stream_id, sum(stalled_sinks[0].heard))
+                stalled_sinks[0].link.acknowledge(stalled_sinks[0].stream_id, sum(stalled_sinks[0].events))
                 await stream.send(b"more")
 
 

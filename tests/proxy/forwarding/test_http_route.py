@@ -26,8 +26,8 @@ from dualmode.proxy.forwarding.http_route import HttpForwardRoute
 from dualmode.proxy.forwarding.retry_rule import ATTEMPTS
 from dualmode.proxy.limits import SILENCE_SECONDS
 from dualmode.urls import parse_address
+from tests.edge.fakes import OK, BufferedRoute, RecordingSink, StreamedRoute, echo
 from tests.edge.peers import H2Peer, dial, get, read_all, serving, until
-from tests.edge.toy import OK, Notes, Streamed, Whole, echo
 from tests.proxy.mock_members import transports, upstreams_to
 from tests.rpc.fake_link import FakeLink
 
@@ -38,7 +38,7 @@ class Member:
     def __init__(self, name: bytes) -> None:
         self.name = name
         self.requests: list[RequestHead] = []
-        self.sinks: list[Notes] = []
+        self.sinks: list[RecordingSink] = []
         self.server: Server
         self.url = ""
         self.behaviour: Any = None
@@ -54,13 +54,13 @@ class Member:
 
     def park(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
         self.requests.append(head)
-        self.sinks.append(Notes(link, stream_id))
+        self.sinks.append(RecordingSink(link, stream_id))
         return self.sinks[-1]
 
     def stall(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        class StalledSink(Notes):
+        class StalledSink(RecordingSink):
             def on_data(self, data: bytes, flow_bytes: int) -> None:
-                self.heard.append(flow_bytes)
+                self.events.append(flow_bytes)
 
         self.sinks.append(StalledSink(link, stream_id))
         return self.sinks[-1]
@@ -77,11 +77,11 @@ class Member:
         self.die(link, stream_id, head, body)
 
     def mux(self) -> Any:
-        builder = MuxBuilder().path(b"/park", Streamed(self.park)).path(b"/echo", Streamed(echo))
-        builder.path(b"/die", Whole(self.die)).path(b"/short", Whole(self.cut_short)).path(
-            b"/lazy", Streamed(self.stall)
+        builder = MuxBuilder().path(b"/park", StreamedRoute(self.park)).path(b"/echo", StreamedRoute(echo))
+        builder.path(b"/die", BufferedRoute(self.die)).path(b"/short", BufferedRoute(self.cut_short)).path(
+            b"/lazy", StreamedRoute(self.stall)
         )
-        return builder.fallback(Whole(self.respond, 1 << 30)).build()
+        return builder.fallback(BufferedRoute(self.respond, 1 << 30)).build()
 
 
 @asynccontextmanager
@@ -181,7 +181,7 @@ async def test_bodies_stream_both_ways() -> None:
             await peer.flush()
         peer.h2.end_stream(stream_id)
         await peer.flush()
-        assert await peer.answer(stream_id) == (200, b"z" * 1_600_000)
+        assert await peer.wait_for_response(stream_id) == (200, b"z" * 1_600_000)
 
 
 @pytest.mark.slow
@@ -201,7 +201,7 @@ async def test_a_slow_client_applies_backpressure_to_the_member() -> None:
         peer.h2.increment_flow_control_window(2**30, stream_id)
         await peer.flush()
         link.end_stream(member_stream)
-        status, body = await peer.answer(stream_id)
+        status, body = await peer.wait_for_response(stream_id)
         assert (status, len(body)) == (200, 30_000_000)
 
 
@@ -216,7 +216,7 @@ async def test_a_slow_member_applies_backpressure_to_the_client() -> None:
                 sent += 100_000
         assert sent < 20_000_000  # mostly in the kernel's buffers
         await until(lambda: bool(member.sinks))
-        assert sum(member.sinks[0].heard) < 2_000_000
+        assert sum(member.sinks[0].events) < 2_000_000
 
 
 @pytest.mark.slow
@@ -226,7 +226,7 @@ async def test_a_request_is_cancelled_when_its_client_disconnects() -> None:
         await stream.send_all(b"GET /park HTTP/1.1\r\nhost: a\r\n\r\n")
         await until(lambda: bool(member.sinks))
         await stream.aclose()
-        await until(lambda: any(isinstance(event, tuple) for event in member.sinks[0].heard))
+        await until(lambda: any(isinstance(event, tuple) for event in member.sinks[0].events))
 
 
 @pytest.mark.parametrize("path", ["/v3/lock/lock", "/v3beta/election/campaign?x", "/v3/lock%2Flock"])
@@ -310,7 +310,8 @@ async def test_a_request_fails_at_its_deadline() -> None:
         response = await get(await dial(address), "/park", extra="grpc-timeout: 50m\r\n")
         status, _, body = parse_response(response)
         assert (status, json.loads(body)["code"]) == (504, 4)
-        await until(lambda: any(isinstance(event, tuple) for event in member.sinks[0].heard))  # the member sees a reset
+        # The member sees a reset.
+        await until(lambda: any(isinstance(event, tuple) for event in member.sinks[0].events))
 
 
 async def test_a_request_fails_if_the_member_does_not_read_its_body() -> None:

@@ -13,7 +13,7 @@ from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, Fields, Request
 from dualmode.http.routing import PeerIdentity
 from dualmode.proxy.forwarding.read_timeout import ReadTimeouts
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS
-from tests.edge.toy import Notes
+from tests.edge.fakes import RecordingSink
 from tests.rpc.fake_link import FakeLink, grpc_head
 
 PEER = PeerIdentity("client", is_tls=False)
@@ -26,10 +26,10 @@ class ParkingRoute:
 
     def __init__(self, body_limit: int) -> None:
         self.body_limit = body_limit
-        self.sinks: list[Notes] = []
+        self.sinks: list[RecordingSink] = []
 
-    def serve(self, link: Any, stream_id: int, head: RequestHead, body: bytes) -> Notes:
-        self.sinks.append(Notes(link, stream_id))
+    def serve(self, link: Any, stream_id: int, head: RequestHead, body: bytes) -> RecordingSink:
+        self.sinks.append(RecordingSink(link, stream_id))
         return self.sinks[-1]
 
     def refuse_body(self, *_: object) -> None: ...
@@ -58,7 +58,7 @@ async def test_a_request_without_a_timely_response_fails(
         if head is GRPC:
             assert response.grpc_status[0] == Code.UNAVAILABLE  # clients would retry a write after DEADLINE_EXCEEDED
         assert "did not respond within 5 s" in f"{response.head and response.head.pairs}{response.body!r}"
-        assert any(isinstance(event, tuple) for event in parked.sinks[0].heard)  # the member sees a reset
+        assert any(isinstance(event, tuple) for event in parked.sinks[0].events)  # the member sees a reset
         parked.sinks[0].link.respond(1, HEAD, b"late", OK_TRAILERS)
         assert response.body != b"late"
         assert not timeouts.waiting

@@ -20,7 +20,7 @@ from dualmode.proxy.limits import RETAINED_BYTES
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.rpc.gateway.routes import JsonNotFoundRoute, upgraded
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only
-from tests.edge.toy import Whole
+from tests.edge.fakes import BufferedRoute
 from tests.rpc.fake_link import FakeLink
 
 GRPC = ((b"content-type", b"application/grpc"),)
@@ -345,6 +345,8 @@ def test_a_call_that_is_answered_immediately_leaves_no_sink_with_its_connection(
 
     logins: Any = FakeLogins()
     logins.token, link = "valid", FakeLink()
-    route = IdentityGuard(logins, lets_unknown_pass=False)(head_of(), PeerIdentity("a", True, "alice"), Whole(respond))
+    route = IdentityGuard(logins, lets_unknown_pass=False)(
+        head_of(), PeerIdentity("a", True, "alice"), BufferedRoute(respond)
+    )
     assert route.serve(link, 1, head_of(), b"request") is None
     assert link.answer().is_ended

@@ -50,7 +50,7 @@ class RecordingLink:
         raise AssertionError
 
 
-class Whole:
+class BufferedRoute:
     """A route that passes each buffered request to a function."""
 
     def __init__(self, function: Callable[[Link, int, RequestHead, bytes], Sink | None], limit: int = 1 << 20) -> None:
@@ -63,35 +63,35 @@ class Whole:
         link.respond(stream_id, Fields((b":status", b"413")), b"too large")
 
 
-class Streamed(Whole):
+class StreamedRoute(BufferedRoute):
     """A route that passes each streamed request to a function."""
 
     def __init__(self, function: Callable[[Link, int, RequestHead, bytes], Sink | None]) -> None:
         super().__init__(function, STREAMED)
 
 
-class Notes:
+class RecordingSink:
     """A Sink that records its events and acknowledges all data."""
 
     def __init__(self, link: Link, stream_id: int) -> None:
         self.link, self.stream_id = link, stream_id
-        self.heard: list[Any] = []
+        self.events: list[Any] = []
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        self.heard.append(data)
+        self.events.append(data)
         self.link.acknowledge(self.stream_id, flow_bytes)
 
     def on_end(self, trailers: Pairs) -> None:
-        self.heard.append("end")
+        self.events.append("end")
 
     def on_reset(self, error_code: int) -> None:
-        self.heard.append(("reset", error_code))
+        self.events.append(("reset", error_code))
 
     def on_drained(self) -> None:
-        self.heard.append("drained")
+        self.events.append("drained")
 
 
-class Echo(Notes):
+class EchoSink(RecordingSink):
     """A Sink that sends all data back."""
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
@@ -105,7 +105,7 @@ class Echo(Notes):
 
 def echo(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
     link.start_response(stream_id, OK)
-    return Echo(link, stream_id)
+    return EchoSink(link, stream_id)
 
 
 def describe_request(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
@@ -115,7 +115,7 @@ def describe_request(link: Link, stream_id: int, head: RequestHead, body: bytes)
 
 def mux_with(**routes: Any) -> Mux:
     """Return a mux with the routes `/reply` and `/echo`, and one more route for each keyword."""
-    builder = MuxBuilder().path(b"/reply", Whole(describe_request)).path(b"/echo", Streamed(echo))
+    builder = MuxBuilder().path(b"/reply", BufferedRoute(describe_request)).path(b"/echo", StreamedRoute(echo))
     for name, route in routes.items():
         builder.path(b"/" + name.encode(), route)
     return builder.build()
