@@ -25,7 +25,7 @@ from tests.differential.history import line_of, operation_of
 from tests.differential.member_state import buckets, key_state, without_password
 from tests.differential.odd_bytes import UnusualEncoder
 from tests.differential.operation import Operation
-from tests.differential.operations import Draw, World, flattened, without_etcd_panics
+from tests.differential.operations import KnownState, OperationGenerator, flattened, without_etcd_panics
 from tests.differential.reset import call_method, has_auth_status
 from tests.differential.services import SELF_ID
 from tests.differential.transport import GrpcTransport, Tokens
@@ -54,18 +54,18 @@ class Report:
 
 
 class MixedGenerator:
-    """A generator of the operations of `Draw`, plus alarms that stay raised for a while."""
+    """A generator of the operations of `OperationGenerator`, plus alarms that stay raised for a while."""
 
-    def __init__(self, random: Random, world: World, members: list[int]) -> None:
+    def __init__(self, random: Random, state: KnownState, members: list[int]) -> None:
         self._rng = random
-        self._generator = Draw(random, world)
+        self._generator = OperationGenerator(random, state)
         self._members = members
-        self._world = world
+        self._state = state
         self.alarm = 0
 
     def operations(self) -> list[Operation]:
         roll = self._rng.random()
-        root = ROOT if self._world.accounts.enabled else ""
+        root = ROOT if self._state.accounts.enabled else ""
         if self.alarm and roll < 0.02:
             return [self._alarm(2, member, root) for member in self._members]
         if not self.alarm and roll < 0.003:
@@ -92,8 +92,8 @@ class MixedRun:
             transport.tokens = self.tokens  # a token is valid on every member
         self._ids = [member.id for member in cluster.members.values()]
         self._has_one_etcd = sum(member.program != "dualmode" for member in cluster.members.values()) == 1
-        self.world = World(attach_assigned_leases=True, with_member_changes=False, is_one_cluster=True)
-        self._generator = MixedGenerator(self._rng, self.world, self._ids)
+        self.state = KnownState(attach_assigned_leases=True, with_member_changes=False, is_one_cluster=True)
+        self._generator = MixedGenerator(self._rng, self.state, self._ids)
         self.report = Report(seed)
         self._since_comparison = 0
         self._is_3_4 = not all(has_auth_status(it.client) for it in self._transports.values())
@@ -148,7 +148,7 @@ class MixedRun:
         self.report.history += sent
         pending = []
         for name, operation in sent:
-            if operation.method == "Observe" and not self.world.has_leader:
+            if operation.method == "Observe" and not self.state.has_leader:
                 continue  # it would block until there is a leader
             pending.append((operation, self._transports[name].begin(self._with_ids(operation))))
         for operation, outcome_of in pending:
@@ -163,26 +163,26 @@ class MixedRun:
         return replace(operation, request=etcdserverpb.MoveLeaderRequest(targetID=self._rng.choice(self._ids)))
 
     def _learn(self, operation: Operation, outcome: Outcome) -> None:
-        world, request, response = self.world, operation.request, outcome.response
+        state, request, response = self.state, operation.request, outcome.response
         self.report.counts[operation.method + (f": {outcome.text}" if response is None else "")] += 1
         if operation.method == "Campaign":
-            world.has_leader = response is not None
+            state.has_leader = response is not None
         if response is None:
             return
-        world.accounts.learn(operation)
+        state.accounts.learn(operation)
         if operation.method in ("Put", "DeleteRange", "Txn", "Range", "LeaseRevoke", "Campaign"):
-            world.revision = max(world.revision, response.header.revision)
+            state.revision = max(state.revision, response.header.revision)
         match operation.method:
             case "Compact":
-                world.compacted = max(world.compacted, request.revision)
+                state.compacted = max(state.compacted, request.revision)
             case "LeaseGrant" if request.ID == 0:
-                world.assigned_leases.append(response.ID)
+                state.assigned_leases.append(response.ID)
             case "LeaseGrant":
-                world.leases.add(request.ID)
+                state.leases.add(request.ID)
             case "LeaseRevoke":
-                world.leases.discard(request.ID)
-                if request.ID in world.assigned_leases:
-                    world.assigned_leases.remove(request.ID)
+                state.leases.discard(request.ID)
+                if request.ID in state.assigned_leases:
+                    state.assigned_leases.remove(request.ID)
             case "Alarm" if request.action == 2:
                 self._generator.alarm = 0
 
@@ -237,7 +237,7 @@ class MixedRun:
         client = self._transports[name_of_dualmode].client  # dualmode serves AuthStatus without a token
         if not call_method(client, "AuthStatus").enabled:
             return ""
-        for password in (self.world.accounts.passwords.get(ROOT, ""), *PASSWORDS):
+        for password in (self.state.accounts.passwords.get(ROOT, ""), *PASSWORDS):
             try:
                 return str(call_method(client, "Authenticate", name=ROOT, password=password).token)
             except grpc.RpcError as error:

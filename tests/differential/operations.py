@@ -39,7 +39,7 @@ POLLED_RANGES: Final = 6
 
 
 @dataclass
-class World:
+class KnownState:
     """The state of the store as learned from earlier responses, which the generator needs to aim at edge cases."""
 
     revision: int = 1
@@ -61,12 +61,12 @@ class World:
     has_leader: bool = False  # the last campaign succeeded, so Observe does not block
 
 
-class Draw:
+class OperationGenerator:
     """A generator of operations. The same seed and the same responses produce the same sequence."""
 
-    def __init__(self, random: Random, world: World) -> None:
+    def __init__(self, random: Random, state: KnownState) -> None:
         self.rng = random
-        self.world = world
+        self.state = state
         self._polled: list[Any] = []
         self._kinds: tuple[tuple[int, Callable[[], list[Operation]]], ...] = (
             (300, lambda: [Operation("Put", self.put())]),
@@ -83,14 +83,14 @@ class Draw:
             (4, self.lease_edge),
             (4, self.hash_kv),
         )
-        self._accounts = AuthGenerator(random, world.accounts)
-        self._services = ServiceGenerator(random, LEASE_IDS, world.with_member_changes)
+        self._accounts = AuthGenerator(random, state.accounts)
+        self._services = ServiceGenerator(random, LEASE_IDS, state.with_member_changes)
         #: Generators that choose their own user.
         self._named_kinds: tuple[tuple[int, Callable[[], list[Operation]]], ...] = (
             (957, self.as_callers),
-            (0 if world.is_basic else 40, self._accounts.operations),
-            (0 if world.is_basic else 20, lambda: self._services.operations(self._accounts.caller, self._root())),
-            (0 if world.is_basic or world.is_one_cluster else 2, self.alarms),
+            (0 if state.is_basic else 40, self._accounts.operations),
+            (0 if state.is_basic else 20, lambda: self._services.operations(self._accounts.caller, self._root())),
+            (0 if state.is_basic or state.is_one_cluster else 2, self.alarms),
             (6, self.watch_create),
             (2, self.watch_cancel),
             (2, self.watch_progress),
@@ -98,7 +98,7 @@ class Draw:
 
     def operations(self) -> list[Operation]:
         """Return one operation, or a few that belong together."""
-        accounts = self.world.accounts
+        accounts = self.state.accounts
         if accounts.enabled and ROOT not in accounts.tokens:
             return [self._accounts.log_in(ROOT)]
         if accounts.enabled and self.chance(1):
@@ -112,13 +112,13 @@ class Draw:
         return [self._with_caller(caller, operation) for operation in kind()]
 
     def _root(self) -> str:
-        return ROOT if self.world.accounts.enabled else ""
+        return ROOT if self.state.accounts.enabled else ""
 
     def _with_caller(self, caller: str, operation: Operation) -> Operation:
         """Return the operation as `caller`, or as root if etcd releases authorize it differently (see `known.py`)."""
         request = operation.request
-        if self.world.accounts.enabled and caller != ROOT and not self.world.is_one_cluster:
-            named = caller in self.world.accounts.tokens
+        if self.state.accounts.enabled and caller != ROOT and not self.state.is_one_cluster:
+            named = caller in self.state.accounts.tokens
             if has_reversed_range(request):
                 return Operation(operation.method, request, user=ROOT)
             match operation.method:
@@ -135,7 +135,7 @@ class Draw:
         return Operation(operation.method, request, user=caller)
 
     def alarms(self) -> list[Operation]:
-        if self.world.accounts.enabled:
+        if self.state.accounts.enabled:
             return []
         flat = [Operation("Txn", without_etcd_panics(self.txn(depth=2)))]
         between = [
@@ -177,7 +177,7 @@ class Draw:
         """Return a revision to read at: usually the latest, often an old one, and sometimes an invalid one."""
         if self.chance(60):
             return 0
-        now, compacted = self.world.revision, self.world.compacted
+        now, compacted = self.state.revision, self.state.compacted
         edges = (-1, 1, now, now - 1, now + 1, now + 1000, compacted - 1, compacted, compacted + 1)
         if self.chance(50):
             return self.rng.choice((*edges, MAX_INT64, MIN_INT64))
@@ -187,11 +187,11 @@ class Draw:
         """Return a value for a minimum or maximum revision filter, usually 0 for no filter."""
         if self.chance(88):
             return 0
-        return self.rng.choice((-1, 1, self.rng.randint(1, self.world.revision + 1), MAX_INT64))
+        return self.rng.choice((-1, 1, self.rng.randint(1, self.state.revision + 1), MAX_INT64))
 
     def lease_id(self) -> int:
-        if self.world.assigned_leases and self.world.attach_assigned_leases and self.chance(30):
-            return self.rng.choice(self.world.assigned_leases)
+        if self.state.assigned_leases and self.state.attach_assigned_leases and self.chance(30):
+            return self.rng.choice(self.state.assigned_leases)
         return 0 if self.chance(3) else self.rng.choice(LEASE_IDS)
 
     # --- KV --------------------------------------------------------------------------------------------------
@@ -246,7 +246,7 @@ class Draw:
         if self.chance(1):
             compare.target = self.rng.choice((5, -1))
         target = compare.target if self.chance(95) else self.rng.randrange(6)  # sometimes a mismatched value or none
-        revision = self.rng.choice((0, 1, self.world.revision, self.rng.randint(0, self.world.revision), -1))
+        revision = self.rng.choice((0, 1, self.state.revision, self.rng.randint(0, self.state.revision), -1))
         match target:
             case 0:
                 compare.version = self.rng.choice((0, 1, 2, 3, -1, MAX_INT64))
@@ -262,7 +262,7 @@ class Draw:
 
     def transactions(self) -> list[Operation]:
         txn = self.txn()
-        return [Operation("Txn", txn if self.world.is_one_cluster else without_etcd_panics(txn))]
+        return [Operation("Txn", txn if self.state.is_one_cluster else without_etcd_panics(txn))]
 
     def txn(self, depth: int = 0) -> Any:
         request = etcdserverpb.TxnRequest()
@@ -317,14 +317,14 @@ class Draw:
         return request
 
     def compaction(self) -> Any:
-        now, compacted = self.world.revision, self.world.compacted
+        now, compacted = self.state.revision, self.state.compacted
         edges = (0, -1, MIN_INT64, MAX_INT64, compacted, compacted - 1, compacted + 1, now, now + 1)
         revision = self.rng.choice(edges) if self.chance(40) else self.rng.randint(max(1, now - 300), now)
         return etcdserverpb.CompactionRequest(revision=revision, physical=self.chance(50))
 
     def hash_kv(self) -> list[Operation]:
         """Return a HashKV request, if the hashes of the two servers can be equal."""
-        if self.world.attach_assigned_leases or not self.world.with_hash_kv:
+        if self.state.attach_assigned_leases or not self.state.with_hash_kv:
             return []
         return [Operation("HashKV", etcdserverpb.HashKVRequest(revision=0))]
 
@@ -337,14 +337,14 @@ class Draw:
 
     def lease_revoke(self) -> list[Operation]:
         lease_id = self.lease_id()
-        if self.world.assigned_leases and self.chance(30):
-            lease_id = self.rng.choice(self.world.assigned_leases)
+        if self.state.assigned_leases and self.chance(30):
+            lease_id = self.rng.choice(self.state.assigned_leases)
         return [Operation("LeaseRevoke", etcdserverpb.LeaseRevokeRequest(ID=lease_id))]
 
     def lease_time_to_live(self) -> list[Operation]:
         lease_id = self.lease_id()
-        if self.world.assigned_leases and self.chance(30):
-            lease_id = self.rng.choice(self.world.assigned_leases)
+        if self.state.assigned_leases and self.chance(30):
+            lease_id = self.rng.choice(self.state.assigned_leases)
         request = etcdserverpb.LeaseTimeToLiveRequest(ID=lease_id, keys=self.chance(70))
         return [Operation("LeaseTimeToLive", request)]
 
@@ -363,22 +363,22 @@ class Draw:
     # --- Watches ---------------------------------------------------------------------------------------------
 
     def watch_create(self) -> list[Operation]:
-        if len(self.world.watches) >= MAX_WATCHES:
+        if len(self.state.watches) >= MAX_WATCHES:
             return self.watch_cancel()
         key, range_end = self.interval()
         caller = self._accounts.caller()
-        if self.world.accounts.enabled and caller != ROOT and range_end <= max(key, b"\x00"):
+        if self.state.accounts.enabled and caller != ROOT and range_end <= max(key, b"\x00"):
             range_end = b""
         stream = self._stream_of(caller)
-        watch_id = self.world.next_watch_id
+        watch_id = self.state.next_watch_id
         taken = [
-            (watch_stream, existing_id) for watch_stream, existing_id in self.world.watches if watch_stream == stream
+            (watch_stream, existing_id) for watch_stream, existing_id in self.state.watches if watch_stream == stream
         ]
-        may_fail = self.world.accounts.enabled and caller != ROOT
-        if taken and self.chance(30) and not self.world.has_stream_per_watch and not may_fail:
+        may_fail = self.state.accounts.enabled and caller != ROOT
+        if taken and self.chance(30) and not self.state.has_stream_per_watch and not may_fail:
             stream, watch_id = self.rng.choice(taken)
         request = etcdserverpb.WatchCreateRequest(key=key, range_end=range_end, watch_id=watch_id)
-        now, compacted = self.world.revision, self.world.compacted
+        now, compacted = self.state.revision, self.state.compacted
         if self.chance(50):
             starts = (now, now + 1, now + 5, now + 200, max(1, compacted - 1), compacted + 1, max(1, now - 300))
             request.start_revision = self.rng.choice(starts)
@@ -393,24 +393,24 @@ class Draw:
 
     def _stream_of(self, caller: str) -> int:
         """Pick a watch stream for `caller`. A stream keeps its token, so each user and login has separate streams."""
-        logins = self.world.accounts.logins.get(caller, 0)
+        logins = self.state.accounts.logins.get(caller, 0)
         number = (*USERS, "").index(caller) + logins * (len(USERS) + 1)
         return number * MAX_WATCH_STREAMS + self.rng.randrange(MAX_WATCH_STREAMS)
 
     def watch_progress(self) -> list[Operation]:
         """Request progress on a stream that has watches, none at a future revision, for which etcd 3.6 would wait."""
-        alive = [(stream, start) for (stream, _), start in self.world.watches.items() if start >= 0]
-        waiting = {stream for stream, start in alive if start > self.world.revision}
+        alive = [(stream, start) for (stream, _), start in self.state.watches.items() if start >= 0]
+        waiting = {stream for stream, start in alive if start > self.state.revision}
         streams = sorted({stream for stream, _ in alive} - waiting)
-        if not streams or self.world.has_stream_per_watch:
+        if not streams or self.state.has_stream_per_watch:
             return []
         stream = self.rng.choice(streams)
         return [Operation("WatchProgress", etcdserverpb.WatchProgressRequest(), stream)]
 
     def watch_cancel(self) -> list[Operation]:
-        if not self.world.watches:
+        if not self.state.watches:
             return []
-        stream, watch_id = self.rng.choice(list(self.world.watches))
+        stream, watch_id = self.rng.choice(list(self.state.watches))
         return [Operation("WatchCancel", etcdserverpb.WatchCancelRequest(watch_id=watch_id), stream)]
 
 

@@ -12,7 +12,7 @@ from tests.differential.compare import Comparison, Outcome, abbreviate, differen
 from tests.differential.history import line_of
 from tests.differential.known import explanation
 from tests.differential.operation import Operation
-from tests.differential.operations import Draw, World
+from tests.differential.operations import KnownState, OperationGenerator
 from tests.differential.reset import can_change_members, has_auth_status, member_ids, reset_servers
 from tests.differential.services import LEADER_REVISION, LEARNER_ID, SELF_ID
 from tests.differential.transport import Transport, Watches, wait_until
@@ -34,7 +34,7 @@ class Difference:
 
     def __str__(self) -> str:
         return f"operation {self.index}: {line_of(self.operation)[:500]}\n" + "\n".join(
-            f"  {it}" for it in self.mismatches[:20]
+            f"  {mismatch}" for mismatch in self.mismatches[:20]
         )
 
 
@@ -65,20 +65,20 @@ class Run:
         self._own_ids: tuple[dict[int, int], dict[int, int]] = ({}, {})
         for own, member in zip(self._own_ids, member_ids(a.client, b.client), strict=True):
             own[SELF_ID] = member
-        self.world = World(
+        self.state = KnownState(
             revision,
             compacted=revision,
             attach_assigned_leases=seed is not None and seed % 2 == 0,
             with_hash_kv=a.with_hash_kv and b.with_hash_kv,
             has_stream_per_watch=a.has_stream_per_watch,
-            is_basic=not all(has_auth_status(it.client) for it in (a, b)),
-            with_member_changes=all(can_change_members(it.client) for it in (a, b)),
+            is_basic=not all(has_auth_status(transport.client) for transport in (a, b)),
+            with_member_changes=all(can_change_members(transport.client) for transport in (a, b)),
         )
         self.report = Report(seed)
 
     def run_random(self, count: int) -> Report:
         """Run `count` operations generated from the seed."""
-        generator = Draw(Random(self.report.seed), self.world)
+        generator = OperationGenerator(Random(self.report.seed), self.state)
         while len(self.report.history) < count and self.report.difference is None:
             for operation in generator.operations():
                 if self.report.difference is None:
@@ -101,7 +101,7 @@ class Run:
         return self.report
 
     def step(self, operation: Operation) -> None:
-        if operation.method == "Observe" and not self.world.has_leader:
+        if operation.method == "Observe" and not self.state.has_leader:
             return  # it would block until there is a leader
         index = len(self.report.history)
         self.report.history.append(operation)
@@ -130,7 +130,9 @@ class Run:
 
     def _send_to_both(self, operation: Operation) -> tuple[Outcome, Outcome]:
         """Send an operation to both servers concurrently."""
-        pending = tuple(it.begin(self._for_side(side, operation)) for side, it in enumerate(self._transports))
+        pending = tuple(
+            transport.begin(self._for_side(side, operation)) for side, transport in enumerate(self._transports)
+        )
         a, b = (outcome() for outcome in pending)
         return a, b
 
@@ -160,49 +162,49 @@ class Run:
     # --- Tracking the servers' state ---------------------------------------------------------------------------
 
     def _learn(self, operation: Operation, a: Outcome, b: Outcome) -> None:
-        world, request = self.world, operation.request
+        state, request = self.state, operation.request
         if operation.method == "Campaign":
-            world.has_leader = a.response is not None
+            state.has_leader = a.response is not None
         if a.response is None or b.response is None:
             return
-        world.accounts.learn(operation)
+        state.accounts.learn(operation)
         match operation.method:
             case "Campaign":
                 for own, outcome in zip(self._own_ids, (a, b), strict=True):
                     own[LEADER_REVISION] = outcome.response.leader.rev
-                world.revision = a.response.header.revision
+                state.revision = a.response.header.revision
             case "Put" | "DeleteRange" | "Txn" | "Range" | "Lock" | "Unlock" | "Proclaim" | "Resign":
-                world.revision = a.response.header.revision
+                state.revision = a.response.header.revision
             case "Compact":
-                world.compacted = request.revision
+                state.compacted = request.revision
             case "LeaseGrant" if request.ID == 0:
                 self._lease_ids.update(self._granted(operation, a, b))
-                world.assigned_leases.append(a.response.ID)
+                state.assigned_leases.append(a.response.ID)
             case "LeaseGrant":
-                world.leases.add(request.ID)
+                state.leases.add(request.ID)
             case "LeaseRevoke":
-                world.revision = a.response.header.revision
-                world.leases.discard(request.ID)
-                if request.ID in world.assigned_leases:
-                    world.assigned_leases.remove(request.ID)
+                state.revision = a.response.header.revision
+                state.leases.discard(request.ID)
+                if request.ID in state.assigned_leases:
+                    state.assigned_leases.remove(request.ID)
             case "WatchCreate":
-                world.next_watch_id = max(world.next_watch_id, request.watch_id + 1)
+                state.next_watch_id = max(state.next_watch_id, request.watch_id + 1)
                 if not a.response.canceled:
                     start = request.start_revision
-                    world.watches[operation.stream, request.watch_id] = -1 if 0 < start <= world.compacted else start
+                    state.watches[operation.stream, request.watch_id] = -1 if 0 < start <= state.compacted else start
             case "WatchCancel":
-                world.watches.pop((operation.stream, request.watch_id), None)
+                state.watches.pop((operation.stream, request.watch_id), None)
 
     # --- Watches -------------------------------------------------------------------------------------------------
 
     def _watch(self, operation: Operation) -> tuple[Outcome, Outcome]:
         if operation.stream not in self._streams:
-            a_side, b_side = (it.open_watch(operation.user) for it in self._transports)
+            a_side, b_side = (transport.open_watch(operation.user) for transport in self._transports)
             self._streams[operation.stream] = a_side, b_side
         pair = self._streams[operation.stream]
         if operation.method == "WatchCreate":
             a, b = (stream.create(operation.request) for stream in pair)
-            if 0 < operation.request.start_revision <= self.world.revision:
+            if 0 < operation.request.start_revision <= self.state.revision:
                 self._let_catch_up(pair, operation.request.watch_id)
             return a, b
         if operation.method == "WatchProgress":
@@ -238,19 +240,21 @@ class Run:
         """Wait until both servers have delivered the same number of events and no more arrive."""
         wait_until(self._event_counts_match, WATCH_SETTLE_SECONDS)
         streams = [side for pair in self._streams.values() for side in pair]
-        self._wait_quiet(lambda: [[len(it.events) for it in list(side.histories.values())] for side in streams])
+        self._wait_quiet(
+            lambda: [[len(history.events) for history in list(side.histories.values())] for side in streams]
+        )
 
     def _event_counts_match(self) -> bool:
         """Return whether each open watch has as many events from A as from B. Cancelled watches may differ."""
         pairs = (
-            [side.histories[watch_id] for side in self._streams[stream]] for stream, watch_id in self.world.watches
+            [side.histories[watch_id] for side in self._streams[stream]] for stream, watch_id in self.state.watches
         )
         return all(len(a.events) == len(b.events) for a, b in pairs)
 
     def compare_watches(self) -> None:
         """Compare all open watches once no more events arrive."""
         self._wait_for_events()
-        for stream, watch_id in list(self.world.watches):
+        for stream, watch_id in list(self.state.watches):
             self.compare_watch(stream, watch_id)
 
     def compare_watch(self, stream: int, watch_id: int) -> None:
@@ -274,9 +278,9 @@ class Run:
         b.events.clear()
         if comparison.mismatches and self.report.difference is None:
             operation = next(
-                it
-                for it in self.report.history
-                if it.method == "WatchCreate" and (it.stream, it.request.watch_id) == (stream, watch_id)
+                sent
+                for sent in self.report.history
+                if sent.method == "WatchCreate" and (sent.stream, sent.request.watch_id) == (stream, watch_id)
             )
             self.report.difference = Difference(len(self.report.history) - 1, operation, comparison.mismatches)
 

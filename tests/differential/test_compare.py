@@ -11,7 +11,7 @@ from dualmode.api import etcdserverpb, mvccpb
 from tests.differential.compare import Outcome, differences
 from tests.differential.history import line_of, operation_of
 from tests.differential.operation import Operation
-from tests.differential.operations import Draw, World
+from tests.differential.operations import KnownState, OperationGenerator
 
 
 def kv(key: bytes, version: int = 1, value: bytes = b"", mod_revision: int = 5, lease: int = 0) -> Any:
@@ -89,7 +89,7 @@ def test_transaction_responses_are_compared_by_their_own_requests() -> None:
 
 
 def test_histories_round_trip() -> None:
-    generator = Draw(Random(5), World(revision=50, compacted=7))
+    generator = OperationGenerator(Random(5), KnownState(revision=50, compacted=7))
     for _ in range(500):
         for operation in generator.operations():
             assert operation_of(line_of(operation)) == operation
@@ -102,6 +102,6 @@ def test_a_bad_history_line_is_refused(line: str) -> None:
 
 
 def test_the_same_seed_generates_the_same_operations() -> None:
-    first, second = (Draw(Random(3), World()) for _ in range(2))
+    first, second = (OperationGenerator(Random(3), KnownState()) for _ in range(2))
     for _ in range(300):
         assert first.operations() == second.operations()

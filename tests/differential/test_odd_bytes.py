@@ -3,11 +3,11 @@
 from random import Random
 
 from tests.differential.odd_bytes import UnusualEncoder
-from tests.differential.operations import Draw, World
+from tests.differential.operations import KnownState, OperationGenerator
 
 
 def test_unusual_encodings_decode_to_the_original_message() -> None:
-    generator, encoder = Draw(Random(1), World()), UnusualEncoder(Random(2), 20)
+    generator, encoder = OperationGenerator(Random(1), KnownState()), UnusualEncoder(Random(2), 20)
     changed = 0
     for _ in range(300):
         for message in (generator.txn(), generator.put(), generator.range(), generator.delete_range()):

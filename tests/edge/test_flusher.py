@@ -6,102 +6,102 @@ import trio.testing
 from dualmode.edge.flusher import CONNECTIONS_PER_FLUSH, Flusher
 
 
-class Recorder:
+class RecordingConnection:
     """A connection that records its flushes."""
 
-    def __init__(self, name: str, notes: list[str]) -> None:
-        self.name, self.notes, self.is_dirty = name, notes, False
+    def __init__(self, name: str, flushed: list[str]) -> None:
+        self.name, self.flushed, self.is_dirty = name, flushed, False
 
     def flush(self) -> None:
         self.is_dirty = False
-        self.notes.append(self.name)
+        self.flushed.append(self.name)
 
 
 async def test_a_connection_is_flushed_once_however_often_it_is_marked() -> None:
-    notes: list[str] = []
-    flusher, a, b = Flusher(), Recorder("a", notes), Recorder("b", notes)
+    flushed: list[str] = []
+    flusher, a, b = Flusher(), RecordingConnection("a", flushed), RecordingConnection("b", flushed)
     with flusher:
         for connection in (a, b, a, a, b):
             flusher.mark(connection)
-        assert notes == []
-    assert notes == ["a", "b"]
+        assert flushed == []
+    assert flushed == ["a", "b"]
     flusher.flush()
-    assert notes == ["a", "b"]
+    assert flushed == ["a", "b"]
 
 
 async def test_a_connection_marked_by_a_task_is_flushed_after_the_iteration(nursery: trio.Nursery) -> None:
-    notes: list[str] = []
-    flusher, a = Flusher(), Recorder("a", notes)
+    flushed: list[str] = []
+    flusher, a = Flusher(), RecordingConnection("a", flushed)
     flusher.start(nursery)
     flusher.start(nursery)  # a second start does nothing
     await trio.testing.wait_all_tasks_blocked()
     for _ in range(3):
         flusher.mark(a)
         flusher.mark(a)
-        assert notes == []
+        assert flushed == []
         await trio.testing.wait_all_tasks_blocked()
-        assert notes == ["a"]
-        notes.clear()
+        assert flushed == ["a"]
+        flushed.clear()
 
 
 async def test_a_connection_marked_before_the_task_starts_is_flushed(nursery: trio.Nursery) -> None:
-    notes: list[str] = []
-    flusher, a = Flusher(), Recorder("a", notes)
+    flushed: list[str] = []
+    flusher, a = Flusher(), RecordingConnection("a", flushed)
     flusher.start(nursery)
     flusher.mark(a)
     await trio.testing.wait_all_tasks_blocked()
-    assert notes == ["a"]
+    assert flushed == ["a"]
 
 
 async def test_gathering_does_not_wake_the_task(nursery: trio.Nursery) -> None:
-    notes: list[str] = []
-    flusher, a = Flusher(), Recorder("a", notes)
+    flushed: list[str] = []
+    flusher, a = Flusher(), RecordingConnection("a", flushed)
     flusher.start(nursery)
     await trio.testing.wait_all_tasks_blocked()
     with flusher:
         flusher.mark(a)
-    assert notes == ["a"]
+    assert flushed == ["a"]
     await trio.testing.wait_all_tasks_blocked()
-    assert notes == ["a"]
+    assert flushed == ["a"]
 
 
 async def test_a_connection_marked_during_a_flush_is_flushed_too() -> None:
-    notes: list[str] = []
-    flusher, b = Flusher(), Recorder("b", notes)
+    flushed: list[str] = []
+    flusher, b = Flusher(), RecordingConnection("b", flushed)
 
-    class Chained(Recorder):
+    class Chained(RecordingConnection):
         def flush(self) -> None:
             super().flush()
             flusher.mark(b)
 
-    flusher.mark(Chained("a", notes))
+    flusher.mark(Chained("a", flushed))
     flusher.flush()
-    assert notes == ["a", "b"]
+    assert flushed == ["a", "b"]
 
 
 async def test_the_block_flushes_even_when_it_raises() -> None:
-    notes: list[str] = []
-    flusher, a = Flusher(), Recorder("a", notes)
+    flushed: list[str] = []
+    flusher, a = Flusher(), RecordingConnection("a", flushed)
     try:
         with flusher:
             flusher.mark(a)
             raise ValueError
     except ValueError:
         pass
-    assert notes == ["a"]
+    assert flushed == ["a"]
     assert not flusher.is_gathering
 
 
 async def test_a_flusher_can_be_started_again_after_its_nursery() -> None:
-    notes: list[str] = []
-    flusher, a = Flusher(), Recorder("a", notes)
+    flushed: list[str] = []
+    flusher, a = Flusher(), RecordingConnection("a", flushed)
     for _ in range(2):
         async with trio.open_nursery() as nursery:
             flusher.start(nursery)
             flusher.mark(a)
             await trio.testing.wait_all_tasks_blocked()
             nursery.cancel_scope.cancel()
-    assert notes == ["a", "a"]
+    assert flushed == ["a", "a"]
 
 
 def test_a_deferred_callback_runs_once_at_the_end_of_the_round() -> None:
@@ -126,24 +126,24 @@ def test_each_deferred_callback_runs_once_however_often_it_was_requested() -> No
 
 
 def test_the_output_of_a_read_is_flushed_immediately_outside_a_round() -> None:
-    notes: list[str] = []
+    flushed: list[str] = []
     flusher = Flusher()
     with flusher.one_read:
-        flusher.mark(Recorder("a", notes))
-    assert notes == ["a"]
+        flusher.mark(RecordingConnection("a", flushed))
+    assert flushed == ["a"]
 
 
 def test_a_round_flushes_connections_in_groups_and_the_rest_before_its_callback() -> None:
     """The callback may sync the disk, and finished responses must not wait for that."""
-    notes: list[str] = []
+    flushed: list[str] = []
     flusher = Flusher()
     names = [str(number) for number in range(CONNECTIONS_PER_FLUSH + 2)]
     flusher.begin_round()
-    flusher.call_after_round(lambda: notes.append("callback"))
+    flusher.call_after_round(lambda: flushed.append("callback"))
     for count, name in enumerate(names, 1):
         with flusher.one_read:
-            flusher.mark(Recorder(name, notes))
+            flusher.mark(RecordingConnection(name, flushed))
         assert not flusher.is_gathering
-        assert notes == ([] if count < CONNECTIONS_PER_FLUSH else names[:CONNECTIONS_PER_FLUSH])
+        assert flushed == ([] if count < CONNECTIONS_PER_FLUSH else names[:CONNECTIONS_PER_FLUSH])
     flusher.end_round()
-    assert notes == [*names, "callback"]
+    assert flushed == [*names, "callback"]

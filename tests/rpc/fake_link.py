@@ -14,7 +14,7 @@ from dualmode.rpc.grpc.framing import Unframer
 _NO_LIMIT = 1 << 30
 
 
-class Answer:
+class RecordedResponse:
     """The response that was sent on one stream."""
 
     def __init__(self) -> None:
@@ -52,43 +52,43 @@ class FakeLink:
 
     def __init__(self, nursery: trio.Nursery | None = None, peer: PeerIdentity | None = None) -> None:
         self.peer = peer or PeerIdentity("192.0.2.1:1000", is_tls=False)
-        self.answers: dict[int, Answer] = {}
+        self.responses: dict[int, RecordedResponse] = {}
         self.acknowledged_bytes = 0
         #: The value that `unsent_bytes` returns.
         self.unsent = 0
         #: Streams that the client has reset.
-        self.given_up: set[int] = set()
+        self.reset_by_client: set[int] = set()
         self._nursery = nursery
         #: The attached sinks, by stream ID.
         self.sinks: dict[int, Sink] = {}
 
-    def answer(self, stream_id: int = 1) -> Answer:
-        return self.answers.setdefault(stream_id, Answer())
+    def response(self, stream_id: int = 1) -> RecordedResponse:
+        return self.responses.setdefault(stream_id, RecordedResponse())
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
-        answer = self.answer(stream_id)
-        assert answer.head is None, "a second response"
-        answer.head, answer.body, answer.trailers, answer.is_ended = head, body, trailers, True
+        response = self.response(stream_id)
+        assert response.head is None, "a second response"
+        response.head, response.body, response.trailers, response.is_ended = head, body, trailers, True
 
     def start_response(self, stream_id: int, head: Fields) -> None:
-        assert self.answer(stream_id).head is None, "a second response"
-        self.answer(stream_id).head = head
+        assert self.response(stream_id).head is None, "a second response"
+        self.response(stream_id).head = head
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        answer = self.answer(stream_id)
-        assert answer.head is not None, "data before the head"
-        assert not answer.is_ended, "data after the end"
-        answer.body += data
-        answer.is_ended = end
+        response = self.response(stream_id)
+        assert response.head is not None, "data before the head"
+        assert not response.is_ended, "data after the end"
+        response.body += data
+        response.is_ended = end
 
     def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
-        answer = self.answer(stream_id)
-        assert answer.head is not None, "an end before the head"
-        assert not answer.is_ended, "a second end"
-        answer.trailers, answer.is_ended = trailers, True
+        response = self.response(stream_id)
+        assert response.head is not None, "an end before the head"
+        assert not response.is_ended, "a second end"
+        response.trailers, response.is_ended = trailers, True
 
     def reset_stream(self, stream_id: int, error_code: int) -> None:
-        self.answer(stream_id).reset_code = error_code
+        self.response(stream_id).reset_code = error_code
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
         self.acknowledged_bytes += flow_bytes
@@ -100,7 +100,7 @@ class FakeLink:
         self.sinks[stream_id] = sink
 
     def is_awaited(self, stream_id: int) -> bool:
-        return stream_id not in self.given_up
+        return stream_id not in self.reset_by_client
 
     def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
         assert self._nursery is not None, "a task where none should be"

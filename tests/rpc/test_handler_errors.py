@@ -23,22 +23,22 @@ from tests.rpc.calling import call_unary
 from tests.rpc.fake_link import FakeLink
 
 
-class Held:
+class FrameLocal:
     """An object that a stack frame keeps alive."""
 
 
-held: list[weakref.ref[Held]] = []
+held: list[weakref.ref[FrameLocal]] = []
 
 
 def refuse(call: UnaryCall, message: bytes) -> None:
-    thing = Held()
-    held.append(weakref.ref(thing))
+    local = FrameLocal()
+    held.append(weakref.ref(local))
     raise errors.EMPTY_KEY
 
 
 async def refuse_stream(stream: ServerStream) -> None:
-    thing = Held()
-    held.append(weakref.ref(thing))
+    local = FrameLocal()
+    held.append(weakref.ref(local))
     await stream.receive()
     raise errors.EMPTY_KEY
 
@@ -53,42 +53,42 @@ def nothing_held() -> None:
     held.clear()
 
 
-def assert_let_go() -> None:
+def assert_released() -> None:
     assert held
     assert not any(one() for one in held)
 
 
-def test_a_unary_call() -> None:
+def test_a_failed_unary_call_does_not_keep_its_frames_alive() -> None:
     for routes, body in ((grpc_routes, frame(b"")), (json_routes, b"{}")):
         for path, route in routes(MethodTable([PUT])).items():
             head = RequestHead(b"POST", b"http", b"h", path, GRPC if routes is grpc_routes else (), b"2")
             link = FakeLink()
             route.serve(link, 1, head, body)
-            assert link.answer().is_ended
-    assert_let_go()
+            assert link.response().is_ended
+    assert_released()
 
 
-@pytest.mark.parametrize("is_cut", [False, True])
-async def test_a_refused_or_aborted_stream(nursery: trio.Nursery, is_cut: bool) -> None:
+@pytest.mark.parametrize("is_reset", [False, True])
+async def test_a_failed_or_reset_stream_does_not_keep_its_frames_alive(nursery: trio.Nursery, is_reset: bool) -> None:
     (path, route), *_ = grpc_routes(MethodTable([WATCH])).items()
     link = FakeLink(nursery)
     sink: Any = route.serve(link, 1, RequestHead(b"POST", b"http", b"h", path, GRPC, b"2"), b"")
     await trio.testing.wait_all_tasks_blocked()
-    if is_cut:
+    if is_reset:
         sink.on_reset(ErrorCode.CANCEL)
     else:
         sink.on_data(frame(b""), 5)
     await trio.testing.wait_all_tasks_blocked()
     del sink, link
-    assert_let_go()
+    assert_released()
 
 
-async def test_an_in_process_call() -> None:
+async def test_a_failed_in_process_call_does_not_keep_its_frames_alive() -> None:
     with pytest.raises(RpcError) as caught:
         await call_unary(wrapped, b"")
     status_of(caught.value, "x")
     del caught
-    assert_let_go()
+    assert_released()
 
 
 def wrapped(call: UnaryCall, message: bytes) -> None:

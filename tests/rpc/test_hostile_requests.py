@@ -55,7 +55,7 @@ def test_json_values_are_counted_before_parsing(kind: Any, filler: bytes, error:
     assert error_of(serialised, kind, b"a syntax error " + filler * 450_000, Shared()) == error
 
 
-def test_json_with_the_most_operations_is_accepted() -> None:
+def test_json_with_the_maximum_number_of_operations_is_accepted() -> None:
     compare = b'{"key":"YQ==","range_end":"Yg==","target":"MOD","result":"LESS","mod_revision":"1"}'
     operation = b'{"request_txn":{"compare":[%b],"success":[],"failure":[]}}' % compare
     text = b'{"success":[%b]}' % b",".join([operation] * 1000)
@@ -90,8 +90,8 @@ def test_identity_is_checked_before_a_large_or_compressed_request_is_read() -> N
     grpc.serve(link, 1, grpc_head(PATH), frame(bytes(100_000)))
     grpc.serve(link, 3, grpc_head(PATH, (b"grpc-encoding", b"gzip")), b"\1" + frame(packed)[1:])
     json.serve(link, 5, JSON_HEAD, b"x" * 5000)
-    assert link.answer(1).grpc_status[1] == link.answer(3).grpc_status[1] == errors.USER_EMPTY.message
-    assert errors.USER_EMPTY.message.encode() in link.answer(5).body
+    assert link.response(1).grpc_status[1] == link.response(3).grpc_status[1] == errors.USER_EMPTY.message
+    assert errors.USER_EMPTY.message.encode() in link.response(5).body
 
 
 async def test_unfinished_stream_messages_are_limited_per_connection(nursery: trio.Nursery) -> None:
@@ -110,8 +110,8 @@ async def test_unfinished_stream_messages_are_limited_per_connection(nursery: tr
         await begin(stream_id)
     sinks[1].on_reset(ErrorCode.CANCEL)
     await begin(7)
-    assert list(link.answers) == [5]
-    assert link.answer(5).grpc_status[0] == Code.RESOURCE_EXHAUSTED
+    assert list(link.responses) == [5]
+    assert link.response(5).grpc_status[0] == Code.RESOURCE_EXHAUSTED
 
 
 def test_a_long_error_message_is_truncated() -> None:
@@ -126,7 +126,7 @@ async def test_a_task_spawned_after_the_handler_ends_with_its_client() -> None:
             assert routes(lambda call, _: calls.append(call))[0].serve(link, 1, grpc_head(PATH), frame(b"")) is None
             calls[0].spawn(trio.sleep_forever)
             link.sinks[1].on_reset(ErrorCode.CANCEL)
-    assert not link.answers
+    assert not link.responses
 
 
 class BrokenLink(FakeLink):
@@ -147,7 +147,7 @@ def test_an_exception_in_a_late_response_does_not_reach_its_sender(is_json: bool
         calls[0].fail(errors.TIMEOUT())
     else:
         calls[0].reply(b"")
-    assert link.answer().reset_code == ErrorCode.INTERNAL_ERROR
+    assert link.response().reset_code == ErrorCode.INTERNAL_ERROR
 
 
 @pytest.mark.parametrize("is_json", [False, True])
@@ -164,4 +164,4 @@ async def test_an_exception_in_a_stream_message_ends_that_stream(is_json: bool) 
             routes(wait, kind=Kind.BIDI)[is_json].serve(link, 1, JSON_HEAD if is_json else grpc_head(PATH), b"")
             await trio.testing.wait_all_tasks_blocked()
             streams[0].send_frames(frame(b""), 1)
-    assert link.answer().reset_code == ErrorCode.INTERNAL_ERROR
+    assert link.response().reset_code == ErrorCode.INTERNAL_ERROR

@@ -136,9 +136,9 @@ def test_cors_headers_come_with_every_response() -> None:
     assert route.body_limit == 7
     route.serve(link, 1, head(), b"")
     route.refuse_body(link, 3, head(), b"some")
-    assert (link.answer(1).body, link.answer(1).reset_code, link.acknowledged_bytes) == (b"body", 8, 3)
+    assert (link.response(1).body, link.response(1).reset_code, link.acknowledged_bytes) == (b"body", 8, 3)
     for stream_id, status in ((1, b"200"), (3, b"413")):
-        response = link.answer(stream_id)
+        response = link.response(stream_id)
         assert response.field(b":status") == status
         assert response.field(b"access-control-allow-methods") == b"POST, GET, OPTIONS, PUT, DELETE"
         assert response.field(b"access-control-allow-headers") == b"accept, content-type, authorization"
@@ -178,10 +178,10 @@ def served(route: object, request: RequestHead) -> FakeLink:
 def test_the_guard_responds_to_a_refused_host_and_to_a_preflight() -> None:
     guard = AccessGuard(AccessRules(["good"], []))
     refused = head(authority=b"evil")
-    response = served(guard(refused, PLAIN, AllLinkMethodsRoute()), refused).answer()
+    response = served(guard(refused, PLAIN, AllLinkMethodsRoute()), refused).response()
     assert response.field(b":status") == b"421"
     assert b"--host-whitelist" in response.body
     preflight = head(method=b"OPTIONS", origin=b"http://a")
-    response = served(guard(preflight, PLAIN, AllLinkMethodsRoute()), preflight).answer()
+    response = served(guard(preflight, PLAIN, AllLinkMethodsRoute()), preflight).response()
     assert (response.field(b":status"), response.body) == (b"200", b"")
     assert response.field(b"access-control-allow-origin") == b"*"

@@ -12,7 +12,7 @@ from dualmode.rpc.gateway.responses import error_body, error_head
 from dualmode.rpc.grpc.status import error_only, error_trailers
 
 
-def test_the_text_names_the_limit_and_the_time() -> None:
+def test_a_limit_error_names_the_limit_and_the_retry_delay() -> None:
     error = LimitReached("max-range-keys", "a range may read 1000 keys")
     assert error.code is Code.RESOURCE_EXHAUSTED
     assert error.message == "etcdserver: limit reached: a range may read 1000 keys (--max-range-keys)"

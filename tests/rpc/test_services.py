@@ -38,7 +38,7 @@ def health_request(service: str) -> bytes:
 
 
 def statuses(link: FakeLink, stream_id: int = 1) -> list[int]:
-    return [Status.FromString(message).status for message in link.answer(stream_id).messages]
+    return [Status.FromString(message).status for message in link.response(stream_id).messages]
 
 
 def test_a_health_check_reports_the_serving_state() -> None:
@@ -51,14 +51,14 @@ def test_a_health_check_reports_the_serving_state() -> None:
     route.serve(link, 5, grpc_head(b""), health_request("etcdserverpb.KV"))
     assert statuses(link, 1) == [Status.SERVING]
     assert statuses(link, 3) == [Status.NOT_SERVING]
-    assert link.answer(5).grpc_status == (Code.NOT_FOUND, "unknown service")
+    assert link.response(5).grpc_status == (Code.NOT_FOUND, "unknown service")
 
 
 def test_health_list_reports_the_whole_server() -> None:
     link = FakeLink()
     request = frame(healthpb.HealthListRequest().SerializeToString())
     health_route(HealthService(), b"List").serve(link, 1, grpc_head(b""), request)
-    [message] = link.answer(1).messages
+    [message] = link.response(1).messages
     known = healthpb.HealthListResponse.FromString(message).statuses
     assert {name: one.status for name, one in known.items()} == {"": Status.SERVING}
 
@@ -74,7 +74,7 @@ async def test_a_health_watch_reports_each_change_once(nursery: trio.Nursery) ->
         service.set_serving(is_serving)
     assert statuses(link) == [Status.SERVING, Status.NOT_SERVING, Status.SERVING]
     assert statuses(link, 3) == [Status.SERVICE_UNKNOWN]
-    assert not link.answer().is_ended
+    assert not link.response().is_ended
     sink.on_reset(8)
     await settle()
     service.set_serving(False)
@@ -97,7 +97,7 @@ async def test_reflection_lists_services_and_returns_their_descriptors(
         request = package.ServerReflectionRequest(host="h", **content)
         sink.on_data(frame(request.SerializeToString()), 0)
         await settle()
-        response = package.ServerReflectionResponse.FromString(link.answer().messages[-1])
+        response = package.ServerReflectionResponse.FromString(link.response().messages[-1])
         assert (response.valid_host, response.original_request) == ("h", request)
         return response
 

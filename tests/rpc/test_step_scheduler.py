@@ -10,20 +10,11 @@ import trio.testing
 
 from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.step_scheduler import StepScheduler
-
-
-class Turns(trio.abc.Instrument):
-    """A counter of event-loop iterations."""
-
-    def __init__(self) -> None:
-        self.number = 0
-
-    def after_io_wait(self, timeout: float) -> None:
-        self.number += 1
+from tests.rpc.iterations import IterationCounter
 
 
 async def test_one_step_runs_per_iteration_and_no_task_starves() -> None:
-    scheduler, iterations, steps, done = StepScheduler(), Turns(), Counter[int](), list[str]()
+    scheduler, iterations, steps, done = StepScheduler(), IterationCounter(), Counter[int](), list[str]()
     trio.lowlevel.add_instrument(iterations)
 
     async def run_steps(party: Party, count: int) -> None:

@@ -12,11 +12,13 @@ from dualmode.http.interface import RequestHead
 from dualmode.status.health import Versions
 from dualmode.status.metrics import MetricsPage
 from dualmode.status.routes import StatusRoutes
-from tests.rpc.fake_link import Answer, FakeLink
+from tests.rpc.fake_link import FakeLink, RecordedResponse
 from tests.status.fake_facts import FakeFacts
 
 
-async def get(path: bytes, method: bytes = b"GET", facts: FakeFacts | None = None, has_body: bool = False) -> Answer:
+async def get(
+    path: bytes, method: bytes = b"GET", facts: FakeFacts | None = None, has_body: bool = False
+) -> RecordedResponse:
     routes = StatusRoutes(facts or FakeFacts(), MetricsPage(), ["dualmode", "member"]).client()
     head = RequestHead(method, b"http", b"localhost", path, (), b"1.1")
     async with trio.open_nursery() as nursery:
@@ -26,7 +28,7 @@ async def get(path: bytes, method: bytes = b"GET", facts: FakeFacts | None = Non
             route.refuse_body(link, 1, head, b"")
         else:
             assert route.serve(link, 1, head, b"") is None
-    return link.answer()
+    return link.response()
 
 
 async def test_version_reports_the_server_cluster_and_storage_versions() -> None:

@@ -55,13 +55,13 @@ class GuardHarness:
         return link
 
     def is_served(self, head: RequestHead, address: str = "192.0.2.1:1") -> bool:
-        return self.send(head, address).answer().body == b"response"
+        return self.send(head, address).response().body == b"response"
 
 
 def test_grpc_requests_are_rate_limited() -> None:
     guard = GuardHarness(requests_per_second=2)
     assert [guard.is_served(grpc_head(RANGE)) for _ in range(3)] == [True, True, False]
-    response = guard.send(grpc_head(RANGE)).answer()
+    response = guard.send(grpc_head(RANGE)).response()
     assert response.grpc_status == (
         8,
         "etcdserver: limit reached: 2 requests a second for address 192.0.2.1 (--max-requests-per-second); "
@@ -77,7 +77,7 @@ def test_grpc_requests_are_rate_limited() -> None:
 def test_json_requests_are_rate_limited() -> None:
     guard = GuardHarness(requests_per_second=1)
     assert guard.is_served(json_head(b"/v3/kv/range"))
-    response = guard.send(json_head(b"/v3beta//kv/range")).answer()
+    response = guard.send(json_head(b"/v3beta//kv/range")).response()
     assert (response.field(b":status"), response.field(b"retry-after")) == (b"429", b"1")
     assert "--max-requests-per-second" in json.loads(response.body)["message"]
 
@@ -85,7 +85,7 @@ def test_json_requests_are_rate_limited() -> None:
 def test_response_bytes_count_toward_the_limit() -> None:
     guard = GuardHarness(bytes_per_second=1000)
     guard.send(grpc_head(RANGE), body=b"x" * 4000)
-    response = guard.send(grpc_head(RANGE)).answer()
+    response = guard.send(grpc_head(RANGE)).response()
     assert response.field(b"grpc-retry-pushback-ms") == b"3000"
     assert guard.is_served(grpc_head(RANGE), "192.0.2.2:1")
 

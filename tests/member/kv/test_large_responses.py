@@ -22,7 +22,7 @@ from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.method_table import MethodTable
 from tests.member.harness import running_member, submit
 from tests.rpc.fake_link import FakeLink, grpc_head
-from tests.rpc.test_step_scheduler import Turns
+from tests.rpc.iterations import IterationCounter
 
 pytestmark = pytest.mark.slow
 
@@ -37,7 +37,7 @@ class CountingLink(FakeLink):
 
     def __init__(self, nursery: trio.Nursery) -> None:
         super().__init__(nursery)
-        self.iterations = Turns()
+        self.iterations = IterationCounter()
         trio.lowlevel.add_instrument(self.iterations)
         self.sent = Counter[int]()
 
@@ -57,7 +57,7 @@ async def fill(member: MemberServer) -> None:
 
 async def wait_for_response(link: FakeLink) -> None:
     with trio.fail_after(20):
-        while not link.answer().is_ended:
+        while not link.response().is_ended:
             await trio.lowlevel.checkpoint()
 
 
@@ -74,14 +74,14 @@ async def test_a_large_response_is_consistent_and_does_not_block_writes(tmp_path
         request = pb.RangeRequest(key=b"a", range_end=b"b").SerializeToString()
         route.serve(link, 1, grpc_head(b"/etcdserverpb.KV/Range"), frame(request))
         written = 0
-        while not link.answer().is_ended:
+        while not link.response().is_ended:
             await submit(
                 member,
                 pb.PutRequest(key=b"a%02d" % (KEY_COUNT - 1 - written % KEY_COUNT), value=b"later"),
             )
             written += 1
-        assert link.answer().grpc_status == (0, "")
-        [message] = link.answer().messages
+        assert link.response().grpc_status == (0, "")
+        [message] = link.response().messages
         response = pb.RangeResponse.FromString(message)
         assert written, "no write was served during the read"
         assert response.count == len(response.kvs) == KEY_COUNT
@@ -128,8 +128,8 @@ async def test_every_kind_of_large_response_is_sent_incrementally(
         link = CountingLink(nursery)
         route_of(member, path).serve(link, 1, grpc_head(path), frame(read_request.SerializeToString()))
         await wait_for_response(link)
-        assert link.answer().grpc_status == (0, "")
-        response = b"".join(link.answer().messages)
+        assert link.response().grpc_status == (0, "")
+        response = b"".join(link.response().messages)
         assert {response.count(bytes([number]) * VALUE_BYTES) for number in range(1, KEY_COUNT)} == {copies}
         assert max(link.sent.values()) < ITERATION_BYTES
 
@@ -148,7 +148,7 @@ async def test_a_large_json_response_is_sent_incrementally(tmp_path: Path, path:
         route_of(member, grpc_path).serve(grpc_link, 1, grpc_head(grpc_path), frame(request.SerializeToString()))
         await wait_for_response(grpc_link)
         response = (pb.RangeResponse if name == "KV/Range" else pb.TxnResponse).FromString(
-            grpc_link.answer().messages[0]
+            grpc_link.response().messages[0]
         )
-        assert link.answer().body.decode() == encode(response)
+        assert link.response().body.decode() == encode(response)
         assert max(link.sent.values()) < 2 * ITERATION_BYTES

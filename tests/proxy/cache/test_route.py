@@ -98,8 +98,8 @@ async def test_a_chunked_response_is_cached(split_at: int) -> None:
     member = FakeMember([RESPONSE[:split_at], RESPONSE[split_at:]])
     link = await request_twice(member)
     assert member.calls == 1
-    assert link.answer(1).body == link.answer(3).body == RESPONSE
-    assert link.answer(3).grpc_status == (0, "")
+    assert link.response(1).body == link.response(3).body == RESPONSE
+    assert link.response(3).grpc_status == (0, "")
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ async def test_a_chunked_response_is_cached(split_at: int) -> None:
 async def test_a_failed_or_invalid_response_is_not_cached(member: FakeMember) -> None:
     link = await request_twice(member)
     assert member.calls == 2
-    assert link.answer(1).body == link.answer(3).body == b"".join(member.chunks)
+    assert link.response(1).body == link.response(3).body == b"".join(member.chunks)
 
 
 async def test_a_large_request_is_not_cached_because_its_watch_could_end_the_shared_stream() -> None:

@@ -158,7 +158,7 @@ def test_a_call_is_unavailable_if_no_member_is_left_before_it_is_sent() -> None:
     case.member.ready = None
     case.send_request()
     case.member.run_callbacks()
-    assert case.link.answer().grpc_status == (14, "no endpoint is available: nobody is there")
+    assert case.link.response().grpc_status == (14, "no endpoint is available: nobody is there")
 
 
 def test_a_response_received_in_one_read_is_forwarded_in_one_step() -> None:
@@ -167,10 +167,10 @@ def test_a_response_received_in_one_read_is_forwarded_in_one_step() -> None:
     case.member.sink.on_head(200, RESPONSE_FIELDS)
     for chunk in (b"ans", b"wer"):
         case.member.sink.on_data(chunk, 3)
-    assert case.link.answer().head is None
+    assert case.link.response().head is None
     case.member.sink.on_end(OK_TRAILERS)
     case.member.run_callbacks()
-    response = case.link.answer()
+    response = case.link.response()
     assert (response.body, response.grpc_status, response.is_ended) == (b"answer", (0, ""), True)
 
 
@@ -179,11 +179,11 @@ def test_an_incomplete_response_is_forwarded_as_it_arrives() -> None:
     case.send_request()
     case.member.sink.on_head(200, RESPONSE_FIELDS)
     case.member.run_callbacks()
-    assert case.link.answer().head is not None
+    assert case.link.response().head is not None
     case.member.sink.on_data(b"one", 3)
-    assert case.link.answer().body == b"one"
+    assert case.link.response().body == b"one"
     case.member.sink.on_end(OK_TRAILERS)
-    assert case.link.answer().grpc_status == (0, "")
+    assert case.link.response().grpc_status == (0, "")
     assert case.member.acknowledged_bytes == 3
 
 
@@ -195,7 +195,7 @@ def test_data_received_before_the_member_was_lost_is_forwarded() -> None:
         case.member.sink.on_data(b"one", 3)
         case.member.sink.on_reset(ErrorCode.INTERNAL_ERROR, True, reason)
         case.member.run_callbacks()
-        response = case.link.answer()
+        response = case.link.response()
         assert response.body == b"one"
         if is_lost:
             assert response.grpc_status == (14, "the endpoint was lost: it died")
@@ -217,9 +217,9 @@ def call_with_deadline(body: bytes) -> Case:
 def test_a_call_fails_at_its_deadline_in_every_state(body: bytes) -> None:
     case = call_with_deadline(body)
     case.deadlines.tick(1004.9)
-    assert case.link.answer().head is None
+    assert case.link.response().head is None
     case.deadlines.tick(1006.0)
-    assert case.link.answer().grpc_status == TIMEOUT_STATUS
+    assert case.link.response().grpc_status == TIMEOUT_STATUS
     assert case.member.resets == [ErrorCode.CANCEL]
 
 
@@ -230,7 +230,7 @@ def test_a_retry_gets_only_the_remaining_time(body: bytes) -> None:
     case.member.ready = None
     case.member.sink.on_reset(ErrorCode.CANCEL, False, "it died")
     case.deadlines.tick(1006.0)
-    assert case.link.answer().grpc_status == TIMEOUT_STATUS
+    assert case.link.response().grpc_status == TIMEOUT_STATUS
     case.member.ready = case.member
     case.member.run_callbacks()
     assert len(case.member.opened) == 1
@@ -243,7 +243,7 @@ def test_the_deadline_also_applies_to_a_chunked_response(body: bytes) -> None:
     case.member.run_callbacks()
     case.member.sink.on_data(b"one", 3)
     case.deadlines.tick(1006.0)
-    response = case.link.answer()
+    response = case.link.response()
     assert (response.body, response.grpc_status) == (b"one", TIMEOUT_STATUS)
 
 

@@ -48,12 +48,12 @@ async def test_a_request_without_a_timely_response_fails(
         assert sink is not None
         if body_limit == STREAMED:
             await trio.sleep(60)  # the request is still incomplete
-            assert link.answer().head is None
+            assert link.response().head is None
             sink.on_end(())
         await trio.sleep(4)
-        assert link.answer().head is None
+        assert link.response().head is None
         await trio.sleep(2)
-        response = link.answer()
+        response = link.response()
         assert response.field(b":status") == (b"200" if head is GRPC else b"504")
         if head is GRPC:
             assert response.grpc_status[0] == Code.UNAVAILABLE  # clients would retry a write after DEADLINE_EXCEEDED
@@ -76,5 +76,5 @@ async def test_the_timeout_does_not_apply_once_the_response_has_started(autojump
         parked.sinks[0].link.start_response(1, Fields((b":status", b"200")))
         await trio.sleep(60)
         parked.sinks[0].link.send_data(1, b"slow", True)
-        assert (link.answer().body, link.answer().is_ended) == (b"slow", True)
+        assert (link.response().body, link.response().is_ended) == (b"slow", True)
         nursery.cancel_scope.cancel()

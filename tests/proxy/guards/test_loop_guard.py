@@ -27,7 +27,7 @@ def test_the_response_lists_the_proxies_that_it_passed_through() -> None:
     link, request = FakeLink(), head((MARK, b"asker"))
     inner = LoopGuard(b"inner")(request, PEER, ROUTE)
     LoopGuard(b"outer")(request, PEER, inner).serve(link, 1, request, b"")
-    response = link.answer().head
+    response = link.response().head
     assert response is not None
     assert marks(response.pairs) == {b"inner", b"outer"}
 
@@ -42,7 +42,7 @@ def test_a_streamed_response_is_marked() -> None:
 
     link, request = FakeLink(), head((MARK, b"other"))
     LoopGuard(b"me")(request, PEER, StreamingRoute()).serve(link, 1, request, b"")
-    response = link.answer().head
+    response = link.response().head
     assert response is not None
     assert marks(response.pairs) == {b"me"}
 
@@ -50,7 +50,7 @@ def test_a_streamed_response_is_marked() -> None:
 def test_a_proxy_refuses_its_own_request() -> None:
     link, request = FakeLink(), head((MARK, b"me"))
     LoopGuard(b"me")(request, PEER, ROUTE).serve(link, 1, request, b"")
-    response = link.answer()
+    response = link.response()
     assert response.grpc_status == (LOOP_ERROR.code, LOOP_ERROR.message)
     assert response.head is not None
     assert marks(response.head.pairs) == {b"me"}

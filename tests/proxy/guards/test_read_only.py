@@ -15,7 +15,7 @@ from dualmode.proxy.guards.read_only import ReadOnlyGuard, RefusingRoute
 from dualmode.rpc.gateway.json_decode import decode
 from dualmode.rpc.gateway.json_paths import is_reading_post
 from dualmode.rpc.grpc.framing import frame
-from tests.rpc.fake_link import Answer, FakeLink
+from tests.rpc.fake_link import FakeLink, RecordedResponse
 
 PEER = PeerIdentity("client", is_tls=False)
 
@@ -209,7 +209,7 @@ def test_json_transactions_are_forwarded_only_as_inspected(path: str, body: byte
     ReadOnlyGuard()(head, PEER, inner).serve(link, 1, head, body)
     assert inner.is_ended is not bool(status)
     if status:
-        assert (inner.data, link.answer().field(b":status")) == (b"", b"%d" % status)
+        assert (inner.data, link.response().field(b":status")) == (b"", b"%d" % status)
     else:
         sent = decode(pb.TxnRequest, inner.data)
         assert sent == decode(pb.TxnRequest, body)
@@ -221,12 +221,12 @@ def test_an_unparsable_transaction_is_refused(body: bytes) -> None:
     assert inspected(grpc("/etcdserverpb.KV/Txn"), body)[0] == b""
 
 
-def inspected(head: RequestHead, body: bytes) -> tuple[bytes, Answer]:
+def inspected(head: RequestHead, body: bytes) -> tuple[bytes, RecordedResponse]:
     """Return the body that the guard forwards, and its own response."""
     inner, link = RecordingRoute(), FakeLink()
     ReadOnlyGuard()(head, PEER, inner).serve(link, 1, head, body)
-    assert inner.is_ended != link.answer().is_ended
-    return inner.data, link.answer()
+    assert inner.is_ended != link.response().is_ended
+    return inner.data, link.response()
 
 
 @pytest.mark.parametrize("action", ["GET", "ACTIVATE", "DEACTIVATE", 7])
@@ -259,8 +259,8 @@ def test_a_refusal_is_an_error_in_the_protocol_of_the_request() -> None:
     link = FakeLink()
     RefusingRoute(is_grpc=True).serve(link, 1, grpc("/etcdserverpb.KV/Put"), b"")
     RefusingRoute(is_grpc=False).serve(link, 3, http("POST", "/v3/kv/put"), b"")
-    assert link.answer(1).grpc_status[0] == Code.PERMISSION_DENIED
-    assert link.answer(3).field(b":status") == b"501"
+    assert link.response(1).grpc_status[0] == Code.PERMISSION_DENIED
+    assert link.response(3).field(b":status") == b"501"
 
 
 def upgrade(path: str) -> RequestHead:

@@ -134,7 +134,7 @@ def test_a_call_waits_for_its_token_and_is_forwarded_with_it() -> None:
     assert (case.inner.tokens, case.inner.bodies, case.inner.ends) == ([b"t1"], [b"query"], 1)
     assert case.inner.flow_bytes == 5
     case.inner.respond()
-    assert case.link.answer().body == b"fine"
+    assert case.link.response().body == b"fine"
 
 
 def test_the_endpoint_is_exposed_to_the_access_log() -> None:
@@ -181,11 +181,11 @@ def test_a_refused_token_is_replaced_once(error: RpcError) -> None:
     case.client.on_end(())
     case.logins.complete(Login("t1"))
     case.inner.respond(error)
-    assert case.link.answer().head is None
+    assert case.link.response().head is None
     case.logins.complete(Login("t2"))
     assert (case.inner.tokens, case.inner.bodies, case.inner.ends) == ([b"t1", b"t2"], [b"query"] * 2, 2)
     case.inner.respond(error)
-    assert (case.link.answer().grpc_status, len(case.inner.heads)) == ((error.code, error.message), 2)
+    assert (case.link.response().grpc_status, len(case.inner.heads)) == ((error.code, error.message), 2)
     assert case.logins.token == ""
 
 
@@ -194,7 +194,7 @@ def test_other_errors_are_not_retried() -> None:
     case.logins.complete(Login("t1"))
     denied = RpcError(Code.PERMISSION_DENIED, "etcdserver: permission denied")
     case.inner.respond(denied)
-    assert (case.link.answer().grpc_status, case.logins.token) == ((denied.code, denied.message), "t1")
+    assert (case.link.response().grpc_status, case.logins.token) == ((denied.code, denied.message), "t1")
 
 
 def test_a_request_too_large_to_buffer_is_not_retried() -> None:
@@ -202,14 +202,14 @@ def test_a_request_too_large_to_buffer_is_not_retried() -> None:
     case.logins.complete(Login("t1"))
     case.client.on_data(b"x" * (RETAINED_BYTES + 1), 1)
     case.inner.respond(INVALID_TOKEN)
-    assert (case.link.answer().grpc_status[0], len(case.inner.heads)) == (Code.UNAUTHENTICATED, 1)
+    assert (case.link.response().grpc_status[0], len(case.inner.heads)) == (Code.UNAUTHENTICATED, 1)
 
 
 def test_a_login_error_is_returned_to_the_client() -> None:
     error = RpcError(Code.PERMISSION_DENIED, "dualmode: cannot log in")
     case = Case()
     case.logins.complete(Login(error=error))
-    assert (case.link.answer().grpc_status, case.inner.heads) == ((error.code, error.message), [])
+    assert (case.link.response().grpc_status, case.inner.heads) == ((error.code, error.message), [])
 
 
 def test_no_token_is_sent_when_authentication_is_disabled() -> None:
@@ -260,7 +260,7 @@ def test_a_certificate_name_without_credentials_is_refused_or_gets_no_token(path
     link = FakeLink()
     refusing = IdentityGuard(FakeLogins(), lets_unknown_pass=False)(head, peer("bob"), inner)  # type: ignore[arg-type]
     refusing.serve(link, 1, head, b"")
-    response = link.answer()
+    response = link.response()
     assert "the certificate names 'bob'" in (response.grpc_status[1] if fields else response.body.decode())
     assert inner.heads == []
     passing = IdentityGuard(FakeLogins(), lets_unknown_pass=True)  # type: ignore[arg-type]
@@ -273,7 +273,7 @@ def test_a_name_added_to_the_file_is_accepted_on_the_same_connection() -> None:
     route = IdentityGuard(logins, lets_unknown_pass=False)(head_of(), peer("bob"), inner)  # type: ignore[arg-type]
     link = FakeLink()
     assert route.serve(link, 1, head_of(), b"") is None
-    assert link.answer().grpc_status[0] == Code.PERMISSION_DENIED
+    assert link.response().grpc_status[0] == Code.PERMISSION_DENIED
     logins.known.add("bob")
     assert route.serve(link, 3, head_of(), b"") is not None
     logins.complete(Login("t1"))
@@ -291,7 +291,7 @@ def test_a_name_removed_from_the_file_is_unknown_on_the_same_connection(lets_unk
     route.serve(link, 3, head_of(), b"")
     assert inner.tokens == ([b"t", None] if lets_unknown_pass else [b"t"])
     if not lets_unknown_pass:
-        assert link.answer(3).grpc_status[0] == Code.PERMISSION_DENIED
+        assert link.response(3).grpc_status[0] == Code.PERMISSION_DENIED
 
 
 @pytest.mark.parametrize("name", ["alice", "bob"])
@@ -315,7 +315,7 @@ def test_a_json_request_is_retried_if_its_streamed_response_refuses_the_token(st
     case.logins.complete(Login("t2"))
     assert [head.get(b"authorization") for head in case.inner.heads] == [b"t1", b"t2"]
     assert case.inner.bodies == [b"{}", b"{}"]
-    assert not case.link.answer(1).is_ended
+    assert not case.link.response(1).is_ended
 
 
 async def test_a_rate_limited_login_is_reported_as_a_limit(tmp_path: Path) -> None:
@@ -349,4 +349,4 @@ def test_a_call_that_is_answered_immediately_leaves_no_sink_with_its_connection(
         head_of(), PeerIdentity("a", True, "alice"), BufferedRoute(respond)
     )
     assert route.serve(link, 1, head_of(), b"request") is None
-    assert link.answer().is_ended
+    assert link.response().is_ended

@@ -27,7 +27,7 @@ from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
 from tests.edge.peers import until
 from tests.proxy.fake_upstreams import FakeUpstreams
-from tests.rpc.fake_link import Answer, FakeLink
+from tests.rpc.fake_link import FakeLink, RecordedResponse
 
 PEER = PeerIdentity("client", is_tls=False)
 FORWARDED = text_route(299, "forwarded")
@@ -49,25 +49,25 @@ class Proxy:
         self.mux: Mux = builder.build()
         self.sinks: list[Any] = []
 
-    async def request(self, head: RequestHead, body: bytes) -> Answer:
+    async def request(self, head: RequestHead, body: bytes) -> RecordedResponse:
         """Send a request and return the response received so far."""
         route = self.mux.resolve(head, PEER)
         number = 2 * len(self.sinks) + 1
         sink = route.serve(self.link, number, head, body)
         self.sinks.append(sink)
         await wait_all_tasks_blocked()
-        return self.link.answer(number)
+        return self.link.response(number)
 
-    async def grpc(self, path: str, message: Any = None, *fields: tuple[bytes, bytes]) -> Answer:
+    async def grpc(self, path: str, message: Any = None, *fields: tuple[bytes, bytes]) -> RecordedResponse:
         body = b"" if message is None else frame(message.SerializeToString())
         content_type = (b"content-type", b"application/grpc")
         return await self.request(RequestHead(b"POST", b"http", b"here", path.encode(), (content_type, *fields)), body)
 
-    async def json(self, path: str, body: dict[str, Any], *fields: tuple[bytes, bytes]) -> Answer:
+    async def json(self, path: str, body: dict[str, Any], *fields: tuple[bytes, bytes]) -> RecordedResponse:
         head = RequestHead(b"POST", b"http", b"here", path.encode(), fields, b"1.1")
         return await self.request(head, json.dumps(body).encode())
 
-    async def get(self, path: str, method: bytes = b"GET") -> Answer:
+    async def get(self, path: str, method: bytes = b"GET") -> RecordedResponse:
         return await self.request(RequestHead(method, b"http", b"here", path.encode(), (), b"1.1"), b"")
 
 
@@ -100,11 +100,11 @@ async def test_a_lock_call_is_cancelled_when_its_client_disconnects() -> None:
     async with namespaced_proxy() as proxy:
         for path in ("/v3/lock/lock", "/v3/election/campaign", "/v3/kv/put"):
             await proxy.json(path, {"key": "YQ=="} if "kv" in path else {"name": "YQ=="})
-        proxy.link.given_up |= {1, 3, 5}
+        proxy.link.reset_by_client |= {1, 3, 5}
         lock, campaign, put = proxy.upstreams.received
         await until(lambda: None not in (lock.reset_code, campaign.reset_code))
         assert put.reset_code is None
-        assert proxy.link.answer(1).field(b":status") == b"499"
+        assert proxy.link.response(1).field(b":status") == b"499"
         put.respond(pb.PutResponse().SerializeToString())
 
 

@@ -20,7 +20,7 @@ from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.method_table import MethodTable
 from tests.proxy.fake_upstreams import FakeUpstreams
-from tests.rpc.fake_link import Answer, FakeLink
+from tests.rpc.fake_link import FakeLink, RecordedResponse
 
 PATH = b"/etcdserverpb.Watch/Watch"
 HEADER = {"revision": 10}
@@ -34,7 +34,7 @@ class Case:
         self._route = grpc_routes(MethodTable(service.methods()))[PATH]
         self._link = link
 
-    def open(self, number: int) -> Answer:
+    def open(self, number: int) -> RecordedResponse:
         """Open a client stream with one watch of all keys from "a" onward."""
         head = RequestHead(b"POST", b"http", b"here", PATH, ((b"content-type", b"application/grpc"),))
         sink = self._route.serve(self._link, number, head, b"")
@@ -42,7 +42,7 @@ class Case:
         create = pb.WatchRequest(create_request={"key": b"a", "range_end": b"\0"})
         data = frame(create.SerializeToString())
         sink.on_data(data, len(data))
-        return self._link.answer(number)
+        return self._link.response(number)
 
     def requests(self) -> list[Any]:
         (call,) = self.upstreams.received
@@ -53,7 +53,7 @@ class Case:
 
 
 @asynccontextmanager
-async def two_clients() -> AsyncIterator[tuple[Case, list[Answer]]]:
+async def two_clients() -> AsyncIterator[tuple[Case, list[RecordedResponse]]]:
     """Create a watch for each of two clients. The second shares the upstream watch of the first."""
     with trio.fail_after(5):
         async with trio.open_nursery() as nursery:

@@ -20,7 +20,7 @@ from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.method_table import MethodTable
 from tests.edge.peers import until
 from tests.proxy.fake_upstreams import FakeUpstreams, ReceivedCall
-from tests.rpc.fake_link import Answer, FakeLink, grpc_head, present
+from tests.rpc.fake_link import FakeLink, RecordedResponse, grpc_head, present
 
 KEEP_ALIVE = b"/etcdserverpb.Lease/LeaseKeepAlive"
 OBSERVE = b"/v3electionpb.Election/Observe"
@@ -37,19 +37,19 @@ class SharingProxy:
         self.link = FakeLink(nursery)
         self._newest = -1
 
-    def open(self, path: bytes, *messages: Any, fields: Pairs = ()) -> tuple[Sink, Answer]:
+    def open(self, path: bytes, *messages: Any, fields: Pairs = ()) -> tuple[Sink, RecordedResponse]:
         self._newest += 2
         sink = present(self._routes[path].serve(self.link, self._newest, grpc_head(path, *fields), b""))
         for message in messages:
             data = frame(message.SerializeToString())
             sink.on_data(data, len(data))
-        return sink, self.link.answer(self._newest)
+        return sink, self.link.response(self._newest)
 
-    def call_unary(self, path: bytes, message: Any) -> Answer:
+    def call_unary(self, path: bytes, message: Any) -> RecordedResponse:
         """Make a unary call."""
         self._newest += 2
         self._routes[path].serve(self.link, self._newest, grpc_head(path), frame(message.SerializeToString()))
-        return self.link.answer(self._newest)
+        return self.link.response(self._newest)
 
     @property
     def member(self) -> ReceivedCall:

@@ -11,7 +11,7 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from tests.proxy.fake_upstreams import ReceivedCall
 from tests.proxy.sharing.fake_proxy import RANGE, WATCH, SharingProxy, sharing_proxy
-from tests.rpc.fake_link import Answer
+from tests.rpc.fake_link import RecordedResponse
 
 AUTHENTICATE = b"/etcdserverpb.Auth/Authenticate"
 CREATE = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k"))
@@ -32,7 +32,7 @@ async def log_in(proxy: SharingProxy, user: str, token: str) -> None:
     assert response.messages == [token_response]
 
 
-async def watch(proxy: SharingProxy, token: bytes) -> Answer:
+async def watch(proxy: SharingProxy, token: bytes) -> RecordedResponse:
     _, response = proxy.open(WATCH, CREATE, fields=((b"token", token),))
     await wait_all_tasks_blocked()
     return response

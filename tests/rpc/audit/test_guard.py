@@ -73,7 +73,7 @@ class AuditedCall:
     def send(self, request: Any) -> Any:
         """Send a whole request, given as a message or as a body, and return its only record."""
         self.route.serve(self.link, 1, self.head, request if isinstance(request, bytes) else self.body(request))
-        assert self.link.answer().is_ended
+        assert self.link.response().is_ended
         (record,) = self.records
         return record
 
@@ -181,7 +181,7 @@ def test_a_refusal_before_the_body_is_recorded_with_the_key(transport: str, body
     elif ending == "reset":
         sink.on_reset(ErrorCode.CANCEL)
     assert [(record["key"], record["result"]) for record in call.records] == [("k", "PERMISSION_DENIED")]
-    assert (call.link.answer().is_ended, call.link.acknowledged_bytes) == (ending != "reset", len(body))
+    assert (call.link.response().is_ended, call.link.acknowledged_bytes) == (ending != "reset", len(body))
 
 
 def test_a_lease_is_recorded_with_the_id_that_the_member_chose(transport: str) -> None:

@@ -39,29 +39,29 @@ def call(handler: UnaryHandler, body: bytes, *fields: tuple[bytes, bytes], share
     return link
 
 
-def answer_with_lease(call: UnaryCall, message: bytes) -> None:
+def echo_key_and_lease(call: UnaryCall, message: bytes) -> None:
     """Respond with data from the decoded request."""
     request = pb.PutRequest.FromString(message)
     call.reply(pb.PutResponse(header={"revision": request.lease}, prev_kv={"key": request.key}).SerializeToString())
 
 
-def test_a_put() -> None:
-    answer = call(answer_with_lease, b'{"key":"YQ==","lease":"5"}').answer()
-    assert answer.body == b'{"header":{"revision":"5"},"prev_kv":{"key":"YQ=="}}'
-    assert answer.field(b":status") == b"200"
-    assert answer.field(b"content-type") == b"application/json"
-    assert answer.field(b"grpc-metadata-content-type") == b"application/grpc"
-    assert answer.trailers is None
+def test_a_put_is_converted_from_and_to_json() -> None:
+    response = call(echo_key_and_lease, b'{"key":"YQ==","lease":"5"}').response()
+    assert response.body == b'{"header":{"revision":"5"},"prev_kv":{"key":"YQ=="}}'
+    assert response.field(b":status") == b"200"
+    assert response.field(b"content-type") == b"application/json"
+    assert response.field(b"grpc-metadata-content-type") == b"application/grpc"
+    assert response.trailers is None
 
 
 def test_an_already_expired_timeout_fails_the_call_immediately() -> None:
-    answer = call(answer_with_lease, b'{"key":"YQ=="}', (b"grpc-timeout", b"1n")).answer()
-    assert answer.field(b":status") == b"504"
-    assert json.loads(answer.body)["message"].endswith("context deadline exceeded")
+    response = call(echo_key_and_lease, b'{"key":"YQ=="}', (b"grpc-timeout", b"1n")).response()
+    assert response.field(b":status") == b"504"
+    assert json.loads(response.body)["message"].endswith("context deadline exceeded")
 
 
 def test_an_empty_body_is_an_empty_message() -> None:
-    assert call(answer_with_lease, b"").answer().body == b'{"header":{},"prev_kv":{}}'
+    assert call(echo_key_and_lease, b"").response().body == b'{"header":{},"prev_kv":{}}'
 
 
 def test_every_method_of_etcd_has_its_paths_under_three_prefixes() -> None:
@@ -88,7 +88,7 @@ def test_every_method_of_etcd_has_its_paths_under_three_prefixes() -> None:
 
 
 def test_a_method_may_name_its_own_paths() -> None:
-    method = Method("a.B", "C", Kind.UNARY, pb.PutRequest, pb.PutResponse, answer_with_lease, ("/v3/own",))
+    method = Method("a.B", "C", Kind.UNARY, pb.PutRequest, pb.PutResponse, echo_key_and_lease, ("/v3/own",))
     assert set(json_routes(MethodTable([method]))) == {b"/v3/own", b"/v3beta/own", b"/v3alpha/own"}
 
 
@@ -97,33 +97,33 @@ def test_errors_have_the_fields_of_both_gateway_versions(code: Code) -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         raise RpcError(code, 'say "why"')
 
-    answer = call(handler, b"{}").answer()
-    assert json.loads(answer.body) == {
+    response = call(handler, b"{}").response()
+    assert json.loads(response.body) == {
         "error": 'say "why"',
         "message": 'say "why"',
         "code": int(code),
         "details": [],
     }
-    assert answer.field(b":status") == str(HTTP_STATUS[code]).encode()
-    assert answer.field(b"www-authenticate") == (b'say "why"' if code is Code.UNAUTHENTICATED else None)
+    assert response.field(b":status") == str(HTTP_STATUS[code]).encode()
+    assert response.field(b"www-authenticate") == (b'say "why"' if code is Code.UNAUTHENTICATED else None)
 
 
 def test_bad_json_reaches_no_handler() -> None:
-    answer = call(lambda call, message: pytest.fail("called"), b'{"key":1').answer()
-    assert answer.field(b":status") == b"400"
-    assert json.loads(answer.body)["code"] == Code.INVALID_ARGUMENT
+    response = call(lambda call, message: pytest.fail("called"), b'{"key":1').response()
+    assert response.field(b":status") == b"400"
+    assert json.loads(response.body)["code"] == Code.INVALID_ARGUMENT
 
 
 def test_a_handler_exception_is_an_internal_error() -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         raise ZeroDivisionError
 
-    assert json.loads(call(handler, b"{}").answer().body)["message"] == "internal error"
+    assert json.loads(call(handler, b"{}").response().body)["message"] == "internal error"
 
 
 def test_a_malformed_response_is_an_internal_error() -> None:
-    answer = call(lambda call, message: call.reply(b"\xff"), b"{}").answer()
-    assert answer.field(b":status") == b"500"
+    response = call(lambda call, message: call.reply(b"\xff"), b"{}").response()
+    assert response.field(b":status") == b"500"
 
 
 def test_only_the_first_response_counts() -> None:
@@ -132,30 +132,30 @@ def test_only_the_first_response_counts() -> None:
         call.reply(b"")
         call.fail(errors.STOPPED())
 
-    assert call(handler, b"{}").answer().body == b"{}"
+    assert call(handler, b"{}").response().body == b"{}"
 
 
 def test_only_post_is_allowed() -> None:
     link = FakeLink()
-    for route in json_routes(put_table(answer_with_lease)).values():
+    for route in json_routes(put_table(echo_key_and_lease)).values():
         link = FakeLink()
         assert route.serve(link, 1, json_head(method=b"GET"), b"") is None
-        assert link.answer().field(b":status") == b"501"
-        assert json.loads(link.answer().body)["message"] == "Method Not Allowed"
+        assert link.response().field(b":status") == b"501"
+        assert json.loads(link.response().body)["message"] == "Method Not Allowed"
 
 
-def test_large_requests() -> None:
+def test_a_request_above_the_receive_limit_is_refused_with_429() -> None:
     shared = Shared(receive_limit_bytes=6)
     fits = b'{"value":"YWFhYQ=="}'
-    assert call(answer_with_lease, fits, shared=shared).answer().field(b":status") == b"200"
-    answer = call(answer_with_lease, b'{"value":"YWFhYWE="}', shared=shared).answer()
-    assert answer.field(b":status") == b"429"
-    assert json.loads(answer.body)["message"] == "grpc: received message larger than max (7 vs. 6)"
-    route = json_routes(put_table(answer_with_lease, shared))[b"/v3/kv/put"]
+    assert call(echo_key_and_lease, fits, shared=shared).response().field(b":status") == b"200"
+    response = call(echo_key_and_lease, b'{"value":"YWFhYWE="}', shared=shared).response()
+    assert response.field(b":status") == b"429"
+    assert json.loads(response.body)["message"] == "grpc: received message larger than max (7 vs. 6)"
+    route = json_routes(put_table(echo_key_and_lease, shared))[b"/v3/kv/put"]
     assert route.body_limit == 12
     link = FakeLink()
     route.refuse_body(link, 1, json_head(b"/v3/kv/put", (b"content-length", b"99")), b"{")
-    assert json.loads(link.answer().body)["message"] == "grpc: received message larger than max (99 vs. 12)"
+    assert json.loads(link.response().body)["message"] == "grpc: received message larger than max (99 vs. 12)"
 
 
 @pytest.mark.parametrize(("announced", "size"), [(b"99", 99), (b"7", 13), (b"x", 13), (None, 13)])
@@ -198,17 +198,17 @@ def test_headers_become_metadata() -> None:
 def test_the_timeout_is_parsed_as_by_etcds_gateway(timeout, seconds, refusal) -> None:
     metadata = json_metadata(RequestHead(b"POST", b"http", b"h", b"/v3/kv/range", ((b"grpc-timeout", timeout),)))
     assert metadata.timeout_seconds == seconds
-    told = metadata.refusal
-    assert (told and (told.code, told.message)) == (refusal and (Code.INVALID_ARGUMENT, refusal))
+    error = metadata.refusal
+    assert (error and (error.code, error.message)) == (refusal and (Code.INVALID_ARGUMENT, refusal))
 
 
 def test_invalid_metadata_or_the_hook_refuses_a_call() -> None:
     def refuse(metadata: object, method: Method) -> None:
         raise errors.NO_LEADER
 
-    handler = answer_with_lease
-    assert call(handler, b"{}", (b"grpc-timeout", b"x")).answer().field(b":status") == b"400"
-    assert call(handler, b"{}", shared=Shared(before_call=refuse)).answer().field(b":status") == b"503"
+    handler = echo_key_and_lease
+    assert call(handler, b"{}", (b"grpc-timeout", b"x")).response().field(b":status") == b"400"
+    assert call(handler, b"{}", shared=Shared(before_call=refuse)).response().field(b":status") == b"503"
 
 
 def test_a_parked_call_times_out() -> None:
@@ -216,7 +216,7 @@ def test_a_parked_call_times_out() -> None:
     link = call(lambda call, message: None, b"{}", (b"grpc-timeout", b"1S"), shared=shared)
     shared.deadlines.tick(100.0)
     shared.deadlines.tick(101.0 + limits.TICK_SECONDS)
-    assert link.answer().field(b":status") == b"504"
+    assert link.response().field(b":status") == b"504"
 
 
 def test_an_unknown_path_is_not_found() -> None:
@@ -224,8 +224,8 @@ def test_an_unknown_path_is_not_found() -> None:
     JsonNotFoundRoute().serve(link, 1, json_head(b"/v3/nothing"), b"")
     JsonNotFoundRoute().refuse_body(link, 3, json_head(b"/v3/nothing"), b"")
     for stream_id in (1, 3):
-        assert link.answer(stream_id).field(b":status") == b"404"
-        assert json.loads(link.answer(stream_id).body)["code"] == 5
+        assert link.response(stream_id).field(b":status") == b"404"
+        assert json.loads(link.response(stream_id).body)["code"] == 5
 
 
 # --- Streams -------------------------------------------------------------------------------------------------
@@ -243,7 +243,7 @@ def stream_route(handler: Any, kind: Kind = Kind.BIDI, shared: Shared | None = N
     return json_routes(MethodTable([method], shared))[b"/v3/watch"]
 
 
-async def test_a_stream_of_objects_both_ways(nursery: trio.Nursery) -> None:
+async def test_a_stream_exchanges_json_objects_in_both_directions(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     route = stream_route(echo)
     assert route.body_limit == STREAMED
@@ -252,19 +252,19 @@ async def test_a_stream_of_objects_both_ways(nursery: trio.Nursery) -> None:
         for byte in b'{"create_request":{"start_revision":%d}}\n' % number:
             sink.on_data(bytes([byte]), 1)
             await settle()
-    assert link.answer().body == b'{"result":{"watch_id":"1"}}\n{"result":{"watch_id":"2"}}\n'
-    assert link.answer().field(b":status") == b"200"
+    assert link.response().body == b'{"result":{"watch_id":"1"}}\n{"result":{"watch_id":"2"}}\n'
+    assert link.response().field(b":status") == b"200"
     sink.on_end(())
     await settle()
-    assert link.answer().is_ended
-    assert link.answer().trailers is None
+    assert link.response().is_ended
+    assert link.response().trailers is None
 
 
 async def test_a_stream_without_messages_has_an_empty_body(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     present(stream_route(echo).serve(link, 1, json_head(b"/v3/watch"), b"")).on_end(())
     await settle()
-    assert (link.answer().field(b":status"), link.answer().body) == (b"200", b"")
+    assert (link.response().field(b":status"), link.response().body) == (b"200", b"")
 
 
 async def test_an_error_after_messages_is_the_last_line(nursery: trio.Nursery) -> None:
@@ -272,7 +272,7 @@ async def test_an_error_after_messages_is_the_last_line(nursery: trio.Nursery) -
     sink = present(stream_route(echo).serve(link, 1, json_head(b"/v3/watch"), b""))
     sink.on_data(b'{"create_request":{}} x', 23)
     await settle()
-    first, last, rest = link.answer().body.split(b"\n")
+    first, last, rest = link.response().body.split(b"\n")
     assert (first, rest) == (b'{"result":{}}', b"")
     assert json.loads(last) == {
         "error": {
@@ -294,15 +294,17 @@ async def test_an_error_after_messages_is_the_last_line(nursery: trio.Nursery) -
         (errors.CORRUPT(), b"500", "Internal Server Error"),
     ],
 )
-async def test_an_error_before_messages(nursery: trio.Nursery, error: RpcError, status: bytes, phrase: str) -> None:
+async def test_an_error_before_the_first_message_sets_the_http_status(
+    nursery: trio.Nursery, error: RpcError, status: bytes, phrase: str
+) -> None:
     async def handler(stream: ServerStream) -> None:
         raise error
 
     link = FakeLink(nursery)
     stream_route(handler).serve(link, 1, json_head(b"/v3/watch"), b"")
     await settle()
-    assert link.answer().field(b":status") == status
-    body = json.loads(link.answer().body)
+    assert link.response().field(b":status") == status
+    body = json.loads(link.response().body)
     assert body["error"]["http_status"] == phrase
     assert body["error"]["message"] == body["message"] == error.message
     assert body["error"]["code"] == body["code"] == error.code
@@ -317,7 +319,7 @@ async def test_a_malformed_response_ends_only_its_stream(nursery: trio.Nursery) 
     link = FakeLink(nursery)
     stream_route(handler).serve(link, 1, json_head(b"/v3/watch"), b"")
     await settle()
-    assert [next(iter(json.loads(line))) for line in link.answer().body.splitlines()] == ["result", "error"]
+    assert [next(iter(json.loads(line))) for line in link.response().body.splitlines()] == ["result", "error"]
 
 
 @pytest.mark.parametrize("body", [b"", b"{}", b'{"create_request":{}}'])
@@ -327,11 +329,11 @@ async def test_a_server_streaming_call_takes_one_request_message(nursery: trio.N
     assert route.body_limit == 22
     present(route.serve(link, 1, json_head(b"/v3/watch"), body))
     await settle()
-    assert link.answer().body == b'{"result":{}}\n'
+    assert link.response().body == b'{"result":{}}\n'
     route.refuse_body(link, 3, json_head(b"/v3/watch"), b"")
-    assert link.answer(3).field(b":status") == b"429"
+    assert link.response(3).field(b":status") == b"429"
     route.serve(link, 5, json_head(b"/v3/watch", method=b"PUT"), b"")
-    assert link.answer(5).field(b":status") == b"501"
+    assert link.response(5).field(b":status") == b"501"
 
 
 async def test_a_message_above_the_grpc_size_limit_is_refused(nursery: trio.Nursery) -> None:
@@ -339,4 +341,4 @@ async def test_a_message_above_the_grpc_size_limit_is_refused(nursery: trio.Nurs
     sink = present(stream_route(echo, shared=Shared(receive_limit_bytes=20)).serve(link, 1, json_head(), b""))
     sink.on_data(b'{"create_request":{"key":"' + b"YWFh" * 8, 60)
     await settle()
-    assert link.answer().field(b":status") == b"429"
+    assert link.response().field(b":status") == b"429"

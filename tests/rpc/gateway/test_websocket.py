@@ -84,7 +84,7 @@ class WebSocketClient:
                 self.sink.on_data(chunk, len(chunk))
 
     def events(self) -> list[Event]:
-        body = self.link.answer().body
+        body = self.link.response().body
         self._frames.receive_data(body[self._seen :])
         self._seen = len(body)
         return list(self._frames.events())
@@ -111,7 +111,7 @@ A, B = watch_request("QQ=="), watch_request("Qg==")
 
 async def test_the_handshake_response_accepts_the_upgrade(nursery: trio.Nursery) -> None:
     client = WebSocketClient(FakeLink(nursery), upgrade_head())
-    head = client.link.answer().head
+    head = client.link.response().head
     assert head is not None
     assert head.get(b":status") == b"101"
     assert head.get(b"upgrade") == b"websocket"
@@ -128,7 +128,7 @@ async def test_each_message_is_a_request_and_each_line_a_response(nursery: trio.
     client.send(half, rest, BytesMessage(data=B.encode()), TextMessage(data=""), chunk_bytes=chunk_bytes)
     await settle()
     assert client.texts() == [echoed("A"), echoed("B")]
-    assert not client.link.answer().is_ended
+    assert not client.link.response().is_ended
 
 
 async def test_the_end_of_the_call_closes_the_socket(nursery: trio.Nursery) -> None:
@@ -136,7 +136,7 @@ async def test_the_end_of_the_call_closes_the_socket(nursery: trio.Nursery) -> N
     client.send(TextMessage(data=watch_request("QQ==", 9)), TextMessage(data=A))
     await settle()
     assert client.close_codes() == [1000]
-    assert client.link.answer().is_ended
+    assert client.link.response().is_ended
 
 
 async def test_an_error_is_the_last_message(nursery: trio.Nursery) -> None:
@@ -146,7 +146,7 @@ async def test_an_error_is_the_last_message(nursery: trio.Nursery) -> None:
     responses = client.texts()
     assert responses[0] == echoed("A")
     assert responses[1]["error"]["grpc_code"] == Code.UNAVAILABLE
-    assert client.link.answer().is_ended
+    assert client.link.response().is_ended
 
 
 async def test_invalid_json_is_refused(nursery: trio.Nursery) -> None:
@@ -171,7 +171,7 @@ async def test_a_client_that_closes_cancels_the_call(nursery: trio.Nursery) -> N
     client.send(CloseConnection(code=1001, reason="going"))
     await ended.wait()
     assert client.close_codes() == [1001]
-    assert client.link.answer().is_ended
+    assert client.link.response().is_ended
 
 
 async def test_a_close_frame_without_a_code_closes_the_socket(nursery: trio.Nursery) -> None:
@@ -179,7 +179,7 @@ async def test_a_close_frame_without_a_code_closes_the_socket(nursery: trio.Nurs
     assert client.sink is not None
     client.sink.on_data(b"\x88\x80\0\0\0\0", 6)
     assert len(client.close_codes()) == 1
-    assert client.link.answer().is_ended
+    assert client.link.response().is_ended
 
 
 async def test_a_connection_that_is_lost_cancels_the_call(nursery: trio.Nursery) -> None:
@@ -200,7 +200,7 @@ async def test_a_unary_call_takes_one_message(nursery: trio.Nursery) -> None:
     client = WebSocketClient(FakeLink(nursery), upgrade_head(path=b"/v3/kv/put"))
     client.send(TextMessage(data='{"key":"QQ=="}'), TextMessage(data='{"key":"Qg=="}'))
     assert [response["prev_kv"] for response in client.texts()] == [{"key": "QQ=="}]
-    assert client.link.answer().is_ended
+    assert client.link.response().is_ended
 
 
 def test_an_unknown_path_is_not_found() -> None:
@@ -224,7 +224,7 @@ async def test_invalid_frames_close_the_socket(nursery: trio.Nursery, data: byte
     assert client.sink is not None
     client.sink.on_data(data, len(data))
     assert client.close_codes() == [code]
-    assert client.link.answer().is_ended
+    assert client.link.response().is_ended
 
 
 async def test_an_oversized_message_closes_the_socket(nursery: trio.Nursery) -> None:
@@ -272,7 +272,7 @@ async def test_a_client_that_floods_is_not_read_from(nursery: trio.Nursery) -> N
 )
 def test_invalid_handshakes_are_refused(head: RequestHead) -> None:
     client = WebSocketClient(FakeLink(), head)
-    response = client.link.answer()
+    response = client.link.response()
     assert response.field(b":status") == b"400"
     assert response.field(b"sec-websocket-version") == b"13"
     assert client.sink is None
@@ -298,17 +298,17 @@ async def test_the_origin_header_is_checked(
     head = upgrade_head(*fields)
     link = FakeLink(nursery)
     guard(head, PLAIN, routes()[b"/v3/watch"]).serve(link, 1, head, b"")
-    assert link.answer().field(b":status") == status.encode()
+    assert link.response().field(b":status") == status.encode()
 
 
 async def test_the_host_whitelist_applies_and_other_routes_are_not_upgraded(nursery: trio.Nursery) -> None:
     head = upgrade_head()
     link = FakeLink()
     AccessGuard(AccessRules(["other"], []), upgraded)(head, PLAIN, routes()[b"/v3/watch"]).serve(link, 1, head, b"")
-    assert link.answer().field(b":status") == b"421"
+    assert link.response().field(b":status") == b"421"
     link = FakeLink()
     AccessGuard(AccessRules([], []), upgraded)(head, PLAIN, NOT_FOUND).serve(link, 1, head, b"")
-    assert link.answer().field(b":status") == b"404"
+    assert link.response().field(b":status") == b"404"
 
 
 def test_upgrade_requests_are_recognised() -> None:
@@ -350,4 +350,4 @@ async def test_the_bearer_subprotocol_is_echoed(nursery: trio.Nursery) -> None:
 
     head = upgrade_head((b"sec-websocket-protocol", b"Bearer, secret"))
     client = WebSocketClient(FakeLink(nursery), head, routes(record_metadata)[b"/v3/watch"])
-    assert client.link.answer().field(b"sec-websocket-protocol") == b"Bearer"
+    assert client.link.response().field(b"sec-websocket-protocol") == b"Bearer"

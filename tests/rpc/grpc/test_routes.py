@@ -68,5 +68,5 @@ def test_a_request_for_an_unknown_method_is_refused(
 ) -> None:
     link = FakeLink()
     assert UnknownMethodRoute(TABLE).serve(link, 1, head, b"") is None
-    assert link.answer().field(b":status") == http_status
-    assert link.answer().grpc_status == status
+    assert link.response().field(b":status") == http_status
+    assert link.response().grpc_status == status

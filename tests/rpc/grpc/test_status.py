@@ -30,11 +30,11 @@ def test_a_message_round_trips(text: str) -> None:
 
 
 @pytest.mark.parametrize("wire", [b"%", b"%zz", b"a%4"])
-def test_a_badly_encoded_message_is_taken_as_it_is(wire: bytes) -> None:
+def test_a_malformed_percent_encoding_is_kept_verbatim(wire: bytes) -> None:
     assert decode_message(wire).encode() == wire
 
 
-def test_an_error_without_messages_is_one_block() -> None:
+def test_an_error_without_messages_is_one_header_block() -> None:
     fields = error_only(errors.EMPTY_KEY())
     assert fields.pairs == (
         (b":status", b"200"),
@@ -42,10 +42,12 @@ def test_an_error_without_messages_is_one_block() -> None:
         (b"grpc-status", b"3"),
         (b"grpc-message", b"etcdserver: key is not provided"),
     )
-    assert error_only(RpcError(Code.INVALID_ARGUMENT, errors.EMPTY_KEY.message)) is fields, "constant bytes"
+    assert error_only(RpcError(Code.INVALID_ARGUMENT, errors.EMPTY_KEY.message)) is fields, (
+        "equal errors share the encoded fields"
+    )
 
 
-def test_trailers() -> None:
+def test_trailers_carry_the_status_and_message() -> None:
     assert error_trailers(None) is OK_TRAILERS
     assert error_trailers(RpcError(Code.UNKNOWN, "")).pairs == ((b"grpc-status", b"2"),)
     assert error_trailers(errors.NO_LEADER()).get(b"grpc-message") == b"etcdserver: no leader"

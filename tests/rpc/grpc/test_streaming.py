@@ -48,12 +48,12 @@ async def test_messages_go_both_ways_until_the_client_ends(nursery: trio.Nursery
     for byte in wire:
         sink.on_data(bytes([byte]), 1)
         await settle()
-    assert link.answer().messages == [b"one", b"", b"three"]
-    assert not link.answer().is_ended
+    assert link.response().messages == [b"one", b"", b"three"]
+    assert not link.response().is_ended
     sink.on_end(())
     await settle()
-    assert link.answer().is_ended
-    assert link.answer().grpc_status == (0, "")
+    assert link.response().is_ended
+    assert link.response().grpc_status == (0, "")
     assert link.acknowledged_bytes == len(wire)
     counters = route.entry.counters
     assert (counters.started, counters.ok) == (1, 1)
@@ -61,19 +61,19 @@ async def test_messages_go_both_ways_until_the_client_ends(nursery: trio.Nursery
     assert (counters.received_bytes, counters.sent_bytes) == (8, 8)
 
 
-async def test_a_message_answered_inline_wakes_no_task(nursery: trio.Nursery) -> None:
+async def test_a_message_handled_inline_does_not_wake_the_task(nursery: trio.Nursery) -> None:
     received: list[bytes] = []
     offered: list[list[bytes]] = []
 
     async def handler(stream: ServerStream) -> None:
-        def answer(messages: list[bytes]) -> int:
+        def respond_inline(messages: list[bytes]) -> int:
             offered.append(messages)
             count = [*messages, b"no"].index(b"no")
             if count:
                 stream.send_frames(b"".join(map(frame, messages[:count])), count)
             return count
 
-        stream.respond_immediately(answer)
+        stream.respond_immediately(respond_inline)
         while (message := await stream.receive()) is not None:
             received.append(message)
             stream.send_now(message)
@@ -83,13 +83,13 @@ async def test_a_message_answered_inline_wakes_no_task(nursery: trio.Nursery) ->
     sink = present(route.serve(link, 1, grpc_head(PATH), b""))
     await settle()
     sink.on_data(frame(b"one") + frame(b""), 20)
-    assert link.answer().messages == [b"one", b""]
+    assert link.response().messages == [b"one", b""]
     assert link.acknowledged_bytes == 20
     sink.on_data(frame(b"two") + frame(b"no") + frame(b"three"), 30)
     sink.on_data(frame(b"four"), 10)  # queued after the messages that the task has not read
     sink.on_end(())
     await settle()
-    assert link.answer().messages == [b"one", b"", b"two", b"no", b"three", b"four"]
+    assert link.response().messages == [b"one", b"", b"two", b"no", b"three", b"four"]
     assert received == [b"no", b"three", b"four"]
     assert offered == [[b"one", b""], [b"two", b"no", b"three"]]
     assert link.acknowledged_bytes == 60
@@ -97,8 +97,8 @@ async def test_a_message_answered_inline_wakes_no_task(nursery: trio.Nursery) ->
     assert (counters.messages_received, counters.messages_sent, counters.received_bytes) == (6, 6, 17)
 
 
-@pytest.mark.parametrize("cut", range(1, 16))
-async def test_split_messages_are_received_in_order(nursery: trio.Nursery, cut: int) -> None:
+@pytest.mark.parametrize("split", range(1, 16))
+async def test_split_messages_are_received_in_order(nursery: trio.Nursery, split: int) -> None:
     """Nothing is offered while a message is incomplete, and nothing overtakes it."""
 
     async def handler(stream: ServerStream) -> None:
@@ -109,24 +109,24 @@ async def test_split_messages_are_received_in_order(nursery: trio.Nursery, cut: 
     sink = present(route_of(handler).serve(link, 1, grpc_head(PATH), b""))
     await settle()
     wire = frame(b"one") + frame(b"two")
-    for part in (wire[:cut], wire[cut:]):
+    for part in (wire[:split], wire[split:]):
         sink.on_data(part, len(part))
         await settle()
     sink.on_data(frame(b"last"), 9)
-    assert link.answer().messages == ([b"at once"] * 3 if cut == 8 else [b"one", b"two", b"at once"])
+    assert link.response().messages == ([b"at once"] * 3 if split == 8 else [b"one", b"two", b"at once"])
     assert link.acknowledged_bytes == len(wire) + 9
 
 
-async def test_a_stream_without_responses_ends_in_one_block(nursery: trio.Nursery) -> None:
+async def test_a_stream_without_responses_ends_with_one_header_block(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     sink = present(route_of(echo).serve(link, 1, grpc_head(PATH), b""))
     sink.on_end(())
     await settle()
-    assert link.answer().trailers is None
-    assert link.answer().grpc_status == (0, "")
+    assert link.response().trailers is None
+    assert link.response().grpc_status == (0, "")
 
 
-async def test_credit_comes_back_when_messages_are_taken(nursery: trio.Nursery) -> None:
+async def test_flow_control_credit_is_returned_when_messages_are_consumed(nursery: trio.Nursery) -> None:
     take = trio.Event()
 
     async def slow(stream: ServerStream) -> None:
@@ -144,7 +144,7 @@ async def test_credit_comes_back_when_messages_are_taken(nursery: trio.Nursery) 
     assert link.acknowledged_bytes == 210
     sink.on_data(frame(b"z" * 95)[:50], 50)
     await settle()
-    assert link.acknowledged_bytes == 260, "whoever waits for the rest lets it come"
+    assert link.acknowledged_bytes == 260, "a partial message is credited while the handler waits for its rest"
 
 
 @pytest.mark.parametrize(
@@ -156,8 +156,8 @@ async def test_bad_frames_end_the_stream(nursery: trio.Nursery, data: bytes, cod
     sink = present(route_of(echo, Shared(receive_limit_bytes=10)).serve(link, 1, grpc_head(PATH), b""))
     sink.on_data(frame(b"good") + data, 0)
     await settle()
-    assert link.answer().messages == [b"good"]
-    assert link.answer().grpc_status[0] == code
+    assert link.response().messages == [b"good"]
+    assert link.response().grpc_status[0] == code
 
 
 async def test_eof_within_a_message_is_an_error(nursery: trio.Nursery) -> None:
@@ -166,10 +166,10 @@ async def test_eof_within_a_message_is_an_error(nursery: trio.Nursery) -> None:
     sink.on_data(b"\0\0", 2)
     sink.on_end(())
     await settle()
-    assert link.answer().grpc_status[0] == Code.INTERNAL
+    assert link.response().grpc_status[0] == Code.INTERNAL
 
 
-async def test_a_server_streaming_request_is_buffered_whole(nursery: trio.Nursery) -> None:
+async def test_a_server_streaming_request_is_buffered_before_the_handler_runs(nursery: trio.Nursery) -> None:
     async def count(stream: ServerStream) -> None:
         assert await stream.receive() == b"\3"
         assert await stream.receive() is None
@@ -181,9 +181,9 @@ async def test_a_server_streaming_request_is_buffered_whole(nursery: trio.Nurser
     assert route.body_limit == 105
     present(route.serve(link, 1, grpc_head(PATH), frame(b"\3")))
     await settle()
-    assert link.answer().messages == [b"0", b"1", b"2"]
+    assert link.response().messages == [b"0", b"1", b"2"]
     route.refuse_body(link, 3, grpc_head(PATH), b"\0\0\0\0\x65")
-    assert link.answer(3).grpc_status == (8, "grpc: received message larger than max (101 vs. 100)")
+    assert link.response(3).grpc_status == (8, "grpc: received message larger than max (101 vs. 100)")
 
 
 async def test_a_handler_exception_becomes_the_status(nursery: trio.Nursery) -> None:
@@ -192,9 +192,9 @@ async def test_a_handler_exception_becomes_the_status(nursery: trio.Nursery) -> 
             inner.start_soon(trio.sleep_forever)
             inner.start_soon(raises, errors.COMPACTED())
 
-    async def raises(fault: Exception) -> None:
+    async def raises(error: Exception) -> None:
         await trio.lowlevel.checkpoint()
-        raise fault
+        raise error
 
     async def after_a_message(stream: ServerStream) -> None:
         stream.send_now(b"m")
@@ -204,24 +204,24 @@ async def test_a_handler_exception_becomes_the_status(nursery: trio.Nursery) -> 
     for stream_id, handler in ((1, in_nursery), (3, after_a_message)):
         route_of(handler).serve(link, stream_id, grpc_head(PATH), b"")
     await settle()
-    assert link.answer(1).grpc_status == (11, errors.COMPACTED.message)
-    assert link.answer(3).grpc_status == (13, "internal error")
-    assert link.answer(3).messages == [b"m"]
+    assert link.response(1).grpc_status == (11, errors.COMPACTED.message)
+    assert link.response(3).grpc_status == (13, "internal error")
+    assert link.response(3).messages == [b"m"]
 
 
 async def test_the_handler_is_cancelled_when_its_client_disconnects(nursery: trio.Nursery) -> None:
-    told: list[Any] = []
+    events: list[Any] = []
 
     async def handler(stream: ServerStream) -> None:
-        stream.on_disconnect(lambda: told.append("gone"))
+        stream.on_disconnect(lambda: events.append("gone"))
         try:
             await stream.receive()
         finally:
-            told.append(stream.is_open)
+            events.append(stream.is_open)
             stream.send_now(b"into the void")
             with pytest.raises(RpcError) as caught:
                 await stream.receive()
-            told.append(caught.value.code)
+            events.append(caught.value.code)
 
     link = FakeLink(nursery)
     route = route_of(handler)
@@ -230,13 +230,13 @@ async def test_the_handler_is_cancelled_when_its_client_disconnects(nursery: tri
     sink.on_reset(8)
     sink.on_reset(8)
     await settle()
-    assert told == ["gone", False, Code.CANCELLED]
-    assert link.answers == {}
+    assert events == ["gone", False, Code.CANCELLED]
+    assert link.responses == {}
     assert route.entry.counters.handled(Code.CANCELLED) == 1
 
 
 async def test_a_disconnect_callback_registered_late_runs_immediately(nursery: trio.Nursery) -> None:
-    told: list[str] = []
+    events: list[str] = []
     streams: list[ServerStream] = []
 
     async def handler(stream: ServerStream) -> None:
@@ -246,15 +246,15 @@ async def test_a_disconnect_callback_registered_late_runs_immediately(nursery: t
     sink = present(route_of(handler).serve(FakeLink(nursery), 1, grpc_head(PATH), b""))
     await settle()
     sink.on_reset(8)
-    streams[0].on_disconnect(lambda: told.append("gone"))
-    assert told == ["gone"]
+    streams[0].on_disconnect(lambda: events.append("gone"))
+    assert events == ["gone"]
 
 
 async def test_a_client_may_disconnect_before_the_task_starts(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     present(route_of(echo).serve(link, 1, grpc_head(PATH), b"")).on_reset(8)
     await settle()
-    assert link.answers == {}
+    assert link.responses == {}
 
 
 async def test_sending_waits_above_the_high_water_mark(nursery: trio.Nursery) -> None:
@@ -277,7 +277,7 @@ async def test_sending_waits_above_the_high_water_mark(nursery: trio.Nursery) ->
     sink.on_drained()
     await settle()
     assert sent == [0, 1]
-    assert link.answer().is_ended
+    assert link.response().is_ended
 
 
 async def test_a_pushing_handler_is_notified_of_each_drain(nursery: trio.Nursery) -> None:
@@ -313,17 +313,17 @@ async def test_a_stream_may_be_ended_from_outside(nursery: trio.Nursery) -> None
     streams[0].end(errors.NO_LEADER())
     streams[1].end()
     await settle()
-    assert link.answer(1).grpc_status == (14, "etcdserver: no leader")
-    assert link.answer(3).grpc_status == (0, "")
+    assert link.response(1).grpc_status == (14, "etcdserver: no leader")
+    assert link.response(3).grpc_status == (0, "")
 
 
 async def test_a_deadline_ends_the_stream(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
     link = FakeLink(nursery)
     route_of(echo).serve(link, 1, grpc_head(PATH, (b"grpc-timeout", b"2S")), b"")
     await trio.sleep(1.9)
-    assert link.answers == {}
+    assert link.responses == {}
     await trio.sleep(0.2)
-    assert link.answer().grpc_status == (4, "etcdserver: context deadline exceeded")
+    assert link.response().grpc_status == (4, "etcdserver: context deadline exceeded")
 
 
 @pytest.mark.parametrize("fields", [(), ((b"grpc-timeout", b"?"),)])
@@ -333,28 +333,28 @@ async def test_the_hook_and_bad_metadata_refuse_before_a_task(fields: tuple[tupl
 
     link = FakeLink()  # no nursery: a task would fail
     assert route_of(echo, Shared(before_call=refuse)).serve(link, 1, grpc_head(PATH, *fields), b"") is None
-    assert link.answer().grpc_status[0] in (Code.FAILED_PRECONDITION, Code.INTERNAL)
+    assert link.response().grpc_status[0] in (Code.FAILED_PRECONDITION, Code.INTERNAL)
 
 
 async def test_server_shutdown_is_reported_to_the_client(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     async with trio.open_nursery() as inner:
         inner_link = FakeLink(inner)
-        inner_link.answers = link.answers
+        inner_link.responses = link.responses
         route_of(echo).serve(inner_link, 1, grpc_head(PATH), b"")
         await settle()
         inner.cancel_scope.cancel()
-    assert link.answer().grpc_status == (14, "etcdserver: server stopped")
+    assert link.response().grpc_status == (14, "etcdserver: server stopped")
 
 
-async def test_a_flood_of_messages_lets_others_run(nursery: trio.Nursery) -> None:
+async def test_a_flood_of_messages_does_not_starve_other_tasks(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     route = route_of(echo)
     sink = present(route.serve(link, 1, grpc_head(PATH), b""))
     flood = frame(b"") * (3 * MESSAGES_PER_TURN)
     sink.on_data(flood, len(flood))
-    turns = 0
-    while len(link.answer().body) < len(flood):
+    iterations = 0
+    while len(link.response().body) < len(flood):
         await trio.lowlevel.checkpoint()
-        turns += 1
-    assert turns >= 3
+        iterations += 1
+    assert iterations >= 3

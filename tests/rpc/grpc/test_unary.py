@@ -38,8 +38,8 @@ def echo(call: UnaryCall, message: bytes) -> None:
     call.reply(message)
 
 
-class Parking:
-    """A handler that leaves its calls unanswered."""
+class ParkingHandler:
+    """A handler that records its calls without responding."""
 
     def __init__(self, at_start: Callable[[UnaryCall], None] = lambda call: None) -> None:
         self.calls: list[UnaryCall] = []
@@ -50,73 +50,73 @@ class Parking:
         self.calls.append(call)
 
 
-def test_a_call_answered_inline() -> None:
+def test_a_handler_may_respond_inline() -> None:
     link = FakeLink()
     route = route_of(echo)
     assert route.serve(link, 1, grpc_head(PATH), frame(b"hello")) is None
-    answer = link.answer()
-    assert answer.messages == [b"hello"]
-    assert answer.grpc_status == (0, "")
-    assert answer.field(b":status") == b"200"
-    assert answer.field(b"content-type") == b"application/grpc"
+    response = link.response()
+    assert response.messages == [b"hello"]
+    assert response.grpc_status == (0, "")
+    assert response.field(b":status") == b"200"
+    assert response.field(b"content-type") == b"application/grpc"
     counters = route.entry.counters
     assert (counters.started, counters.ok, counters.messages_received, counters.messages_sent) == (1, 1, 1, 1)
     assert (counters.received_bytes, counters.sent_bytes) == (5, 5)
 
 
-def test_a_call_answered_later() -> None:
+def test_a_handler_may_respond_after_it_has_returned() -> None:
     link = FakeLink()
-    handler = Parking()
+    handler = ParkingHandler()
     route = route_of(handler)
     assert route.serve(link, 1, grpc_head(PATH), frame(b"")) is None
-    assert link.answers == {}
+    assert link.responses == {}
     handler.calls[0].reply(b"done")
-    assert link.answer().messages == [b"done"]
+    assert link.response().messages == [b"done"]
 
 
 def test_only_the_first_outcome_counts() -> None:
     link = FakeLink()
-    handler = Parking()
+    handler = ParkingHandler()
     route = route_of(handler)
     route.serve(link, 1, grpc_head(PATH), frame(b""))
     call = handler.calls[0]
     call.reply(b"first")
     call.reply(b"second")
     call.fail(errors.STOPPED())
-    assert link.answer().messages == [b"first"]
+    assert link.response().messages == [b"first"]
     assert route.entry.counters.failed == {}
 
 
 def test_a_handler_sees_metadata_and_peer() -> None:
     link = FakeLink(peer=PeerIdentity("198.51.100.7:9", True, "alice"))
-    handler = Parking()
+    handler = ParkingHandler()
     route_of(handler).serve(link, 1, grpc_head(PATH, (b"token", b"t")), frame(b""))
     assert handler.calls[0].metadata.token == "t"
     assert handler.calls[0].peer.common_name == "alice"
 
 
-def raising(fault: Exception) -> UnaryHandler:
+def raising(error: Exception) -> UnaryHandler:
     def handler(call: UnaryCall, message: bytes) -> None:
-        raise fault
+        raise error
 
     return handler
 
 
 @pytest.mark.parametrize(
-    ("fault", "status"),
+    ("error", "status"),
     [
         (errors.EMPTY_KEY(), (3, "etcdserver: key is not provided")),
         (StorageError("wal is full"), (2, "wal is full")),
         (ZeroDivisionError("secret"), (13, "internal error")),
     ],
 )
-def test_a_handler_exception_becomes_the_status(fault: Exception, status: tuple[int, str]) -> None:
+def test_a_handler_exception_becomes_the_status(error: Exception, status: tuple[int, str]) -> None:
     link = FakeLink()
-    route = route_of(raising(fault))
+    route = route_of(raising(error))
     route.serve(link, 1, grpc_head(PATH), frame(b""))
-    assert link.answer().grpc_status == status
-    assert link.answer().trailers is None, "one header block that ends the stream"
-    assert link.answer().body == b""
+    assert link.response().grpc_status == status
+    assert link.response().trailers is None, "the error is one header block that ends the stream"
+    assert link.response().body == b""
     assert route.entry.counters.handled(Code(status[0])) == 1
 
 
@@ -127,7 +127,7 @@ def test_an_exception_after_the_response_changes_nothing() -> None:
 
     link = FakeLink()
     route_of(handler).serve(link, 1, grpc_head(PATH), frame(b""))
-    assert link.answer().messages == [b"fine"]
+    assert link.response().messages == [b"fine"]
 
 
 @pytest.mark.parametrize(
@@ -143,23 +143,23 @@ def test_an_exception_after_the_response_changes_nothing() -> None:
 )
 def test_invalid_requests_reach_no_handler(fields: tuple[tuple[bytes, bytes], ...], body: bytes, code: Code) -> None:
     link = FakeLink()
-    handler = Parking()
+    handler = ParkingHandler()
     route_of(handler).serve(link, 1, grpc_head(PATH, *fields), body)
-    assert link.answer().grpc_status[0] == code
+    assert link.response().grpc_status[0] == code
     assert handler.calls == []
 
 
-def test_a_compressed_request() -> None:
+def test_a_gzip_compressed_request_is_decompressed() -> None:
     link = FakeLink()
     packed = gzip.compress(b"hello")
     route_of(echo).serve(link, 1, grpc_head(PATH, GZIP), struct.pack(">BI", 1, len(packed)) + packed)
-    assert link.answer().messages == [b"hello"]
+    assert link.response().messages == [b"hello"]
 
 
-def test_an_uncompressed_request_of_a_client_that_could_compress() -> None:
+def test_an_uncompressed_request_is_accepted_despite_grpc_encoding_gzip() -> None:
     link = FakeLink()
     route_of(echo).serve(link, 1, grpc_head(PATH, GZIP), frame(b"hello"))
-    assert link.answer().messages == [b"hello"]
+    assert link.response().messages == [b"hello"]
 
 
 def test_an_oversized_request_is_refused() -> None:
@@ -167,7 +167,7 @@ def test_an_oversized_request_is_refused() -> None:
     route = route_of(echo, Shared(receive_limit_bytes=10))
     assert route.body_limit == 15
     route.refuse_body(link, 1, grpc_head(PATH), b"\0\0\0\0\x14")
-    assert link.answer().grpc_status == (8, "grpc: received message larger than max (20 vs. 10)")
+    assert link.response().grpc_status == (8, "grpc: received message larger than max (20 vs. 10)")
     assert route.entry.counters.handled(Code.RESOURCE_EXHAUSTED) == route.entry.counters.started == 1
 
 
@@ -176,27 +176,27 @@ def test_the_hook_runs_before_the_handler() -> None:
         raise RpcError(Code.UNAVAILABLE, f"not now, {method.name}")
 
     link = FakeLink()
-    handler = Parking()
+    handler = ParkingHandler()
     route_of(handler, Shared(before_call=refuse)).serve(link, 1, grpc_head(PATH), frame(b""))
-    assert link.answer().grpc_status == (14, "not now, Put")
+    assert link.response().grpc_status == (14, "not now, Put")
     assert handler.calls == []
 
 
 def test_a_parked_call_times_out() -> None:
     link = FakeLink()
-    handler = Parking()
+    handler = ParkingHandler()
     shared = Shared()
     route_of(handler, shared).serve(link, 1, grpc_head(PATH, (b"grpc-timeout", b"1S")), frame(b""))
     shared.deadlines.tick(100.0)
     shared.deadlines.tick(100.9)
-    assert link.answers == {}
+    assert link.responses == {}
     shared.deadlines.tick(101.0)
-    assert link.answer().grpc_status == (14, "etcdserver: request timed out")  # it may still be applied
+    assert link.response().grpc_status == (14, "etcdserver: request timed out")  # it may still be applied
     handler.calls[0].reply(b"too late")
 
 
-def test_an_answered_call_needs_no_deadline() -> None:
-    handler = Parking()
+def test_a_completed_call_is_removed_from_the_deadlines() -> None:
+    handler = ParkingHandler()
     shared = Shared()
     head = grpc_head(PATH, (b"grpc-timeout", b"1S"))
     route = route_of(handler, shared)
@@ -209,15 +209,15 @@ def test_an_answered_call_needs_no_deadline() -> None:
 
 
 def test_a_handler_can_be_notified_of_a_disconnect() -> None:
-    heard: list[str] = []
+    events: list[str] = []
     link = FakeLink()
-    route = route_of(Parking(lambda call: call.on_disconnect(lambda: heard.append("gone"))))
+    route = route_of(ParkingHandler(lambda call: call.on_disconnect(lambda: events.append("gone"))))
     sink = present(route.serve(link, 1, grpc_head(PATH), frame(b"")))
     sink.on_drained()
     sink.on_reset(8)
     sink.on_reset(8)
-    assert heard == ["gone"]
-    assert link.answers == {}
+    assert events == ["gone"]
+    assert link.responses == {}
     assert route.entry.counters.handled(Code.CANCELLED) == 1
 
 
@@ -229,23 +229,23 @@ async def test_a_handler_may_start_a_task(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     route_of(lambda call, message: call.spawn(work, call, message)).serve(link, 1, grpc_head(PATH), frame(b"hi"))
     await trio.testing.wait_all_tasks_blocked()
-    assert link.answer().messages == [b"hi!"]
+    assert link.response().messages == [b"hi!"]
 
 
-async def test_a_task_that_raises_or_forgets_to_answer(nursery: trio.Nursery) -> None:
-    async def work(fault: Exception | None) -> None:
+async def test_a_task_that_raises_or_returns_without_a_response_fails_the_call(nursery: trio.Nursery) -> None:
+    async def work(error: Exception | None) -> None:
         await trio.lowlevel.checkpoint()
-        if fault is not None:
-            raise fault
+        if error is not None:
+            raise error
 
     link = FakeLink(nursery)
-    for stream_id, fault in ((1, errors.NO_LEADER()), (3, KeyError("x")), (5, None)):
-        route = route_of(lambda call, message, fault=fault: call.spawn(work, fault))  # type: ignore[misc]
+    for stream_id, error in ((1, errors.NO_LEADER()), (3, KeyError("x")), (5, None)):
+        route = route_of(lambda call, message, error=error: call.spawn(work, error))  # type: ignore[misc]
         route.serve(link, stream_id, grpc_head(PATH), frame(b""))
     await trio.testing.wait_all_tasks_blocked()
-    assert link.answer(1).grpc_status == (14, "etcdserver: no leader")
-    assert link.answer(3).grpc_status == (13, "internal error")
-    assert link.answer(5).grpc_status == (13, "the handler returned without a response")
+    assert link.response(1).grpc_status == (14, "etcdserver: no leader")
+    assert link.response(3).grpc_status == (13, "internal error")
+    assert link.response(5).grpc_status == (13, "the handler returned without a response")
 
 
 async def test_a_task_is_cancelled_when_its_client_disconnects(nursery: trio.Nursery) -> None:
@@ -264,7 +264,7 @@ async def test_a_task_is_cancelled_when_its_client_disconnects(nursery: trio.Nur
     sink.on_reset(8)
     await trio.testing.wait_all_tasks_blocked()
     assert ended == ["cleaned up"]
-    assert link.answers == {}
+    assert link.responses == {}
 
 
 async def test_a_task_is_cancelled_at_the_deadline(
@@ -274,6 +274,6 @@ async def test_a_task_is_cancelled_at_the_deadline(
     route = route_of(lambda call, message: call.spawn(trio.sleep_forever))
     route.serve(link, 1, grpc_head(PATH, (b"grpc-timeout", b"2S")), frame(b""))
     await trio.sleep(1.9)
-    assert link.answers == {}
+    assert link.responses == {}
     await trio.sleep(0.2)
-    assert link.answer().grpc_status == (14, "etcdserver: request timed out")
+    assert link.response().grpc_status == (14, "etcdserver: request timed out")

@@ -10,15 +10,15 @@ from dualmode.member.kv import checks
 from dualmode.member.state import requests
 from dualmode.member.state.kv import nested_ranges
 from dualmode.member.state.kv.transaction import parse_transaction
-from tests.differential.operations import Draw, World
+from tests.differential.operations import KnownState, OperationGenerator
 from tests.member.state.harness import ApplierHarness
 
 
 def test_nesting_the_ranges_of_random_transactions_changes_no_result(
     harness: ApplierHarness, other_harness: ApplierHarness
 ) -> None:
-    world = World(is_one_cluster=True)
-    draw, succeeded, failed = Draw(Random(1), world), 0, 0
+    world = KnownState(is_one_cluster=True)
+    draw, succeeded, failed = OperationGenerator(Random(1), world), 0, 0
     while succeeded < 150:
         request = draw.txn()
         try:
