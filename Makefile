@@ -19,7 +19,7 @@ PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
 NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
-.PHONY: member cluster proxy wheel release can-compile test test-slow test-all test-compiled test-released test-lowest lint guard sim judge fuzz bench bench-workloads bench-proxies bench-large bench-all protos clean help
+.PHONY: member cluster proxy wheel release can-compile compile-if-possible test test-slow test-all test-compiled test-released test-lowest lint guard sim judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -108,27 +108,35 @@ fuzz: $(READY_DEV) ## fuzz each parser for five minutes with atheris (ARGS="--se
 	$(BIN)/python -m tests.fuzz $(ARGS)
 
 guard: $(READY_DEV) ## compare the CPU cost of the hot path with the recorded values
-	$(BIN)/python -m benchmarks.guard $(ARGS)
+	$(BIN)/python -m benchmarks guard $(ARGS)
 
-# ETCD=path/to/etcd compares with that binary instead of etcd 3.5.1 from PyPI.
-bench: $(READY_DEV) ## compare three members with mutual TLS and authentication with etcd
+# ETCD=path/to/etcd compares with that binary instead of etcd 3.5.1 from PyPI. LOAD=path is the Go load generator, which
+# is otherwise built if Go is installed. The compiled build is measured too if there is a C compiler.
+BENCH_OPTIONS = $(if $(ETCD),--etcd $(ETCD)) $(ARGS)
+LOAD_OPTION = $(if $(LOAD),--load $(LOAD))
+
+compile-if-possible: $(READY_DEV)
 	$(if $(CAN_COMPILE),$(MAKE) wheel)
-	$(BIN)/python -m benchmarks.reference $(if $(ETCD),--etcd $(ETCD)) $(ARGS)
 
-# Measures the compiled build if there is a C compiler; ARGS="--ours dualmode" measures plain Python.
-bench-workloads: $(READY_DEV) ## compare over 100 workloads with etcd, mostly on one member (30 minutes)
-	$(if $(CAN_COMPILE),$(MAKE) wheel)
-	$(BIN)/python -m benchmarks $(if $(CAN_COMPILE),--ours compiled) $(if $(ETCD),--etcd $(ETCD)) $(ARGS)
+bench: compile-if-possible ## compare the CPU cost of three members with mutual TLS and authentication with etcd's
+	$(BIN)/python -m benchmarks reference $(LOAD_OPTION) $(BENCH_OPTIONS)
 
-bench-proxies: $(READY_DEV) ## compare dualmode proxy with etcd's gRPC proxy and gateway
-	$(BIN)/python -m benchmarks.proxies $(if $(ETCD),--etcd $(ETCD)) $(ARGS)
+bench-networks: compile-if-possible ## compare latency with slow disks and delayed links (needs root, and Go or LOAD=path)
+	$(BIN)/python -m benchmarks real-networks $(LOAD_OPTION) $(BENCH_OPTIONS)
 
-bench-large: $(READY_DEV) ## measure a million keys, a million revisions with compaction, and a 1 GB snapshot
-	$(BIN)/python -m benchmarks.large
-	$(BIN)/python -m benchmarks.history
-	$(BIN)/python -m benchmarks.snapshots
+bench-large: compile-if-possible ## compare the costs of a Kubernetes-shaped store of 1 GB
+	$(BIN)/python -m benchmarks large-store $(BENCH_OPTIONS)
 
-bench-all: bench bench-workloads bench-proxies bench-large ## run all four benchmarks (nearly an hour)
+bench-sustained: compile-if-possible ## check that compaction keeps up with writes at full speed (15 minutes per program)
+	$(BIN)/python -m benchmarks sustained-writes $(BENCH_OPTIONS)
+
+bench-workloads: compile-if-possible ## compare the CPU cost of many kinds of request on one member
+	$(BIN)/python -m benchmarks workloads $(BENCH_OPTIONS)
+
+bench-proxies: compile-if-possible ## compare dualmode proxy with etcd's gRPC proxy
+	$(BIN)/python -m benchmarks proxy $(BENCH_OPTIONS)
+
+bench-all: bench bench-workloads bench-proxies bench-large ## run bench, bench-workloads, bench-proxies and bench-large
 
 release: $(READY_DEV) ## build and try the release packages in dist/ (ARGS=--plain skips the compiled wheels)
 	$(BIN)/python -m tools.release $(ARGS)

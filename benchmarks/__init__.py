@@ -1,1 +1,24 @@
-"""Benchmarks that compare dualmode with etcd under the same load. docs/benchmarks.md lists the commands."""
+"""Benchmarks of dualmode against etcd. `python -m benchmarks --help` lists them."""
+
+from typing import Final
+
+#: The module and summary of each command. A module's `main` is its click command.
+BENCHMARKS: Final = {
+    "reference": ("reference.cpu", "CPU per operation of three members with mutual TLS and authentication"),
+    "real-networks": ("networks.latency", "Latency with slow disks and delayed links"),
+    "large-store": ("large_store", "Costs of a Kubernetes-shaped store of gigabytes"),
+    "sustained-writes": ("sustained_writes", "Whether compaction keeps up with writes at full speed"),
+    "kubernetes": ("reference.kubernetes", "CPU as the store of a real kube-apiserver"),
+    "failover": ("reference.failover", "Time until writes resume after the leader is killed"),
+    "proxy": ("reference.proxy", "CPU per call of the gRPC proxy"),
+    "workloads": ("workloads", "CPU per operation of one member, for many kinds of request"),
+    "interference": ("interference", "Latency of small requests during large reads and maintenance"),
+    "leases": ("reference.leases", "Whether leases survive a leader kill and a reconnect storm"),
+    "scale": ("scale", "One member with very many connections or leases"),
+    "pagination": ("pagination", "What each read cache contributes to a paginated list"),
+    "starts": ("starts", "Time to start and stop a member"),
+    "clients": ("clients", "CPU per call of Python client libraries"),
+    "instructions": ("instructions", "Instructions per operation, counted by valgrind"),
+    "guard": ("guard", "Regressions of the hot path, relative to recorded values"),
+    "publish": ("publishing", "Write the figures of earlier runs into docs/benchmarks.md"),
+}

@@ -1,7 +1,8 @@
-"""The CPU time and memory of a process, read from Linux."""
+"""The CPU time, memory and disk use of a process, read from Linux."""
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
 from pathlib import Path
@@ -16,20 +17,19 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | _PROCESS_CPU_CLOCK)
 
 
-def loader_cpu_seconds() -> float:
-    """Return the CPU time of this process and its finished children, which include h2load."""
-    return sum(os.times()[:4])
-
-
 def resident_mib(pid: int) -> float:
-    return _status_mib(pid, "VmRSS")
+    """Return the resident memory, which includes mapped files."""
+    return _field(pid, "status", "VmRSS") / 1024
 
 
-def _status_mib(pid: int, name: str) -> float:
-    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-        if line.startswith(f"{name}:"):
-            return int(line.split()[1]) / 1024
-    raise ValueError(f"no {name} for process {pid}")
+def heap_mib(pid: int) -> float:
+    """Return the resident memory that no file backs."""
+    return _field(pid, "status", "RssAnon") / 1024
+
+
+def peak_mib(pid: int) -> float:
+    """Return the highest resident memory since the start or since `forget_peak`."""
+    return _field(pid, "status", "VmHWM") / 1024
 
 
 def forget_peak(pid: int) -> None:
@@ -37,5 +37,24 @@ def forget_peak(pid: int) -> None:
     Path(f"/proc/{pid}/clear_refs").write_text("5")
 
 
-def peak_mib(pid: int) -> float:
-    return _status_mib(pid, "VmHWM")
+def written_bytes(pid: int) -> int:
+    """Return the bytes that a process has written to storage."""
+    return _field(pid, "io", "write_bytes")
+
+
+def disk_mib(directory: Path, without: str = "") -> float:
+    """Return the disk space that is allocated to the files under `directory`, skipping directories named `without`."""
+    blocks = 0
+    for parent, directories, files in os.walk(directory):
+        directories[:] = [name for name in directories if name != without]
+        for name in files:
+            with contextlib.suppress(FileNotFoundError):  # The server deletes files meanwhile.
+                blocks += Path(parent, name).stat().st_blocks
+    return blocks * 512 / 2**20
+
+
+def _field(pid: int, file: str, name: str) -> int:
+    for line in Path(f"/proc/{pid}/{file}").read_text().splitlines():
+        if line.startswith(f"{name}:"):
+            return int(line.split()[1])
+    raise ValueError(f"no {name} for process {pid}")

@@ -1,7 +1,6 @@
 """`make guard`: detect performance regressions by comparing CPU time with a calibration loop.
 
-    python -m benchmarks.guard            compare with guard.json; exit with status 1 if a workload is too slow
-    python -m benchmarks.guard --record   rewrite guard.json
+The recorded values are in guard.json. The exit status is 1 if a workload is too slow.
 
 Each workload runs several times and the lowest CPU time counts. It is divided by the time of a loop that does similar
 work without dualmode, which cancels out the machine's speed. The two alternate, because a shared machine's speed
@@ -22,8 +21,7 @@ from typing import Any, Final
 import click
 
 from benchmarks.reference.deployment import deployed
-from benchmarks.reference.loads import Load, Putter, Reader, Renewer, Updater
-from benchmarks.workloads import VALUE, span_key
+from benchmarks.reference.loads import Load
 from dualmode.api import etcdserverpb
 from dualmode.http.interface import WHOLE_OR_STREAMED, Fields
 from dualmode.http.native import ClientConnection, ServerConnection
@@ -55,6 +53,7 @@ PUTS: Final = 10_000
 PUTS_PER_BATCH: Final = 100
 KEYS: Final = 5_000
 RANGES: Final = 1_000
+VALUE: Final = b"v" * 256
 
 #: A context manager factory that sets up a workload and yields the function to measure.
 Prepared = Callable[[], contextlib.AbstractContextManager[Callable[[], None]]]
@@ -67,6 +66,11 @@ REQUEST_HEAD: Final = Fields(
     (b"te", b"trailers"),
     (b"content-type", b"application/grpc"),
 )
+
+
+def span_key(number: int) -> bytes:
+    """Return a numbered key. The keys sort by their numbers."""
+    return b"span/%06d" % number
 
 
 def in_loops(prepare: Prepared) -> float:
@@ -368,13 +372,10 @@ GUARDED: Final[dict[str, Prepared]] = {
 
 
 CLUSTER_GUARDED: Final = {
-    load.name: load
-    for load in (
-        Load("cluster: puts at a follower", Putter, 50, "follower"),
-        Load("cluster: ranges at a follower", Reader, 50, "follower"),
-        Load("cluster: keep-alives at a follower", Renewer, 50, "follower"),
-        Load("cluster: watched transactions", Updater, 21, "all", watchers=6),
-    )
+    "cluster: puts at a follower": Load("put", 50, "follower"),
+    "cluster: ranges at a follower": Load("get", 50, "follower"),
+    "cluster: keep-alives at a follower": Load("renew", 50, "follower"),
+    "cluster: watched transactions": Load("update", 21, "all", watchers=6),
 }
 
 
@@ -409,7 +410,3 @@ def main(record: bool) -> None:
         )
     if is_slower:
         raise SystemExit(1)
-
-
-if __name__ == "__main__":
-    main()

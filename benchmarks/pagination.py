@@ -1,7 +1,5 @@
 """Measure what each read cache contributes to Kubernetes-style pagination, by disabling one at a time.
 
-    python -m benchmarks.pagination [--value-bytes 1500]
-
 Lists read 10,000 objects in pages of 500, at the revision of their first page, while random objects are updated. The
 store is called directly, so the figures exclude the network.
 """
@@ -122,7 +120,7 @@ def _compact(store: Store) -> None:
 
 
 @click.command()
-@click.option("--value-bytes", default=1500, show_default=True, help="Size of each object.")
+@click.option("--value-bytes", default=1500, help="Size of each object.")
 def main(value_bytes: int) -> None:
     """Print the CPU microseconds per page as a Markdown table."""
     value = Random(1).randbytes(value_bytes)
@@ -140,7 +138,3 @@ def main(value_bytes: int) -> None:
                 _compact(store)
             click.echo("| " + " | ".join(f"{cell:,}" for cell in cells) + " |")
         backend.close()
-
-
-if __name__ == "__main__":
-    main()

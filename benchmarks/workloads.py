@@ -1,176 +1,174 @@
-"""The fixed-request workloads, their concurrency shapes and topologies, and dualmode's performance targets."""
+"""`make bench-workloads`: the CPU cost of many kinds of request on one member without TLS."""
 
 from __future__ import annotations
 
+import contextlib
+import re
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
-from dualmode.api import etcdserverpb
-from dualmode.rpc.gateway.json_encode import encode
-from tests.interop.grpc_client import path_of
+import click
 
-#: A key of a typical length, 8 bytes. h2load sends one body per run, so it puts this key repeatedly.
-PUT_KEY: Final = b"bench-01"
-VALUE: Final = b"v" * 256
-SPAN_KEYS: Final = 1000
-#: The prefix of a gRPC message: the compression flag and the length.
-GRPC_PREFIX: Final = bytes(5)
-
-
-def span_key(number: int) -> bytes:
-    return b"span/%06d" % number
-
-
-@dataclass(frozen=True, slots=True)
-class Shape:
-    """The concurrency of a load: `connections` sockets, each with `streams` requests in flight."""
-
-    connections: int
-    streams: int
-
-    def __str__(self) -> str:
-        return f"{self.connections}x{self.streams}"
-
-    @property
-    def at_once(self) -> int:
-        """The total number of requests in flight."""
-        return self.connections * self.streams
-
-    def divided(self, among: int) -> list[Shape]:
-        """Divide the connections among several members, and return each member's shape."""
-        counts = [self.connections // among + (number < self.connections % among) for number in range(among)]
-        return [Shape(count, self.streams) for count in counts if count]
-
-
-SHAPES: Final = (Shape(1, 100), Shape(10, 10), Shape(100, 1), Shape(100, 10), Shape(1000, 1), Shape(1, 1))
-#: The shapes to which the targets for operations per CPU second apply.
-BAR_SHAPES: Final = (Shape(1, 100), Shape(10, 10), Shape(100, 10))
-#: The shapes for JSON, because HTTP/1.1 has one request in flight per connection.
-JSON_SHAPES: Final = (Shape(10, 1), Shape(100, 1), Shape(1000, 1), Shape(1, 1))
-#: The shape at which the p99 latency must be no higher than etcd's.
-P99_SHAPE: Final = Shape(100, 10)
-
-
-def bar_at(bar: float | None, shape: Shape) -> float | None:
-    """Return the target ratio `bar` if it applies to `shape`, and otherwise None."""
-    return bar if shape in BAR_SHAPES else None
-
-
-@dataclass(frozen=True, slots=True)
-class Topology:
-    """A deployment: the number of members, and whether the load goes to all of them or to the leader."""
-
-    name: str
-    members: int = 1
-    is_spread: bool = False
-    #: Whether clients connect over TLS.
-    has_tls: bool = False
-    #: Whether every call sends the token of a user who has a role and is not root.
-    has_auth: bool = False
-
-
-ONE: Final = Topology("")
-THREE: Final = Topology("three members", 3)
-THREE_SPREAD: Final = Topology("three members, load on all", 3, is_spread=True)
-TLS: Final = Topology("TLS", has_tls=True)
-AUTH: Final = Topology("auth on", has_auth=True)
-TOPOLOGIES: Final = (ONE, TLS, AUTH, THREE, THREE_SPREAD)
-#: The shapes in which clusters are measured.
-CLUSTER_SHAPES: Final = (Shape(10, 10), Shape(100, 10))
+from benchmarks import real_use
+from benchmarks.load.result import Result
+from benchmarks.load.session import Script, Session, after
+from benchmarks.measure import Sampler, cpu_microseconds, measure_in_turn
+from benchmarks.options import ONLY_OPTION, REPETITIONS_OPTION, SECONDS_OPTION, programs_options, selected
+from benchmarks.programs import label
+from benchmarks.publishing import Measured, published
+from benchmarks.real_use import Requests
+from benchmarks.reference.deployment import Deployment, started
+from benchmarks.tables import Rows, ratio, table
+from dualmode.api import etcdserverpb as pb
+from tests.interop.grpc_client import connect
+from tests.interop.servers import Server
 
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """One request that is sent repeatedly. `bar` is the target ratio of operations per CPU second to etcd's.
+    """One row of the table."""
 
-    A load is verified by the store's revision if `is_write`, and otherwise by the size of the responses.
-    """
+    operation: Callable[[Requests], Script]
+    #: Whether Puts are mixed into the operations.
+    has_puts: bool = False
+    #: If set, the first page of a list is read and the keys under this prefix are written before the measurement.
+    written_during_list: bytes = b""
+    #: The watches of each additional connection, and the number of events that each operation causes.
+    watches: Sequence[Sequence[Any]] = ()
+    events: int = 0
+    per_second: float = 0.0
+    is_json: bool = False
 
-    name: str
-    method: str
-    request: Any
-    is_write: bool
-    bar: float | None
-    #: The target with three members, or None if that is not measured.
-    cluster_bar: float | None = None
-    #: The target over TLS.
-    tls_bar: float | None = None
-    #: The target with a token in every call.
-    auth_bar: float | None = None
-    #: Whether the p99 latency has a target too.
-    judges_p99: bool = False
-    #: The JSON gateway's path, if the request is sent over HTTP/1.1 instead of gRPC.
-    json_path: str = ""
-
-    @property
-    def path(self) -> str:
-        return self.json_path or path_of(self.method)
-
-    @property
-    def shapes(self) -> tuple[Shape, ...]:
-        return JSON_SHAPES if self.json_path else SHAPES
-
-    def bar_at(self, shape: Shape) -> float | None:
-        if self.json_path:
-            return self.bar if shape in JSON_SHAPES[:2] else None
-        return bar_at(self.bar, shape)
-
-    def bar_in(self, topology: Topology) -> float | None:
-        """Return the target for a topology with TLS, authentication or three members, or None if it is not measured."""
-        if topology.has_auth:
-            return self.auth_bar
-        return self.tls_bar if topology.has_tls else self.cluster_bar
-
-    @property
-    def body(self) -> bytes:
-        """The request as one uncompressed gRPC message, or as JSON."""
-        return encode(self.request).encode() if self.json_path else grpc_message(self.request)
+    @contextlib.contextmanager
+    def connected(self, member: Server, shape: str) -> Iterator[Session]:
+        """Connect to a filled member. `shape` is the number of connections and of calls in flight on each."""
+        with connect(member) as client:
+            requests = Requests(client.Range(key=b"-").header.revision)
+            if self.written_during_list:
+                requests.begin_list(client, self.written_during_list)
+        connections, streams = map(int, shape.split("x"))
+        if self.is_json:  # HTTP/1.1 has one request in flight on a connection.
+            connections, streams = connections * streams, 1
+        with Session(
+            [member.target],
+            lambda: requests.script(self.operation, self.has_puts),
+            connections,
+            streams,
+            per_second=self.per_second,
+            is_json=self.is_json,
+        ) as session:
+            session.watch(self.watches, self.events)
+            yield session
 
 
-def grpc_message(request: Any) -> bytes:
-    data = request.SerializeToString()
-    return GRPC_PREFIX[:1] + len(data).to_bytes(4, "big") + data
+_WATCH_EACH_KEY: Final = [[pb.WatchCreateRequest(key=real_use.key(number)) for number in range(real_use.WATCHED_KEYS)]]
+_WATCH_ALL_KEYS: Final = [[pb.WatchCreateRequest(key=real_use.PREFIX, range_end=real_use.END)] * 100] * 10
 
-
-def _compare_and_swap() -> Any:
-    """Return a compare-and-swap that always succeeds, because it writes the value that it expects."""
-    swap = etcdserverpb.RequestOp(request_put=etcdserverpb.PutRequest(key=PUT_KEY, value=VALUE))
-    compare = etcdserverpb.Compare(key=PUT_KEY, target=3, result=0, value=VALUE)
-    return etcdserverpb.TxnRequest(compare=[compare], success=[swap])
-
-
-WORKLOADS: Final = (
-    Workload("Put", "Put", etcdserverpb.PutRequest(key=PUT_KEY, value=VALUE), True, 2.0, 1.2, 1.5, 2.0, True),
-    Workload("Range", "Range", etcdserverpb.RangeRequest(key=PUT_KEY), False, 3.0, 1.0, 1.5, 3.0, True),
-    Workload(
-        "Range of 1,000",
-        "Range",
-        etcdserverpb.RangeRequest(key=span_key(0), range_end=span_key(SPAN_KEYS)),
-        False,
-        5.0,
+WORKLOADS: Final = {
+    "Get one key": Workload(Requests.get, has_puts=True),
+    "Get 500 adjacent keys": Workload(Requests.get_adjacent, has_puts=True),
+    "Get 500 keys at a recent revision": Workload(Requests.get_recent_page, has_puts=True),
+    "Get one key at an older revision": Workload(Requests.get_old_version, has_puts=True),
+    "Get a later page of 500 keys, other keys written": Workload(Requests.get_later_page, True, b"other/"),
+    "Get a later page of 500 keys, all overwritten twice": Workload(Requests.get_later_page, True, real_use.PREFIX),
+    "Get the first key after a random key": Workload(Requests.get_next, has_puts=True),
+    "Get the newest of 1,000 keys": Workload(Requests.get_newest, has_puts=True),
+    "Get the oldest key after a random key": Workload(Requests.get_oldest, has_puts=True),
+    "Count a key range": Workload(Requests.count, has_puts=True),
+    "Get a 100 kB value": Workload(Requests.get_large, has_puts=True),
+    "Txn of 50 Gets": Workload(Requests.get_in_txn, has_puts=True),
+    "Put": Workload(Requests.put),
+    "Compare and swap": Workload(Requests.compare_and_swap),
+    "Create and delete a key": Workload(Requests.create_and_delete),
+    "Grant, use and revoke a lease": Workload(Requests.use_lease),
+    "Append to a queue and take its first job": Workload(Requests.use_queue),
+    "Put seen by one of 500 watches": Workload(Requests.watched_put, watches=_WATCH_EACH_KEY, events=1),
+    "Put seen by 1,000 watches, 50 per second": Workload(
+        Requests.put, watches=_WATCH_ALL_KEYS, events=1000, per_second=50
     ),
-    Workload(
-        "Keys only of 1,000",
-        "Range",
-        etcdserverpb.RangeRequest(key=span_key(0), range_end=span_key(SPAN_KEYS), keys_only=True),
-        False,
-        5.0,
-    ),
-    Workload(
-        "Count of 1,000",
-        "Range",
-        etcdserverpb.RangeRequest(key=span_key(0), range_end=span_key(SPAN_KEYS), count_only=True),
-        False,
-        5.0,
-    ),
-    Workload("Txn (compare, put)", "Txn", _compare_and_swap(), True, 2.0),
-    Workload(
-        "Put as JSON",
-        "Put",
-        etcdserverpb.PutRequest(key=PUT_KEY, value=VALUE),
-        True,
-        1.0,
-        json_path="/v3/kv/put",
-    ),
-    Workload("Range as JSON", "Range", etcdserverpb.RangeRequest(key=PUT_KEY), False, 1.0, json_path="/v3/kv/range"),
+    "Get one key as JSON": Workload(Requests.get_as_json, has_puts=True, is_json=True),
+    "Put as JSON": Workload(Requests.put, is_json=True),
+    "Txn of 50 Puts": Workload(Requests.put_in_txn),
+    "Put a 100 kB value": Workload(Requests.put_large),
+}
+
+
+def checked_shape(shape: str) -> str:
+    """Return `shape`. Raises `BadParameter` unless it looks like 10x10."""
+    if not re.fullmatch(r"[1-9]\d*x[1-9]\d*", shape):
+        raise click.BadParameter(f"{shape!r} is not connections x calls in flight, such as 10x10", param_hint="--shape")
+    return shape
+
+
+def _sampler(name: str, deployment: Deployment, session: Session) -> Sampler:
+    def sample(seconds: float) -> float:
+        results: list[Result] = []
+
+        def run() -> Result:
+            results.append(session.run(after(seconds)))
+            return results[0]
+
+        cost, [result] = cpu_microseconds(deployment.cpu_seconds, run), results
+        latency = f"p50 {result.p50_ms:.2f} ms, p99 {result.p99_ms:.2f} ms"
+        click.echo(f"  {name}: {cost:,.0f} CPU µs, {result.per_second:,.0f} per second, {latency}", err=True)
+        return cost
+
+    return sample
+
+
+@click.command()
+@programs_options
+@published
+@ONLY_OPTION
+@click.option(
+    "--shape", "shapes", multiple=True, default=("1x1", "100x1"), help="Connections x calls in flight. Repeatable."
 )
+@SECONDS_OPTION
+@REPETITIONS_OPTION
+@click.option("--quick", is_flag=True, help="Do one run of 0.4 s per row.")
+@click.option("--real-use", is_flag=True, hidden=True, expose_value=False)  # Every workload resembles real use.
+def main(
+    programs: list[str], only: str, shapes: tuple[str, ...], seconds: float, repetitions: int, quick: bool
+) -> Measured:
+    """Measure the CPU time per operation of one member without TLS, for many kinds of request."""
+    names, figures = selected(list(WORKLOADS), only), {checked_shape(shape): {} for shape in shapes}
+    if quick:
+        seconds, repetitions = 0.4, 1
+    with tempfile.TemporaryDirectory(prefix="bench-") as root, contextlib.ExitStack() as servers:
+        deployments = {
+            label(program): servers.enter_context(started([program], Path(root, str(number))))
+            for number, program in enumerate(programs)
+        }
+        for deployment in deployments.values():
+            with connect(deployment.members[0]) as client:
+                real_use.fill(client)
+        for number, name in enumerate(names, 1):
+            for shape, rows in figures.items():
+                click.echo(f"{number}/{len(names)} {name}, {shape}", err=True)
+                with contextlib.ExitStack() as stack:
+                    samplers = {}
+                    for program, deployment in deployments.items():
+                        session = stack.enter_context(WORKLOADS[name].connected(deployment.members[0], shape))
+                        samplers[program] = _sampler(program, deployment, session)
+                    rows[name] = measure_in_turn(samplers, seconds, repetitions)
+    return figures, f"load from the Python generator; median of {repetitions} runs of {seconds:g} s"
+
+
+def render(figures: dict[str, Rows]) -> str:
+    """Return a table of the baseline's CPU time and the other programs' ratios, for each shape."""
+    names = list(next(iter(figures.values())))
+    baseline, *others = next(iter(figures.values()))[names[0]]
+    head = ["Workload", *(f"{baseline}, {shape}, CPU µs" for shape in figures)]
+    head += [f"{program}, {shape}, ratio" for program in others for shape in figures]
+    lines = [
+        [
+            name,
+            *(rows[name][baseline] for rows in figures.values()),
+            *(ratio(name, rows[name], program) or "" for program in others for rows in figures.values()),
+        ]
+        for name in names
+    ]
+    return table(head, lines)

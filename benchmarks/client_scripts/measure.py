@@ -1,7 +1,7 @@
 """Measure a Python client library inside its own environment: `measure.py CLIENT HOST PORT`.
 
 Prints one line of JSON with the sequential rate and the CPU microseconds per put, get and watch event. The watch
-replays existing events under `past/`, starting at the key `bench/start`. There are enough of them to hide a server's
+replays existing events under `history/`, starting at the key `bench/start`. There are enough of them to hide a server's
 delay before the first one. The script imports dualmode only if CLIENT is a dualmode client.
 """
 
@@ -42,14 +42,14 @@ def blocking(put, get, watch):
 
     get("bench/a")
     found = {"put": timed(puts), "get": timed(gets)}
-    events, end = watch("past/")
+    events, cancel = watch("history/")
 
     def reads():
         for _, _event in zip(range(EVENTS), events, strict=False):
             pass
 
     found["watch"] = timed(reads, EVENTS)
-    end()
+    cancel()
     return found
 
 
@@ -69,7 +69,7 @@ def etcd3gw(host, port):
     return blocking(client.put, client.get, lambda prefix: client.watch_prefix(prefix, start_revision=int(start)))
 
 
-def ours(host, port):
+def dualmode_blocking(host, port):
     import dualmode
 
     client = dualmode.Client(f"{host}:{port}")
@@ -93,7 +93,7 @@ async def asynchronous(client, start, watch):
 
     await client.get(b"bench/a")
     found = {"put": await timed_async(puts), "get": await timed_async(gets)}
-    events = await watch(b"past/", start)
+    events = await watch(b"history/", start)
 
     async def reads():
         seen = 0
@@ -118,7 +118,7 @@ async def aetcd(host, port):
         return await asynchronous(client, start, watch)
 
 
-async def ours_asyncio(host, port):
+async def dualmode_asyncio(host, port):
     import dualmode
 
     async with dualmode.AsyncClient(f"{host}:{port}") as client:

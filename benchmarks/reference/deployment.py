@@ -6,9 +6,7 @@ Clients are identified by their certificate, as a user who is not root and may o
 from __future__ import annotations
 
 import contextlib
-import functools
 import re
-import subprocess
 import time
 import urllib.request
 from collections.abc import Iterator, Sequence
@@ -16,13 +14,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from benchmarks.authorised import ask
 from benchmarks.costs import cpu_seconds, resident_mib
 from benchmarks.measure import put_all
-from benchmarks.targets import FLAGS, PROGRAMS
+from benchmarks.programs import FLAGS, has_http_port_flag, is_etcd, member_command
 from dualmode.api import authpb
+from tests.interop.clusters.cluster import Cluster
 from tests.interop.grpc_client import connect
-from tests.interop.processes import ServerProcess, free_port, is_http_ok
+from tests.interop.processes import free_port
 from tests.interop.servers import Certificates, Server, make_certificates
 
 PREFIX: Final = b"/app/"
@@ -44,7 +42,7 @@ class Deployment:
 
     members: list[Server]
     metrics_ports: list[int]
-    tls: Certificates
+    tls: Certificates | None
 
     def metric(self, member: Server, name: str) -> float:
         """Return the value of an unlabelled metric, or 0 if the member does not respond."""
@@ -59,7 +57,7 @@ class Deployment:
     def leader(self) -> Server:
         """Wait until exactly one member reports that it is the leader, and return it."""
         deadline = time.monotonic() + _ELECTION_SECONDS
-        while len(found := [one for one in self.members if self.metric(one, "etcd_server_is_leader")]) != 1:
+        while len(found := [item for item in self.members if self.metric(item, "etcd_server_is_leader")]) != 1:
             if time.monotonic() > deadline:
                 raise TimeoutError(f"the cluster elected no leader within {_ELECTION_SECONDS:g} s")
             time.sleep(0.1)
@@ -83,52 +81,32 @@ class Deployment:
 def deployed(
     programs: Sequence[str], directory: Path, flags: Sequence[str] = (), client_is_root: bool = False
 ) -> Iterator[Deployment]:
-    """Run one member for each of `programs`, which are keys of `targets.PROGRAMS` or paths of etcd binaries."""
-    deployment = Deployment([], [free_port() for _ in programs], make_certificates(directory / "tls"))
-    peer_urls = {f"m{number}": f"https://127.0.0.1:{free_port()}" for number in range(len(programs))}
-    for program, name, port in zip(programs, peer_urls, deployment.metrics_ports, strict=True):
-        url, data = f"https://127.0.0.1:{free_port()}", directory / f"{name}.etcd"
-        command = [
-            *PROGRAMS.get(program, (program,)),
-            *(f"--name={name}", f"--data-dir={data}", f"--listen-metrics-urls=http://127.0.0.1:{port}"),
-            *(f"--listen-client-urls={url}", f"--advertise-client-urls={url}", *deployment.tls.server_flags()),
-            *_peer_flags(name, peer_urls, deployment.tls),
-            *_etcd_flags(program),
-            *FLAGS,
-            *flags,
-        ]
-        process = ServerProcess(name, command, directory, functools.partial(is_http_ok, "127.0.0.1", port, "/health"))
-        deployment.members.append(Server(name, url, data, process, deployment.tls))
-    with contextlib.ExitStack() as stack:
-        for member in deployment.members:
-            stack.callback(member.kill)
-            member.launch()
-        for member in deployment.members:
-            member.process.wait_ready()
+    """Run the reference deployment with one member for each of `programs`, as `benchmarks.programs` names them."""
+    with started(programs, directory, flags, make_certificates(directory / "tls")) as deployment:
         _prepare(deployment, client_is_root)
         yield deployment
 
 
-def _peer_flags(name: str, peer_urls: dict[str, str], tls: Certificates) -> list[str]:
-    return [
-        f"--listen-peer-urls={peer_urls[name]}",
-        f"--initial-advertise-peer-urls={peer_urls[name]}",
-        "--initial-cluster=" + ",".join(f"{member}={url}" for member, url in peer_urls.items()),
-        f"--peer-cert-file={tls.peer_certificate}",
-        f"--peer-key-file={tls.peer_key}",
-        f"--peer-trusted-ca-file={tls.authority}",
-        "--peer-client-cert-auth",
-    ]
+@contextlib.contextmanager
+def started(
+    programs: Sequence[str], directory: Path, flags: Sequence[str] = (), tls: Certificates | None = None
+) -> Iterator[Deployment]:
+    """Run an empty cluster without authentication, with one member for each of `programs`."""
+    directory.mkdir(exist_ok=True)
+    named = {f"m{number}": program for number, program in enumerate(programs)}
 
+    def own_flags(name: str) -> list[str]:
+        """Give etcd a separate HTTP port, because its gRPC server is faster when it has a TLS port to itself."""
+        if tls and is_etcd(named[name]) and has_http_port_flag(named[name]):
+            return [f"--listen-client-http-urls=https://127.0.0.1:{free_port()}"]
+        return []
 
-def _etcd_flags(program: str) -> list[str]:
-    """Give etcd a separate HTTP port if it supports one. Its gRPC server is faster when it has a TLS port to itself."""
-    if program in ("dualmode", "compiled"):
-        return []
-    usage = subprocess.run([PROGRAMS.get(program, (program,))[0], "--help"], capture_output=True, check=False)
-    if b"--listen-client-http-urls" not in usage.stdout + usage.stderr:
-        return []
-    return [f"--listen-client-http-urls=https://127.0.0.1:{free_port()}"]
+    with Cluster(
+        directory, (*FLAGS, *flags), tls, has_relays=False, has_metrics_ports=True, probe="/health"
+    ) as cluster:
+        cluster.start_new({name: member_command(program) for name, program in named.items()}, own_flags)
+        members = cluster.members.values()
+        yield Deployment([member.server for member in members], [member.metrics_port for member in members], tls)
 
 
 def _prepare(deployment: Deployment, client_is_root: bool) -> None:
@@ -137,13 +115,13 @@ def _prepare(deployment: Deployment, client_is_root: bool) -> None:
     with connect(deployment.leader()) as client:
         put_all(client, [key(number) for number in range(KEYS)], bytes(VALUE_BYTES))
         for name in ("root", _USER):
-            ask(client, "UserAdd", name=name, options=authpb.UserAddOptions(no_password=True))
-            ask(client, "RoleAdd", name=name)
-            ask(client, "UserGrantRole", user=name, role=name)
-        ask(client, "RoleGrantPermission", name=_USER, perm=permission)
+            client.UserAdd(name=name, options=authpb.UserAddOptions(no_password=True))
+            client.RoleAdd(name=name)
+            client.UserGrantRole(user=name, role=name)
+        client.RoleGrantPermission(name=_USER, perm=permission)
         if client_is_root:
-            ask(client, "UserGrantRole", user=_USER, role="root")
-        ask(client, "AuthEnable")
+            client.UserGrantRole(user=_USER, role="root")
+        client.AuthEnable()
     for member in deployment.members:  # a linearizable read waits until the member has enabled authentication
         with connect(member) as client:
             client.Range(key=key(0))

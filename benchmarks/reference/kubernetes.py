@@ -1,7 +1,5 @@
 """The CPU time that the reference deployment spends as the store of a real kube-apiserver.
 
-    python -m benchmarks.reference.kubernetes --apiserver path/to/kube-apiserver --program etcd --program compiled
-
 The API server starts on an empty cluster. Clients then create, update, read, list and delete ConfigMaps while one watch
 follows them. Every response is checked, and the watch must see each change exactly once.
 """
@@ -24,9 +22,12 @@ from typing import Any, Final
 import click
 import httpx
 
+from benchmarks.options import REPETITIONS_OPTION, programs_options
+from benchmarks.programs import label
+from benchmarks.publishing import Measured, published
 from benchmarks.reference.deployment import Deployment, deployed
 from benchmarks.reference.loads import OBJECT_BYTES
-from benchmarks.targets import PROGRAMS_OPTION
+from benchmarks.tables import table
 from tests.interop.processes import ServerProcess, free_port
 
 _OBJECTS: Final = "/api/v1/namespaces/kube-public/configmaps"
@@ -78,24 +79,24 @@ def api_server(program: str, cluster: Deployment, directory: Path) -> Iterator[h
             process.kill()
 
 
-def _ask(http: httpx.Client, method: str, path: str = "", **options: Any) -> Any:
+def _request(http: httpx.Client, method: str, path: str = "", **options: Any) -> Any:
     return http.request(method, _OBJECTS + path, **options).raise_for_status().json()
 
 
 def _write(http: httpx.Client, method: str, letter: str, name: str) -> None:
     body = {"metadata": {"name": name}, "data": {"value": letter * OBJECT_BYTES}}
-    _ask(http, method, "" if method == "POST" else f"/{name}", json=body)
+    _request(http, method, "" if method == "POST" else f"/{name}", json=body)
 
 
 def _read(http: httpx.Client, name: str) -> None:
-    if _ask(http, "GET", f"/{name}")["data"]["value"] != "b" * OBJECT_BYTES:
+    if _request(http, "GET", f"/{name}")["data"]["value"] != "b" * OBJECT_BYTES:
         raise click.ClickException(f"reading {name} returned an outdated value")
 
 
 def _listed(http: httpx.Client) -> list[str]:
     names, token = [], ""
     while True:
-        page = _ask(http, "GET", params={"limit": _PAGE_OBJECTS, "continue": token})
+        page = _request(http, "GET", params={"limit": _PAGE_OBJECTS, "continue": token})
         names += [item["metadata"]["name"] for item in page["items"]]
         if not (token := page["metadata"].get("continue", "")):
             return names
@@ -111,7 +112,7 @@ def _watched(http: httpx.Client, version: str, count: int) -> Counter[tuple[str,
     return seen
 
 
-def work(http: httpx.Client, objects: int) -> None:
+def run_workload(http: httpx.Client, objects: int) -> None:
     """Take `objects` ConfigMaps through their life cycle. Raises `ClickException` for a wrong result."""
     names = [f"object-{number:06}" for number in range(objects)]
     expected = Counter((kind, name) for kind in ("ADDED", "MODIFIED", "DELETED") for name in names)
@@ -120,13 +121,13 @@ def work(http: httpx.Client, objects: int) -> None:
         def for_each(action: Callable[[str], object]) -> None:
             list(pool.map(action, names))
 
-        watch = pool.submit(_watched, http, _ask(http, "GET")["metadata"]["resourceVersion"], expected.total())
+        watch = pool.submit(_watched, http, _request(http, "GET")["metadata"]["resourceVersion"], expected.total())
         for_each(functools.partial(_write, http, "POST", "a"))
         for_each(functools.partial(_write, http, "PUT", "b"))
         for_each(functools.partial(_read, http))
         if _listed(http) != names:
             raise click.ClickException("the list does not match the objects that were created")
-        for_each(lambda name: _ask(http, "DELETE", f"/{name}"))
+        for_each(lambda name: _request(http, "DELETE", f"/{name}"))
         if watch.result() != expected:
             raise click.ClickException("the watch did not see each change exactly once")
 
@@ -139,27 +140,27 @@ def measure(apiserver: str, program: str, objects: int) -> tuple[float, float, f
     ):
         before, began = cluster.cpu_seconds(), time.monotonic()
         with api_server(apiserver, cluster, Path(root)) as http:
-            work(http, objects)
+            run_workload(http, objects)
             return cluster.cpu_seconds() - before, time.monotonic() - began, cluster.resident_mib()
 
 
 @click.command()
 @click.option("--apiserver", required=True, type=click.Path(exists=True, dir_okay=False), help="kube-apiserver.")
-@PROGRAMS_OPTION
-@click.option("--objects", default=3000, show_default=True)
-@click.option("--repetitions", default=3, show_default=True)
-def main(apiserver: str, programs: tuple[str, ...], objects: int, repetitions: int) -> None:
-    """Run the same Kubernetes workload on each program in turn, and print a Markdown table of the medians."""
-    samples: dict[str, list[tuple[float, float, float]]] = {program: [] for program in programs}
+@programs_options
+@published
+@click.option("--objects", default=3000, help="Number of ConfigMaps.")
+@REPETITIONS_OPTION
+def main(programs: list[str], apiserver: str, objects: int, repetitions: int) -> Measured:
+    """Measure the CPU time that three members spend as the store of a kube-apiserver."""
+    samples: dict[str, list[tuple[float, float, float]]] = {label(program): [] for program in programs}
     for number in range(1, repetitions + 1):
-        for program in programs:
-            samples[program].append(measure(apiserver, program, objects))
-            click.echo(f"{number}/{repetitions} {program}: {samples[program][-1][0]:.1f} CPU seconds", err=True)
-    click.echo("| Program | CPU of all members, s | Elapsed, s | Largest member, MiB |\n| --- | ---: | ---: | ---: |")
-    for program, found in samples.items():
-        cpu_seconds, seconds, mib = map(median, zip(*found, strict=True))
-        click.echo(f"| {program} | {cpu_seconds:.1f} | {seconds:.0f} | {mib:.0f} |")
+        for program, runs in zip(programs, samples.values(), strict=True):
+            runs.append(measure(apiserver, program, objects))
+            click.echo(f"{number}/{repetitions} {label(program)}: {runs[-1][0]:.1f} CPU seconds", err=True)
+    return samples, f"{objects:,} ConfigMaps; median of {repetitions} runs"
 
 
-if __name__ == "__main__":
-    main()
+def render(samples: dict[str, list[tuple[float, float, float]]]) -> str:
+    """Return the table of medians."""
+    rows = [[program, *map(median, zip(*runs, strict=True))] for program, runs in samples.items()]
+    return table(["Program", "CPU of all members, s", "Elapsed, s", "Largest member, MiB"], rows)

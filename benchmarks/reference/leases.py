@@ -1,7 +1,5 @@
 """Hold many short leases through followers while the leader is killed and clients reconnect in a storm.
 
-    python -m benchmarks.reference.leases [--seconds 300] [--program compiled]
-
 Each lease has one key and is renewed every third of its TTL, as etcd's client does. After a third of the run, the
 leader is killed and restarted. After two thirds, every holder loses its connection while thousands of other clients
 connect. The exit status is 1 if any lease is lost.
@@ -24,12 +22,10 @@ from typing import Any, Final
 
 import click
 
-from benchmarks.http2_client import StreamEndedError
+from benchmarks.load.grpc_go import GoLikeConnection
+from benchmarks.load.http2 import StreamEndedError
 from benchmarks.reference.deployment import PREFIX, Deployment, deployed, key
-from benchmarks.reference.grpc_go import GoLikeConnection
 from benchmarks.reference.loads import client_context
-from benchmarks.targets import open_files
-from benchmarks.workloads import grpc_message
 from dualmode.api import etcdserverpb as pb
 from tests.interop.grpc_client import connect
 from tests.interop.servers import Certificates
@@ -111,9 +107,9 @@ class Holder:
         """Grant the leases and attach a key to each."""
         ids = list(self._renewed_at)
         async with opened(random.choice(self._targets), self._context) as channel:
-            await channel.call_all("Lease/LeaseGrant", [pb.LeaseGrantRequest(ID=one, TTL=self._ttl) for one in ids])
+            await channel.call_all("Lease/LeaseGrant", [pb.LeaseGrantRequest(ID=id_, TTL=self._ttl) for id_ in ids])
             self._renewed_at = dict.fromkeys(ids, time.monotonic())
-            await channel.call_all("KV/Put", [pb.PutRequest(key=PREFIX + b"held/%d" % one, lease=one) for one in ids])
+            await channel.call_all("KV/Put", [pb.PutRequest(key=PREFIX + b"held/%d" % id_, lease=id_) for id_ in ids])
 
     async def hold(self) -> None:
         """Renew the leases until cancelled, reconnecting after failures."""
@@ -131,18 +127,18 @@ class Holder:
         requests = others
         while True:
             for request in requests:
-                channel.http.send(stream, grpc_message(request))
+                channel.http.send_message(stream, request)
                 channel.flush()
             responses = 0
             while responses < len(self._renewed_at):
                 for message in await channel.read():
-                    self._note(message)
+                    self._record(message)
                     responses += 1
             channel.flush()
             await asyncio.sleep(self._ttl / 3)
             requests = [first, *others]
 
-    def _note(self, message: bytes | None) -> None:
+    def _record(self, message: bytes | None) -> None:
         if message is None:
             raise ConnectionError("the keep-alive stream ended")
         response, outcome, now = pb.LeaseKeepAliveResponse.FromString(message), self._outcome, time.monotonic()
@@ -159,7 +155,7 @@ def storm(targets: list[str], tls: Certificates, connections: int) -> int:
     context = client_context(tls)
     deadline = time.monotonic() + _STORM_SECONDS
 
-    async def one(target: str) -> bool:
+    async def read_key(target: str) -> bool:
         while time.monotonic() < deadline:
             try:
                 async with asyncio.timeout(_CONNECT_SECONDS), opened(target, context) as channel:
@@ -170,10 +166,10 @@ def storm(targets: list[str], tls: Certificates, connections: int) -> int:
                 return True
         return False
 
-    async def every() -> int:
-        return sum(await asyncio.gather(*(one(targets[number % len(targets)]) for number in range(connections))))
+    async def read_all() -> int:
+        return sum(await asyncio.gather(*(read_key(targets[number % len(targets)]) for number in range(connections))))
 
-    return asyncio.run(every())
+    return asyncio.run(read_all())
 
 
 async def run(
@@ -216,8 +212,8 @@ async def run(
         tasks = [asyncio.create_task(holder.hold()) for holder in holders]
         connected = await storming
     elections = await asyncio.to_thread(_leader_changes, cluster) - elections
-    took = time.monotonic() - storm_began
-    click.echo(f"storm: {connected:,} of {storm_size:,} connections served in {took:.1f} s, {elections} leader changes")
+    storm_seconds = time.monotonic() - storm_began
+    click.echo(f"storm: {connected:,} of {storm_size:,} clients served in {storm_seconds:.1f} s, {elections} elections")
 
     await asyncio.sleep(max(began + seconds - time.monotonic(), settle_seconds))
     remaining = await asyncio.to_thread(_count_keys, cluster)
@@ -245,24 +241,18 @@ def _count_keys(cluster: Deployment) -> int:
     "--program",
     "programs",
     multiple=True,
-    default=("dualmode",),
-    show_default=True,
-    help="dualmode, compiled, etcd or the path of an etcd binary. Give it three times for a mixed cluster.",
+    default=("plain",),
+    help="etcd, compiled, plain, or the path of a program. Specify it three times for a mixed cluster.",
 )
-@click.option("--seconds", default=300.0, show_default=True, help="Duration of the run.")
-@click.option("--leases", default=10_000, show_default=True)
-@click.option("--clients", default=100, show_default=True, help="Connections that hold the leases.")
-@click.option("--ttl", default=10, show_default=True, help="TTL in seconds.")
-@click.option("--storm", "storm_size", default=3000, show_default=True, help="Additional connections in the storm.")
+@click.option("--seconds", default=300.0, help="Duration of the run.")
+@click.option("--leases", default=10_000)
+@click.option("--clients", default=100, help="Connections that hold the leases.")
+@click.option("--ttl", default=10, help="TTL in seconds.")
+@click.option("--storm", "storm_size", default=3000, help="Additional connections in the storm.")
 def main(programs: tuple[str, ...], seconds: float, leases: int, clients: int, ttl: int, storm_size: int) -> None:
     """Check that no lease is lost in a leader failure or a reconnect storm."""
     if len(programs) not in (1, 3):
-        raise click.UsageError("give --program once or three times")
-    open_files()
+        raise click.UsageError("specify --program once or three times")
     with tempfile.TemporaryDirectory(prefix="bench-") as root, deployed((programs * 3)[:3], Path(root)) as cluster:
         if not asyncio.run(run(cluster, leases, min(clients, leases), ttl, seconds, storm_size, ttl + 2)):
             raise SystemExit(1)
-
-
-if __name__ == "__main__":
-    main()

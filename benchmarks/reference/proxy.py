@@ -1,79 +1,77 @@
 """Compare `dualmode proxy` with `etcd grpc-proxy` over mutual TLS, and measure the cost of the audit log.
 
-    python -m benchmarks.reference.proxy [--etcd path/to/etcd] [--plain]
-
-All proxies forward to the same etcd, with mutual TLS on both sides. The table shows each proxy's own CPU time per call.
+All proxies forward to one member of the first program, with mutual TLS on both sides. The table shows each proxy's own
+CPU time per operation.
 """
 
 from __future__ import annotations
 
 import contextlib
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 import click
 
 from benchmarks.measure import put_all
+from benchmarks.options import REPETITIONS_OPTION, SECONDS_OPTION, programs_options
+from benchmarks.programs import command, is_etcd, label, member_command
+from benchmarks.publishing import Measured, published
 from benchmarks.reference.deployment import KEYS, VALUE_BYTES, Deployment, key
-from benchmarks.reference.loads import Load, Putter, Reader, measure_in_turn
-from benchmarks.targets import COMPILED_DUALMODE
+from benchmarks.reference.loads import Load
+from benchmarks.tables import Rows, comparison
 from tests.interop.grpc_client import connect
 from tests.interop.processes import ServerProcess, free_port, is_listening
-from tests.interop.servers import DUALMODE, ETCD, Certificates, Server, make_certificates, start_member
+from tests.interop.servers import Server, make_certificates, start_member
 
-LOADS: Final = (
-    Load("Range, 1 client", Reader, 1, "all"),
-    Load("Range, 32 clients", Reader, 32, "all"),
-    Load("Put, 1 client", Putter, 1, "all"),
-    Load("Put, 32 clients", Putter, 32, "all"),
-)
+LOADS: Final = {
+    "Range, 1 client": Load("get", 1, "all"),
+    "Range, 32 clients": Load("get", 32, "all"),
+    "Put, 1 client": Load("put", 1, "all"),
+    "Put, 32 clients": Load("put", 32, "all"),
+    "Txn, 1 client, 100 watchers": Load("update", 1, "all", watchers=100),
+}
 
 
 @contextlib.contextmanager
-def grpc_proxy(
-    name: str, program: Sequence[str], member: Server, tls: Certificates, directory: Path, *flags: str
-) -> Iterator[Deployment]:
+def _grpc_proxy(program: str, member: Server, directory: Path, *flags: str) -> Iterator[Deployment]:
     """Run `grpc-proxy start`, which both programs accept, in front of `member`."""
-    port = free_port()
-    command = [
-        *(*program, "grpc-proxy", "start", f"--endpoints={member.url}"),
-        *(f"--listen-addr=127.0.0.1:{port}", "--advertise-client-url="),
-        *(f"--cacert={tls.authority}", f"--cert={tls.nameless}", f"--key={tls.nameless_key}"),
+    port, tls = free_port(), member.tls
+    arguments = [
+        *(*command(program), "grpc-proxy", "start", f"--endpoints={member.url}"),
+        *(f"--listen-addr=127.0.0.1:{port}", "--advertise-client-url=", *tls.without_user().client_flags()),
         *(f"--cert-file={tls.server_certificate}", f"--key-file={tls.server_key}"),
         *(f"--trusted-ca-file={tls.authority}", *flags),
     ]
-
-    with ServerProcess(name, command, directory, lambda: is_listening(port)) as process:
-        yield Deployment([Server(name, f"https://127.0.0.1:{port}", directory, process, tls)], [], tls)
+    with ServerProcess(f"proxy-{port}", arguments, directory, lambda: is_listening(port)) as process:
+        yield Deployment([Server(process.name, f"https://127.0.0.1:{port}", directory, process, tls)], [], tls)
 
 
 @click.command()
-@click.option("--etcd", default=str(ETCD), type=click.Path(exists=True, dir_okay=False), help="An etcd binary.")
-@click.option("--plain", is_flag=True, help="Measure plain Python instead of the build from `make wheel`.")
-@click.option("--seconds", default=1.0, show_default=True, help="Duration of each run.")
-@click.option("--repetitions", default=5, show_default=True, help="Runs per load and proxy.")
-def main(etcd: str, plain: bool, seconds: float, repetitions: int) -> None:
-    """Measure the proxies in turn and print a Markdown table."""
-    ours = DUALMODE if plain else COMPILED_DUALMODE
+@programs_options
+@published
+@SECONDS_OPTION
+@REPETITIONS_OPTION
+def main(programs: list[str], seconds: float, repetitions: int) -> Measured:
+    """Measure the CPU time per operation of each program's gRPC proxy."""
     with tempfile.TemporaryDirectory(prefix="bench-") as root, contextlib.ExitStack() as stack:
         directory = Path(root)
         tls = make_certificates(directory / "tls")
-        member = stack.enter_context(start_member((etcd,), "member", directory, tls))
+        member = stack.enter_context(start_member(member_command(programs[0]), "member", directory, tls))
         with connect(member) as client:
             put_all(client, [key(number) for number in range(KEYS)], bytes(VALUE_BYTES))
-        ways = {"etcd": ((etcd,), ()), "ours": (ours, ()), "audited": (ours, (f"--audit-log={directory}/audit.json",))}
-        proxies = {
-            name: stack.enter_context(grpc_proxy(name, program, member, tls, directory, *flags))
-            for name, (program, flags) in ways.items()
-        }
-        click.echo("| CPU µs per call | etcd | dualmode | Ratio | With audit log | Ratio |\n| --- |" + " ---: |" * 5)
-        for load in LOADS:
-            cost = measure_in_turn(load, proxies, seconds, repetitions)
-            cells = [f"{cost[name]:.0f} | {cost['etcd'] / cost[name]:.2f}" for name in ("ours", "audited")]
-            click.echo(f"| {load.name} | {cost['etcd']:.0f} | {' | '.join(cells)} |")
+        proxies = {label(program): stack.enter_context(_grpc_proxy(program, member, directory)) for program in programs}
+        if audited := next((program for program in programs if not is_etcd(program)), None):
+            proxy = _grpc_proxy(audited, member, directory, f"--audit-log={directory}/audit.json")
+            proxies[f"{label(audited)} with audit log"] = stack.enter_context(proxy)
+        rows = {}
+        for number, (name, load) in enumerate(LOADS.items(), 1):
+            click.echo(f"{number}/{len(LOADS)} {name}", err=True)
+            rows[name] = load.measure(proxies, seconds, repetitions)
+    return rows, f"load from the Python generator; median of {repetitions} runs of {seconds:g} s"
 
 
-if __name__ == "__main__":
-    main()
+def render(rows: Rows) -> str:
+    """Return the table."""
+    return comparison("CPU µs per operation", rows)

@@ -21,9 +21,9 @@ def test_a_twofold_slowdown_is_reported(
         guard, "measured", lambda names: {name: 3.0 * (factor if name == "applied puts" else 1.0) for name in names}
     )
     guard.RECORD.write_text(json.dumps(recorded))
-    done = CliRunner().invoke(guard.main, [])
-    assert done.exit_code == code
-    assert ("SLOWER" in done.output) is bool(code)
+    result = CliRunner().invoke(guard.main, [])
+    assert result.exit_code == code
+    assert ("SLOWER" in result.output) is bool(code)
 
 
 @pytest.mark.parametrize("name", guard.GUARDED)

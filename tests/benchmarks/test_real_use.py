@@ -1,23 +1,36 @@
-"""The real-use workloads vary their keys and mix writes into reads."""
+"""The real-use workloads vary their keys, mix writes into reads and check the responses."""
 
 from __future__ import annotations
 
 import pytest
 
-from benchmarks.real_use import READS_FOR_EACH_PUT, ROWS, Field
+from benchmarks.load.result import LoadFailedError
+from benchmarks.load.session import READY
+from benchmarks.real_use import REQUESTS_PER_PUT, VALUE_BYTES, Requests
+from benchmarks.workloads import WORKLOADS
 
-PUT = 1
+
+@pytest.mark.parametrize("name", [name for name in WORKLOADS if "lease" not in name])  # Grants are all alike.
+def test_requests_rarely_repeat(name: str) -> None:
+    requests = Requests(30_000)
+    first_calls = [next(WORKLOADS[name].operation(requests)) for _ in range(40)]
+    assert len({request.SerializeToString() for _, request in first_calls}) > 32
 
 
-@pytest.mark.parametrize(("name", "bar", "requests"), ROWS, ids=lambda it: it if isinstance(it, str) else "")
-def test_requests_are_varied(name: str, bar: float, requests: object) -> None:
-    field = Field(30_000)
-    script = requests(field)  # type: ignore[operator]
-    calls = [call for turn in range(2 * READS_FOR_EACH_PUT) for call in script.chain(turn % 2, turn)]
-    # A queue workload repeats the request for its first job by design.
-    assert len({call.body for call in calls}) > 0.8 * len(calls) or "Queue" in name
-    assert all(0 < call.smallest < call.largest for call in calls)
-    assert bar >= 1.5
-    if script.paths[calls[0].path].endswith("Range") or name == "Txn of 50 reads":
-        assert sum(call.path == PUT for call in calls) == 2
-        assert field.revision == 30_002
+def test_every_twentieth_request_of_a_read_workload_is_a_put() -> None:
+    requests = Requests(30_000)
+    script, methods = requests.script(Requests.get, has_puts=True), []
+    assert next(script) is READY
+    for _ in range(2 * REQUESTS_PER_PUT):
+        methods.append(next(script)[0])
+        assert script.send(bytes(VALUE_BYTES + 50)) is READY
+    assert methods == (["KV/Range"] * 19 + ["KV/Put"]) * 2
+    assert requests.revision == 30_002
+
+
+@pytest.mark.parametrize("size", [30, 2 * VALUE_BYTES])
+def test_a_response_of_the_wrong_size_fails_the_run(size: int) -> None:
+    operation = Requests(30_000).get()
+    next(operation)
+    with pytest.raises(LoadFailedError, match=f"returned {size} bytes"):
+        operation.send(bytes(size))

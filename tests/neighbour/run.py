@@ -84,7 +84,7 @@ class Plan:
 
     seconds: float
     seed: int
-    #: A key of `benchmarks.targets.PROGRAMS`, or the path of an etcd binary. The proxy is always dualmode.
+    #: A program as `benchmarks.programs` names it. The proxy is always dualmode.
     program: str = "dualmode"
     #: The average CPU use of the servers and this process, above which the bad client pauses.
     cores: float = 0.6

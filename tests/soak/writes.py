@@ -19,9 +19,9 @@ from typing import Final
 
 import click
 
-from benchmarks.costs import cpu_seconds, resident_mib
-from benchmarks.fairness import after
-from benchmarks.h2load import LoadFailedError
+from benchmarks.costs import cpu_seconds, disk_mib, resident_mib
+from benchmarks.load.result import LoadFailedError
+from benchmarks.load.session import after
 from benchmarks.measure import put_all
 from benchmarks.steady import SteadyLoad
 from tests.interop.grpc_client import connect
@@ -49,17 +49,6 @@ class Minute:
     range_ms: float
     put_p99_ms: float
     range_p99_ms: float
-
-
-def disk_mib(directory: Path) -> float:
-    """Return the disk space that is allocated to the files in `directory`."""
-    blocks = 0
-    for path in directory.rglob("*"):
-        try:
-            blocks += path.stat().st_blocks
-        except FileNotFoundError:
-            continue  # deleted by a RocksDB compaction meanwhile
-    return blocks * 512 / 2**20
 
 
 def measure_minute(load: SteadyLoad, server: Server) -> Minute:

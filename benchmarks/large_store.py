@@ -1,0 +1,291 @@
+"""What a Kubernetes-shaped store of a given size costs.
+
+The programs run one after another, on loopback, with default options except for the quota. One value in a hundred has
+100 KiB. Costs are the server's CPU time, including the background work that a step causes, so a busy machine matters
+little. A run needs about six times the store's size on disk. etcd needs `etcdutl` in its directory.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import resource
+import shutil
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+
+import click
+
+from benchmarks import costs
+from benchmarks.dataset import MB, MEAN_VALUE_BYTES, PREFIX, make_keys, make_value
+from benchmarks.options import programs_options
+from benchmarks.programs import command, is_etcd, label, member_command
+from benchmarks.publishing import Measured, published
+from benchmarks.tables import Rows, comparison, transposed
+from dualmode import Client, EtcdError, Get, Key, Put
+from dualmode.api import etcdserverpb as pb
+from tests.interop import processes
+from tests.interop.clusters.cluster import Cluster, ClusterMember
+
+_PODS: Final = PREFIX + b"pods/"
+_OPERATIONS, _CLIENTS, _PAGE_KEYS, _PUTS_PER_TXN, _ATTEMPTS = 3000, 8, 500, 25, 10
+_CATCH_UP_PUTS_PER_SECOND: Final = 100
+_TIMEOUT_SECONDS: Final = 1800
+_STOP_SECONDS: Final = 60
+#: A member has finished its background work once it uses less CPU time than this in a second.
+_IDLE_CPU_SECONDS: Final = 0.02
+_MB_PER_MIB: Final = 2**20 / MB
+
+
+def _value(rng: Random) -> bytes:
+    return make_value(rng, outliers=0.01)
+
+
+def _connect(member: ClusterMember) -> Client:
+    return Client(member.url, timeout=_TIMEOUT_SECONDS)
+
+
+def _wait_for_revision(member: ClusterMember, revision: int) -> None:
+    """Wait until the member serves reads of `revision` or later."""
+    deadline = time.monotonic() + _TIMEOUT_SECONDS
+    while member.running.is_alive and time.monotonic() < deadline:
+        with contextlib.suppress(EtcdError), Client(member.url, timeout=2) as client:
+            if client.get_prefix("nothing", serializable=True).revision >= revision:
+                return
+        time.sleep(0.2)
+    raise click.ClickException(f"{member.name} does not serve requests\n{member.running.describe()}")
+
+
+def _cpu_seconds(member: ClusterMember) -> float:
+    return costs.cpu_seconds(member.running.pid)
+
+
+def _settled_cpu_seconds(member: ClusterMember) -> float:
+    """Return the member's CPU time once its background work has finished."""
+    used = _cpu_seconds(member)
+    for _ in range(_TIMEOUT_SECONDS):
+        time.sleep(1)
+        before, used = used, _cpu_seconds(member)
+        if used - before < _IDLE_CPU_SECONDS:
+            break
+    return used
+
+
+def _in_parallel(member: ClusterMember, items: Sequence[Any], request: Callable[[Client, Random, Any], object]) -> None:
+    """Call `request` for each item from several clients. It is retried, because it can time out on a busy machine."""
+
+    def run_client(number: int) -> None:
+        rng = Random(f"{len(items)} {number}")
+        with _connect(member) as client:
+            for item in items[number::_CLIENTS]:
+                for attempts_left in reversed(range(_ATTEMPTS)):
+                    try:
+                        request(client, rng, item)
+                        break
+                    except EtcdError as error:
+                        click.echo(f"  a request failed: {error}", err=True)
+                        if not attempts_left:
+                            raise
+
+    with ThreadPoolExecutor(_CLIENTS) as pool:
+        list(pool.map(run_client, range(_CLIENTS)))
+
+
+def _write_all(member: ClusterMember, keys: list[bytes]) -> None:
+    batches = [keys[start : start + _PUTS_PER_TXN] for start in range(0, len(keys), _PUTS_PER_TXN)]
+    _in_parallel(member, batches, lambda client, rng, batch: client.transact(then=[Put(k, _value(rng)) for k in batch]))
+
+
+def _compare_and_swap(client: Client, rng: Random, key: bytes) -> None:
+    client.transact([Key(key).version < 100], [Put(key, _value(rng))], [Get(key)])  # The comparison is always true.
+
+
+def _compact(client: Client) -> None:
+    request = pb.CompactionRequest(revision=client.status().revision, physical=True)
+    client.call("/etcdserverpb.KV/Compact", request, pb.CompactionResponse)
+
+
+@contextlib.contextmanager
+def _steady_writes(member: ClusterMember, keys: list[bytes]) -> Iterator[list[float]]:
+    """Write in the background, and yield the growing list of the writes' durations in seconds."""
+    durations: list[float] = []
+    is_done = threading.Event()
+
+    def write() -> None:
+        rng = Random(3)
+        with _connect(member) as client:
+            while not is_done.is_set():
+                began = time.monotonic()
+                try:
+                    client.put(rng.choice(keys), _value(rng))
+                except EtcdError as error:
+                    click.echo(f"  a write failed: {error}", err=True)
+                durations.append(time.monotonic() - began)
+                is_done.wait(1 / _CATCH_UP_PUTS_PER_SECOND - durations[-1])
+
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        yield durations
+    finally:
+        is_done.set()
+        thread.join()
+
+
+class _Run:
+    """The measurements of one program."""
+
+    def __init__(self, program: str, cluster: Cluster, megabytes: int) -> None:
+        self._program, self._cluster = program, cluster
+        self._member = cluster.prepare("first", member_command(program))
+        self._keys, self._rng = make_keys(megabytes * MB // MEAN_VALUE_BYTES), Random(2)
+        self._figures: dict[str, float] = {}
+
+    def measure(self) -> dict[str, float]:
+        """Run all steps, and return their figures by row name."""
+        self._start(self._member, state="new")
+        with _connect(self._member) as client:
+            self._fill(client)
+            self._requests(client)
+            self._maintenance(client)
+        self._cluster.stop(self._member.name)
+        self._start(self._member)
+        self._record("Restart as a single member, CPU s", _cpu_seconds(self._member))
+        self._restart_in_cluster(self._add_learner())
+        return self._figures
+
+    def _start(self, member: ClusterMember, state: str = "existing") -> None:
+        self._cluster.launch(member, self._cluster.initial_cluster(), state)
+        _wait_for_revision(member, 1)
+
+    def _record(self, name: str, figure: float) -> None:
+        self._figures[name] = figure
+        click.echo(f"  {name}: {figure:.4g}", err=True)
+
+    @contextlib.contextmanager
+    def _cost(self, name: str, scale: float = 1) -> Iterator[None]:
+        """Record the member's CPU seconds for the block and the background work that it causes, times `scale`."""
+        before = _settled_cpu_seconds(self._member)
+        yield
+        self._record(name, (_settled_cpu_seconds(self._member) - before) * scale)
+
+    def _fill(self, client: Client) -> None:
+        member, keys = self._member, self._keys
+        with self._cost("Fill, CPU µs per key", 1e6 / len(keys)):
+            _write_all(member, keys)
+        rewritten = self._rng.sample(keys, len(keys) // 4)
+        before = costs.written_bytes(member.running.pid)
+        with self._cost("Rewrite a quarter, CPU µs per key", 1e6 / len(rewritten)):
+            _write_all(member, rewritten)
+        written = costs.written_bytes(member.running.pid) - before
+        self._record("Rewrite a quarter, disk writes per byte", written / len(rewritten) / MEAN_VALUE_BYTES)
+        with self._cost("Compact the rewritten quarter, CPU s"):
+            began = time.monotonic()
+            _compact(client)
+            self._record("Compact the rewritten quarter, elapsed s", time.monotonic() - began)
+
+    def _requests(self, client: Client) -> None:
+        def for_random_keys(name: str, request: Callable[[Client, Random, bytes], object]) -> None:
+            with self._cost(name, 1e6 / _OPERATIONS):
+                _in_parallel(self._member, self._rng.sample(self._keys, _OPERATIONS), request)
+
+        for_random_keys("Get, CPU µs", lambda client, _, key: client.get(key))
+        first_revision = client.status().revision + 1
+        for_random_keys("Put, CPU µs", lambda client, rng, key: client.put(key, _value(rng)))
+        for_random_keys("Compare-and-swap, CPU µs", _compare_and_swap)
+        with self._cost("Count pods, first time, CPU ms", 1e3):
+            counted = client.count(_PODS)
+        with self._cost("Count pods again, CPU ms", 1e3 / 10):
+            for _ in range(10):
+                client.count(_PODS)
+        with self._cost("List pods in pages, CPU µs per key", 1e6 / counted):
+            listed = sum(1 for _ in client.scan(_PODS, page_size=_PAGE_KEYS))
+        if not listed == counted == (written := sum(key.startswith(_PODS) for key in self._keys)):
+            raise click.ClickException(f"{written} pods were written, but {counted} counted and {listed} listed")
+        with (
+            self._cost("Watch from an old revision, CPU µs per event", 1e6 / (2 * _OPERATIONS)),
+            client.watch(PREFIX, prefix=True, from_revision=first_revision, previous=True) as watch,
+        ):
+            for _ in range(2 * _OPERATIONS):
+                watch.next(_TIMEOUT_SECONDS)
+        self._record("Heap memory, MB", costs.heap_mib(self._member.running.pid) * _MB_PER_MIB)
+        self._record("Peak resident memory, MB", costs.peak_mib(self._member.running.pid) * _MB_PER_MIB)
+
+    def _maintenance(self, client: Client) -> None:
+        snapshot, restored = self._cluster.directory / "snapshot.db", self._cluster.directory / "restored"
+        with self._cost(f"Compact {2 * _OPERATIONS:,} revisions, CPU s"):
+            _compact(client)
+        self._record("Disk without WAL, MB", costs.disk_mib(self._member.directory, "wal") * _MB_PER_MIB)
+        with self._cost("HashKV, CPU s"):
+            client.call("/etcdserverpb.Maintenance/HashKV", pb.HashKVRequest(), pb.HashKVResponse)
+        with self._cost("Snapshot save, CPU s"):
+            client.snapshot(snapshot)
+        before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+        restore = [*_snapshot_tool(self._program), "snapshot", "restore", snapshot, "--data-dir", restored]
+        subprocess.run(restore, check=True, capture_output=True)
+        self._record("Snapshot restore, CPU s", sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before)
+        shutil.rmtree(restored)
+        snapshot.unlink()
+        with self._cost("Defragment, CPU s"):
+            client.defragment(_TIMEOUT_SECONDS)
+        self._record("Disk after defragmenting, MB", costs.disk_mib(self._member.directory, "wal") * _MB_PER_MIB)
+
+    def _add_learner(self) -> ClusterMember:
+        leader, learner = self._member, self._cluster.prepare("second", member_command(self._program))
+        with _connect(leader) as client, _steady_writes(leader, self._keys) as durations:
+            client.add_member(learner.peer_url, learner=True)
+            began, before = time.monotonic(), _cpu_seconds(leader)
+            self._cluster.launch(learner, self._cluster.initial_cluster())
+            for _ in range(2):  # The second round covers the writes that were made during the first.
+                _wait_for_revision(learner, client.status().revision)
+            self._record("New member, elapsed s until it serves", time.monotonic() - began)
+            self._record("New member, own CPU s", _cpu_seconds(learner))
+            self._record("New member, peak resident MB", costs.peak_mib(learner.running.pid) * _MB_PER_MIB)
+            self._record("New member, leader's CPU s", _cpu_seconds(leader) - before)
+            self._record("New member, slowest write, s", max(durations))
+        return learner
+
+    def _restart_in_cluster(self, member: ClusterMember) -> None:
+        peer = self._member
+        _settled_cpu_seconds(peer)
+        self._cluster.stop(member.name)
+        before = _cpu_seconds(peer)  # A leader that redials its peer never settles.
+        self._start(member)
+        self._record("Restart in a cluster, own CPU s", _cpu_seconds(member))
+        self._record("Restart in a cluster, peer's CPU s", _cpu_seconds(peer) - before)
+
+
+def _snapshot_tool(program: str) -> tuple[str, ...]:
+    return (str(Path(command(program)[0]).with_name("etcdutl")),) if is_etcd(program) else (*command(program), "ctl")
+
+
+@click.command()
+@programs_options
+@published
+@click.option("--megabytes", type=click.IntRange(20), default=1000, help="Total size of the live values.")
+def main(programs: list[str], megabytes: int) -> Measured:
+    """Measure requests, maintenance and restarts with a large Kubernetes-shaped store."""
+    for program in programs:
+        if not shutil.which(tool := _snapshot_tool(program)[0]):
+            raise click.UsageError(f"{tool} is missing; it is needed to measure a snapshot restore")
+    processes.STOP_TIMEOUT_SECONDS = _STOP_SECONDS
+    columns = {}
+    for program in programs:
+        click.echo(label(program), err=True)
+        with (
+            tempfile.TemporaryDirectory(prefix="bench-") as root,
+            Cluster(Path(root), (f"--quota-backend-bytes={32 << 30}",), has_relays=False) as cluster,
+        ):
+            columns[label(program)] = _Run(program, cluster, megabytes).measure()
+    return transposed(columns), f"{megabytes:,} MB of values; one run"
+
+
+def render(rows: Rows) -> str:
+    """Return the table."""
+    return comparison("Measurement", rows)

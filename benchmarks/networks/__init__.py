@@ -1,0 +1,1 @@
+"""The benchmark with slow disks and delayed links."""

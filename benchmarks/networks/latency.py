@@ -1,0 +1,214 @@
+"""Latency and throughput on slow disks and delayed links, with etcd's Go client.
+
+The clusters of all programs run side by side on the same simulated hosts, and one is under load at a time.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+import os
+import re
+import shutil
+import signal
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import click
+
+from benchmarks.load import go_client
+from benchmarks.load.result import Result
+from benchmarks.networks.members import KEY, Member, leader_first
+from benchmarks.networks.site import Site
+from benchmarks.options import programs_options
+from benchmarks.programs import label
+from benchmarks.publishing import Measured, published
+from benchmarks.tables import Rows, collapsed, comparison, median_ratio, table, transposed
+
+
+class Condition(NamedTuple):
+    """A cluster size and its delays. If `has_failover` is true, the leader is also killed and frozen."""
+
+    members: int
+    round_trip_ms: int
+    sync_ms: int
+    has_failover: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.members} members, RTT {self.round_trip_ms} ms, sync {self.sync_ms} ms"
+
+
+#: The condition whose table is always visible.
+TYPICAL: Final = Condition(3, 1, 8)
+CONDITIONS: Final = (
+    Condition(3, 1, 2),
+    TYPICAL,
+    Condition(3, 1, 15),
+    Condition(3, 1, 100),
+    Condition(3, 10, 2),
+    Condition(3, 50, 2, has_failover=True),
+    Condition(5, 10, 8, has_failover=True),
+)
+#: The rows that are counts, and so are not part of any median.
+ELECTIONS, FAILED = "Elections under load", "Failed calls"
+_FAILOVERS: Final = {"Leader killed: next Put, ms": signal.SIGKILL, "Leader frozen: next Put, ms": signal.SIGSTOP}
+_FAILOVER_TIMEOUT_SECONDS: Final = 15
+#: The rate of the requests whose latency is measured while others write.
+_PROBES_PER_SECOND: Final = 40
+
+#: A function that runs loads concurrently. Each load is a member and the Go generator's flags.
+RunLoads = Callable[..., list[Result]]
+
+
+def _run_loads(site: Site, go_program: str, seconds: float, *loads: tuple[Member, dict[str, object]]) -> list[Result]:
+    with contextlib.ExitStack() as stack:
+        generators = [
+            stack.enter_context(go_client.connected(go_program, [member.url], site.tls, seconds=seconds, **flags))
+            for member, flags in loads
+        ]
+        for generator in generators:
+            generator.start()
+        return [generator.result() for generator in generators]
+
+
+def _probe(kind: str) -> dict[str, object]:
+    return {"kind": kind, "rate": _PROBES_PER_SECOND}
+
+
+def _one_writer(run: RunLoads, leader: Member, _: Member) -> dict[str, float]:
+    [put] = run((leader, {"kind": "put"}))
+    return {"1 writer: Put, ms": put.p50_ms, FAILED: put.failed}
+
+
+def _one_writer_and_readers(run: RunLoads, leader: Member, follower: Member) -> dict[str, float]:
+    _, leader_get, follower_get, keep_alive = results = run(
+        (leader, {"kind": "put"}), (leader, _probe("get")), (follower, _probe("get")), (follower, _probe("renew"))
+    )
+    return {
+        "1 writer: Get at the leader, ms": leader_get.p50_ms,
+        "1 writer: Get at a follower, ms": follower_get.p50_ms,
+        "1 writer: keep-alive at a follower, ms": keep_alive.p50_ms,
+        FAILED: sum(result.failed for result in results),
+    }
+
+
+def _many_writers(run: RunLoads, leader: Member, follower: Member) -> dict[str, float]:
+    put, follower_put, follower_get = results = run(
+        (leader, {"kind": "put", "clients": 4, "each": 8}), (follower, _probe("put")), (follower, _probe("get"))
+    )
+    return {
+        "32 writers: Puts/s": put.per_second,
+        "32 writers: Put, ms": put.p50_ms,
+        "32 writers: Put p99, ms": put.p99_ms,
+        "32 writers: Put at a follower, ms": follower_put.p50_ms,
+        "32 writers: Get at a follower, ms": follower_get.p50_ms,
+        FAILED: sum(result.failed for result in results),
+    }
+
+
+def _failover_ms(members: list[Member], signal_number: signal.Signals) -> float:
+    """Send the leader a signal, and return the time until a Put at a follower succeeds. Then restore the leader."""
+    (leader, follower, *_), _ = leader_first(members)
+    succeeded_at: list[float] = []
+
+    def put() -> None:
+        if follower.call("kv/put", KEY, timeout_seconds=8):
+            succeeded_at.append(time.monotonic())
+
+    began = time.monotonic()
+    os.kill(leader.process.pid, signal_number)
+    while not succeeded_at and time.monotonic() - began < _FAILOVER_TIMEOUT_SECONDS:
+        threading.Thread(target=put, daemon=True).start()
+        time.sleep(0.025)
+    ended = min(succeeded_at, default=time.monotonic())
+    if signal_number == signal.SIGSTOP:
+        os.kill(leader.process.pid, signal.SIGCONT)
+    else:
+        leader.process.kill()
+        leader.launch()
+    return (ended - began) * 1000
+
+
+def _measure(clusters: dict[str, list[Member]], has_failover: bool, run: RunLoads) -> Rows:
+    """Return the rows of the current condition."""
+    before = {program: leader_first(members) for program, members in clusters.items()}
+    rows: Rows = {}
+    failed = dict.fromkeys(clusters, 0)
+    for scenario in (_one_writer, _one_writer_and_readers, _many_writers):
+        rows |= transposed({program: scenario(run, *members[:2]) for program, (members, _) in before.items()})
+        failed = {program: failed[program] + count for program, count in rows.pop(FAILED).items()}
+    elections = {program: leader_first(members)[1] - term for program, (members, term) in before.items()}
+    for name, signal_number in _FAILOVERS.items() if has_failover else ():
+        rows[name] = {program: _failover_ms(members, signal_number) for program, members in clusters.items()}
+    return rows | {ELECTIONS: elections, FAILED: failed}
+
+
+def _launch(site: Site, programs: list[str], size: int, stack: contextlib.ExitStack) -> dict[str, list[Member]]:
+    """Start a cluster of each program, whose members are killed when `stack` is closed."""
+    site.set_delays(0, 0)
+    clusters = {
+        label(program): [Member(site, program, host, size, 2379 + 10 * number) for host in range(size)]
+        for number, program in enumerate(programs)
+    }
+    for member in itertools.chain.from_iterable(clusters.values()):
+        stack.callback(member.process.kill)
+        member.launch()
+    return clusters
+
+
+@click.command()
+@programs_options
+@published
+@go_client.LOAD_OPTION
+@click.option("--seconds", default=2.5, help="Duration of each load. It is doubled for syncs of 100 ms.")
+@click.option("--only", default="", help='A regular expression that selects conditions, such as "sync (8|15) ms".')
+def main(programs: list[str], generator: str | None, seconds: float, only: str) -> Measured:
+    """Measure latency with slow disks and delayed links. This needs root, Linux 5.19, cc, ip and the Go generator."""
+    conditions = [condition for condition in CONDITIONS if re.search(only, str(condition), re.IGNORECASE)]
+    if not conditions:
+        raise click.UsageError(f"no condition matches {only!r}; they are: {'; '.join(map(str, CONDITIONS))}")
+    if os.geteuid() or not (shutil.which("cc") and shutil.which("ip")):
+        raise click.UsageError("simulating hosts needs root, and the programs cc and ip")
+    if not (go_program := go_client.find_generator(generator)):
+        raise click.UsageError("this benchmark needs the Go load generator; install Go, or pass --load PATH")
+    figures = {}
+    with tempfile.TemporaryDirectory(prefix="bench-") as root, contextlib.ExitStack() as site_stack:
+        site = Site(max(condition.members for condition in conditions), Path(root), site_stack)
+        for size, group in itertools.groupby(conditions, lambda condition: condition.members):
+            with contextlib.ExitStack() as stack:
+                clusters = _launch(site, programs, size, stack)
+                for condition in group:
+                    for members in clusters.values():
+                        leader_first(members)
+                    site.set_delays(condition.round_trip_ms, condition.sync_ms)
+                    run = functools.partial(_run_loads, site, go_program, seconds * (1 + (condition.sync_ms >= 100)))
+                    rows = figures[str(condition)] = _measure(clusters, condition.has_failover, run)
+                    click.echo(_condition_table(str(condition), rows) + "\n", err=True)
+    return figures, f"load from etcd's Go client; one run of {seconds:g} s per load"
+
+
+def _timings(rows: Rows) -> Rows:
+    return {name: row for name, row in rows.items() if name not in (ELECTIONS, FAILED)}
+
+
+def _condition_table(condition: str, rows: Rows) -> str:
+    return comparison(condition, _timings(rows), more_rows={name: rows[name] for name in (ELECTIONS, FAILED)})
+
+
+def render(figures: dict[str, Rows]) -> str:
+    """Return the median ratio of each condition and of all rows, followed by each condition's table."""
+    _, *programs = next(iter(figures.values()))[FAILED]
+    timings = {condition: list(_timings(rows).items()) for condition, rows in figures.items()}
+    medians = [[name, *(median_ratio(rows, program) for program in programs)] for name, rows in timings.items()]
+    everything = list(itertools.chain.from_iterable(timings.values()))
+    medians.append(["**All rows**", *(f"**{median_ratio(everything, program):.2f}**" for program in programs)])
+    tables = {condition: _condition_table(condition, rows) for condition, rows in figures.items()}
+    parts = [table(["Median ratio", *programs], medians), tables.pop(str(TYPICAL), "")]
+    if tables:
+        parts.append(collapsed("The other conditions", "\n\n".join(tables.values())))
+    return "\n\n".join(filter(None, parts))

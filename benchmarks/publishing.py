@@ -1,0 +1,78 @@
+"""Print a benchmark's table, keep its figures as JSON, and write the table into docs/benchmarks.md."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import json
+import os
+import platform
+import re
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from benchmarks import BENCHMARKS
+from benchmarks.programs import label
+from benchmarks.tables import with_section
+from dualmode.version import __version__
+
+PAGE: Final = Path(__file__).parents[1] / "docs" / "benchmarks.md"
+RESULTS: Final = Path("bench-results")
+
+#: A benchmark's figures, which must be valid JSON, and a short description of its parameters.
+Measured = tuple[Any, str]
+
+
+def published(function: Callable[..., Measured]) -> Callable[..., None]:
+    """Add --json and --save to a benchmark whose module has `render(figures)`, and print its table."""
+    name = next(name for name, (module, _) in BENCHMARKS.items() if f"benchmarks.{module}" == function.__module__)
+
+    @click.option(
+        "--json",
+        "file",
+        type=click.Path(dir_okay=False, path_type=Path),
+        help=f"The file for the figures, which `publish` reads (default: a new file in {RESULTS}/).",
+    )
+    @click.option("--save", is_flag=True, help="Also write the table into docs/benchmarks.md.")
+    @functools.wraps(function)
+    def run(programs: list[str], file: Path | None, save: bool, **arguments: Any) -> None:
+        if len(set(map(label, programs))) < len(programs):
+            raise click.UsageError(f"a program is listed twice: {', '.join(map(label, programs))}")
+        file = file or RESULTS / f"{name}-{time.strftime('%Y%m%d-%H%M%S')}.json"
+        file.parent.mkdir(parents=True, exist_ok=True)
+        figures, parameters = function(programs=programs, **arguments)
+        record = {"benchmark": name, "conditions": f"{_versions_and_hardware()}; {parameters}.", "figures": figures}
+        file.write_text(json.dumps(record, indent=1) + "\n")
+        click.echo(f"The figures are in {file}.", err=True)
+        _show(record, save)
+
+    return run
+
+
+def _versions_and_hardware() -> str:
+    model = re.search(r"^model name\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    hardware = f"{os.cpu_count()} cores, {model[1] if model else platform.machine()}, Linux {platform.release()}"
+    return f"dualmode {__version__} on Python {platform.python_version()}; {hardware}"
+
+
+def _show(record: dict[str, Any], save: bool) -> None:
+    module = importlib.import_module(f"benchmarks.{BENCHMARKS[record['benchmark']][0]}")
+    text = f"{module.render(record['figures'])}\n\n{record['conditions']}"
+    click.echo(text)
+    if save:
+        PAGE.write_text(with_section(PAGE.read_text(encoding="utf-8"), record["benchmark"], text), encoding="utf-8")
+
+
+@click.command()
+@click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False, path_type=Path))
+def main(files: tuple[Path, ...]) -> None:
+    """Write the tables of earlier runs into docs/benchmarks.md. FILES are the JSON files of those runs."""
+    for file in files:
+        try:
+            _show(json.loads(file.read_text()), save=True)
+        except (ValueError, KeyError, TypeError) as error:
+            raise click.ClickException(f"cannot publish {file}: not a benchmark's result file ({error!r})") from error

@@ -1,0 +1,84 @@
+"""`make bench`: the CPU cost of each operation in the reference deployment."""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+import time
+from pathlib import Path
+from typing import Final
+
+import click
+
+from benchmarks.load.go_client import LOAD_OPTION, find_generator
+from benchmarks.options import ONLY_OPTION, REPETITIONS_OPTION, SECONDS_OPTION, programs_options, selected
+from benchmarks.programs import label
+from benchmarks.publishing import Measured, published
+from benchmarks.reference.deployment import Deployment, deployed
+from benchmarks.reference.loads import Load
+from benchmarks.tables import Row, Rows, comparison
+
+LOADS: Final = {
+    "Put at the leader, 1 client": Load("put", 1, "leader"),
+    "Put at the leader, 100 clients": Load("put", 100, "leader"),
+    "Put at a follower, 1 client": Load("put", 1, "follower"),
+    "Put at a follower, 100 clients": Load("put", 100, "follower"),
+    "Linearizable Range at a follower, 1 client": Load("get", 1, "follower"),
+    "Linearizable Range at a follower, 100 clients": Load("get", 100, "follower"),
+    "Kubernetes-style Txn at 200/s, 3 watchers": Load("update", 3, "all", watchers=3, per_second=200),
+    "Kubernetes-style Txn, 30 clients, 90 watchers": Load("update", 30, "all", watchers=90),
+    "Keep-alive at the leader, 100 clients": Load("renew", 100, "leader"),
+    "Keep-alive at a follower, 100 clients": Load("renew", 100, "follower"),
+    "New TLS connection": Load("connect", 1, "all"),
+}
+_ATTEMPTS: Final = 3
+
+
+@click.command()
+@programs_options
+@published
+@LOAD_OPTION
+@ONLY_OPTION
+@SECONDS_OPTION
+@REPETITIONS_OPTION
+def main(programs: list[str], generator: str | None, only: str, seconds: float, repetitions: int) -> Measured:
+    """Measure the CPU time per operation of three members with mutual TLS and authentication."""
+    names, go_program = selected(list(LOADS), only), find_generator(generator)
+    source = "etcd's Go client" if go_program else "the Python generator"
+    with tempfile.TemporaryDirectory(prefix="bench-") as root, contextlib.ExitStack() as stack:
+        clusters = {
+            label(program): stack.enter_context(deployed([program] * 3, Path(root, str(number))))
+            for number, program in enumerate(programs)
+        }
+        idle, costs, memory = _idle_cost(clusters, 4 * seconds), {}, dict.fromkeys(clusters, 0.0)
+        for number, name in enumerate(names, 1):
+            click.echo(f"{number}/{len(names)} {name}, from {source}", err=True)
+            costs[name] = _measure(LOADS[name], clusters, seconds, repetitions, go_program)
+            memory = {program: max(memory[program], cluster.resident_mib()) for program, cluster in clusters.items()}
+    others = {"Idle cluster, CPU ms per second": idle, "Largest member under load, resident MiB": memory}
+    return {"loads": costs, "others": others}, f"load from {source}; median of {repetitions} runs of {seconds:g} s"
+
+
+def render(figures: dict[str, Rows]) -> str:
+    """Return the table."""
+    return comparison("CPU µs per operation", figures["loads"], has_median=True, more_rows=figures["others"])
+
+
+def _idle_cost(clusters: dict[str, Deployment], seconds: float) -> Row:
+    """Return the CPU milliseconds per second of each cluster without clients."""
+    time.sleep(seconds / 2)  # Let the start-up work finish.
+    before = {name: cluster.cpu_seconds() for name, cluster in clusters.items()}
+    time.sleep(seconds)
+    return {name: (cluster.cpu_seconds() - before[name]) / seconds * 1e3 for name, cluster in clusters.items()}
+
+
+def _measure(
+    load: Load, clusters: dict[str, Deployment], seconds: float, repetitions: int, go_program: str | None
+) -> Row:
+    """Measure one load, and start again if a leader changes meanwhile."""
+    for _ in range(_ATTEMPTS):
+        leaders = [cluster.leader() for cluster in clusters.values()]
+        row = load.measure(clusters, seconds, repetitions, go_program)
+        if leaders == [cluster.leader() for cluster in clusters.values()]:
+            return row
+    raise click.ClickException(f"a leader changed in each of {_ATTEMPTS} attempts; use a quieter machine")

@@ -1,1 +1,0 @@
-"""Benchmarks of one member with very many connections, leases or keys."""

@@ -1,0 +1,90 @@
+"""The benchmark commands, at the smallest sizes."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from benchmarks import BENCHMARKS, interference, publishing, workloads
+from benchmarks.__main__ import main
+from benchmarks.reference import cpu, leases, proxy
+from benchmarks.reference.deployment import deployed
+
+
+def run(*arguments: str) -> str:
+    """Run a benchmark that must succeed, and return its standard output."""
+    result = CliRunner().invoke(main, arguments, catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
+def row_names(output: str) -> list[str]:
+    """Return the first cell of each row of a table, without its head."""
+    return [line.split("|")[1].strip() for line in output.splitlines() if line.startswith("|")][2:]
+
+
+@pytest.mark.parametrize("name", BENCHMARKS)
+def test_a_benchmark_that_can_be_saved_has_a_section_on_the_page(name: str) -> None:
+    can_be_saved = "--save" in run(name, "--help")
+    assert can_be_saved == (f"<!-- {name}: begin -->" in publishing.PAGE.read_text(encoding="utf-8"))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--program=/no/such/etcd"], "nor an executable file"),
+        (["--program=plain", "--program=dualmode"], "listed twice"),
+        (["--program=plain", "--load=/no/such/generator"], "not an executable file"),
+        (["--program=plain", "--only=nothing"], "no row has 'nothing'"),
+    ],
+)
+def test_wrong_options_are_refused(arguments: list[str], message: str, tmp_path: Path) -> None:
+    result = CliRunner().invoke(main, ["reference", f"--json={tmp_path}/figures.json", *arguments])
+    assert result.exit_code == 2
+    assert message in result.output
+
+
+@pytest.mark.slow
+def test_every_reference_load_runs_and_leases_survive_a_leader_kill(tmp_path: Path) -> None:
+    with deployed(["plain"] * 3, tmp_path, ("--election-timeout=3000",)) as cluster:
+        for load in cpu.LOADS.values():
+            small = replace(load, clients=min(load.clients, 3), watchers=min(load.watchers, 3), per_second=0)
+            with small.connected(cluster) as run_for:
+                assert run_for(0).operations == small.clients
+        # The TTL is long, so that the result does not depend on the machine's speed.
+        assert asyncio.run(
+            leases.run(cluster, leases=600, clients=3, ttl=600, seconds=0, storm_size=9, settle_seconds=0)
+        )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("arguments", "rows"),
+    [(["proxy", "--program=etcd"], proxy.LOADS), (["workloads", "--shape=2x2"], workloads.WORKLOADS)],
+    ids=["proxy", "workloads"],
+)
+def test_a_cpu_benchmark_measures_every_row(arguments: list[str], rows: dict[str, object], tmp_path: Path) -> None:
+    output = run(*arguments, "--program=plain", "--seconds=0", "--repetitions=1", f"--json={tmp_path}/figures.json")
+    assert row_names(output) == list(rows)
+
+
+@pytest.mark.slow
+def test_interference_measures_every_phase() -> None:
+    output = run("interference", "--program=plain", "--members=1", "--keys=100", "--seconds=0")
+    assert row_names(output) == list(interference.PHASES)
+
+
+@pytest.mark.slow
+def test_scale_measures_connections_and_leases() -> None:
+    assert len(row_names(run("scale", "--program=plain", "--connections=20", "--leases=300", "--seconds=0"))) == 6
+
+
+@pytest.mark.slow
+def test_sustained_writes_reports_every_interval(tmp_path: Path) -> None:
+    size = ("--keys=100", "--minutes=3", "--interval-seconds=0.1")
+    output = run("sustained-writes", "--program=plain", *size, f"--json={tmp_path}/figures.json")
+    assert all(f"| Plain | {number} |" in output for number in (1, 2, 3))

@@ -1,0 +1,54 @@
+"""The Python load generator, against a real member."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from benchmarks.load.result import LoadFailedError
+from benchmarks.load.session import READY, Script, Session
+from benchmarks.steady import SteadyLoad
+from dualmode.api import etcdserverpb as pb
+from tests.interop.grpc_client import connect
+from tests.interop.servers import Server, start_dualmode
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def member(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+    with start_dualmode(tmp_path_factory.mktemp("member")) as server:
+        yield server
+
+
+def puts(key: bytes) -> Script:
+    while True:
+        yield READY
+        yield "KV/Put", pb.PutRequest(key=key)
+
+
+def test_a_run_counts_exactly_the_operations_that_were_applied(member: Server) -> None:
+    with Session([member.target], lambda: puts(b"counted"), connections=3, streams=2) as session:
+        assert session.run(lambda: True).operations == 6
+        result = session.run(lambda: session.started >= 100)
+    with connect(member) as client:
+        assert client.Range(key=b"counted").kvs[0].version == 6 + result.operations >= 106
+    assert len(session.latencies_ms["KV/Put"]) == result.operations
+    assert 0 < result.p50_ms <= result.p99_ms
+
+
+def test_a_failed_call_is_raised_or_counted(member: Server) -> None:
+    with Session([member.target], lambda: puts(b"")) as session, pytest.raises(LoadFailedError, match="KV/Put failed"):
+        session.run(lambda: True)
+    with Session([member.target], lambda: puts(b""), streams=4, counts_failures=True) as session:
+        assert session.run(lambda: True).failed == 4
+
+
+def test_a_scheduled_load_does_not_exceed_its_rate(member: Server) -> None:
+    with connect(member) as client:
+        client.Put(key=b"steady", value=b"value")
+    with SteadyLoad(member.url, 100, lambda: b"steady", b"value") as load:
+        result = load.run(lambda: load.started >= 20)
+    assert result.seconds >= (result.operations - 1) / 100
+    assert all(0 < p50 <= p99 <= maximum for p50, p99, maximum in load.summary().values())

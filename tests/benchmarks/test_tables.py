@@ -1,0 +1,91 @@
+"""The benchmarks' tables and conclusions, and how they get into docs/benchmarks.md."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from benchmarks import publishing, sustained_writes
+from benchmarks.load.result import percentile
+from benchmarks.networks import latency
+from benchmarks.reference.cpu import LOADS
+from benchmarks.sustained_writes import BACKLOG, DISK, MEMORY, P50, P99, PUTS
+from benchmarks.tables import comparison
+
+
+def test_percentiles_use_the_nearest_rank() -> None:
+    assert [percentile([1, 2, 3, 4], fraction) for fraction in (0.5, 0.99, 1.0)] == [3, 4, 4]
+
+
+def test_a_ratio_above_1_is_better_for_both_costs_and_rates() -> None:
+    rows = {
+        "Put, µs": {"etcd": 1000.0, "Plain": 500.0},
+        "Puts/s": {"etcd": 10.0, "Plain": 40.0},
+        "Get, µs": {"etcd": 1.0, "Plain": 2.0},
+    }
+    table = comparison("Load", rows, has_median=True, more_rows={"Elections": {"etcd": 1, "Plain": 0}})
+    assert table.splitlines() == [
+        "| Load | etcd | Plain | Ratio |",
+        "| --- | ---: | ---: | ---: |",
+        "| Put, µs | 1,000 | 500 | 2.00 |",
+        "| Puts/s | 10.0 | 40.0 | 4.00 |",
+        "| Get, µs | 1.00 | 2.00 | 0.50 |",
+        "| **Median** |  |  | **2.00** |",
+        "| Elections | 1 | 0 |  |",
+    ]
+
+
+def test_the_median_of_all_network_rows_ignores_counts() -> None:
+    counts = {name: {"etcd": 100, "Plain": 1} for name in (latency.ELECTIONS, latency.FAILED)}
+    figures = {
+        "fast": {"Put, ms": {"etcd": 1.0, "Plain": 1.0}, "Get, ms": {"etcd": 2.0, "Plain": 1.0}} | counts,
+        "slow": {"Put, ms": {"etcd": 9.0, "Plain": 1.0}} | counts,
+    }
+    assert latency.render(figures).splitlines()[2:5] == [
+        "| fast | 1.50 |",
+        "| slow | 9.00 |",
+        "| **All rows** | **2.00** |",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("name", "figure_at", "is_growing"),
+    [
+        (DISK, lambda minute: 500 + 100 * minute, True),
+        (DISK, lambda minute: 500 + 100 * min(minute, 5), False),
+        (DISK, lambda minute: 500 + 300 * (minute % 2), False),
+        (BACKLOG, lambda minute: 2000 * minute, True),
+        (BACKLOG, lambda minute: 10 * minute, False),
+        (P99, lambda minute: 2**minute, True),
+        (P99, lambda minute: 900 if minute == 14 else 10, False),
+    ],
+    ids=["growing disk", "warm-up", "sawtooth", "growing backlog", "negligible backlog", "growing p99", "one spike"],
+)
+def test_only_lasting_growth_is_reported(name: str, figure_at: Callable[[int], float], is_growing: bool) -> None:
+    flat = {PUTS: 1000, BACKLOG: 0, DISK: 500, MEMORY: 200, P50: 5, P99: 10}
+    intervals = [flat | {name: figure_at(minute)} for minute in range(15)]
+    assert sustained_writes.growing(intervals) == [name] * is_growing
+
+
+def test_the_page_has_every_reference_load() -> None:
+    page = publishing.PAGE.read_text(encoding="utf-8")
+    assert [name for name in LOADS if f"| {name} |" not in page] == []
+
+
+def test_publishing_replaces_only_the_benchmarks_section(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    page, record = tmp_path / "page.md", tmp_path / "record.json"
+    monkeypatch.setattr(publishing, "PAGE", page)
+    page.write_text("before\n<!-- failover: begin -->\nold\n<!-- failover: end -->\nafter\n")
+    record.write_text(json.dumps({"benchmark": "failover", "conditions": "2 cores.", "figures": {"Plain": [9, 1, 2]}}))
+    assert CliRunner().invoke(publishing.main, [str(record)]).exit_code == 0
+    text = page.read_text()
+    assert text.startswith("before\n<!-- failover: begin -->\n\n| Program |")
+    assert text.endswith("| Plain | 2 | 1 | 9 |\n\n2 cores.\n\n<!-- failover: end -->\nafter\n")
+
+    record.write_text("{}")
+    assert "not a benchmark's result file" in CliRunner().invoke(publishing.main, [str(record)]).output
+    assert page.read_text() == text
