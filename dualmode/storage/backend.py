@@ -454,6 +454,10 @@ class Backend:
         names = ("total-sst-files-size", "total-blob-file-size", "cur-size-all-mem-tables")
         return sum(self._database.property_int_value(f"rocksdb.{name}") or 0 for name in names)
 
+    def blob_bytes(self) -> int:
+        """Return the size of the current blob files, including the deleted values in them."""
+        return self._database.property_int_value("rocksdb.live-blob-file-size") or 0
+
     def close(self) -> None:
         """Flush the store and release its directory."""
         try:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
@@ -15,6 +17,8 @@ from dualmode.rpc.calls import Reply
 from dualmode.runtime import log
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.waking import WakeUp
+from dualmode.storage.disk_space import free_bytes
+from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 
 _log = log.get("maintenance")
@@ -135,6 +139,7 @@ class Compactor:
             waiting, self._waiting = self._waiting, []
             self._is_deleting = True
             removed, started = self.removed, trio.current_time()
+            had_garbage = self._wants_rewrite()  # RocksDB has had since the previous compaction to reclaim it
             await self._delete()
             self._is_deleting = False
             if self.removed > removed:
@@ -142,6 +147,8 @@ class Compactor:
                 self.ended_at = time.time()
             for reply in waiting:
                 reply.done()
+            if had_garbage:
+                await self._rewrite()
             await self._wake.wait()
 
     async def _delete(self) -> None:
@@ -172,6 +179,22 @@ class Compactor:
         """
         store = self._store
         return store.backend is self._backend and store.compacted > self._target == store.state.compaction_finished
+
+    def _wants_rewrite(self) -> bool:
+        store = self._store
+        return store.compaction.wants_rewrite(lambda: free_bytes(os.statvfs(store.backend.directory)))
+
+    async def _rewrite(self) -> None:
+        """Reclaim the space of deleted records, as a defragmentation does."""
+        async with self._store_guard:
+            if not self._wants_rewrite():
+                return
+            backend = self._store.backend
+            _log.info("reclaiming the disk space of compacted history", blob_bytes=backend.blob_bytes())
+            try:
+                await self._run_blocking(partial(backend.compact, *rows.RECORDS))
+            except NoSpaceError as error:
+                _log.warning("cannot reclaim disk space now; the next compaction will retry", error=str(error))
 
     async def _flush(self) -> None:
         async with self._store_guard:

@@ -17,7 +17,7 @@ therefore deleted row by row, several steps are gathered into one batch while th
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
@@ -45,6 +45,8 @@ COMPACTION_RANGES_IN_MEMORY: Final = 1000
 #: RocksDB reclaims space only after the deletions have been flushed, which an idle store would never do by itself. So
 #: it is flushed when a compaction ends, if this many record bytes have been removed since the last such flush.
 COMPACTION_FLUSHED_BYTES: Final = 16 * 1024 * 1024
+#: The blob files may exceed 1.5 times the size of the records by this much before they are rewritten.
+COMPACTION_GARBAGE_BYTES: Final = 256 * 1024 * 1024
 
 _ANY_SUB: Final = (1 << 64) - 1
 #: The size of a version that was found through a history row, which does not record sizes.
@@ -67,6 +69,8 @@ class CompactionBounds:
     ranges_in_memory: int = COMPACTION_RANGES_IN_MEMORY
     #: The removed record bytes that trigger a flush at the end of a compaction.
     flushed_bytes: int = COMPACTION_FLUSHED_BYTES
+    #: How far the blob files may exceed 1.5 times the size of the records.
+    garbage_bytes: int = COMPACTION_GARBAGE_BYTES
 
 
 DEFAULT_BOUNDS: Final = CompactionBounds()
@@ -137,6 +141,14 @@ class Compaction:
         if state.compaction_finished >= state.compacted and self._removed_bytes >= self._bounds.flushed_bytes:
             return True
         return self.ranges_in_memory >= self._bounds.ranges_in_memory
+
+    def wants_rewrite(self, free_bytes: Callable[[], int]) -> bool:
+        """Return whether the blob files hold much garbage, and `free_bytes()` suffice to rewrite the records.
+
+        RocksDB schedules its work by the size of table files, so it can overlook any amount of garbage in blob files.
+        """
+        allowed_bytes = self._state.record_bytes * 3 // 2 + self._bounds.garbage_bytes
+        return self._backend.blob_bytes() > allowed_bytes and free_bytes() > allowed_bytes
 
     @property
     def position(self) -> int:

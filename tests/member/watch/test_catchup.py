@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dualmode import limits
-from dualmode.member.watch.catchup import WATCH_SLICE_BYTES
+from dualmode.member.watch.catchup import WATCH_SLICE_BYTES, WATCH_STALLED_SLICE_BYTES
 from dualmode.member.watch.watcher import WATCH_SLICE_CHANGES, WATCH_SLICE_REVISIONS, WATCH_SLICE_WATCHERS, WatchBounds
 from dualmode.storage.mvcc.changes import LargeCommit
 from tests.member.watch.fakes import FakeStream, WatchHarness
@@ -135,6 +135,21 @@ def test_a_slice_respects_its_byte_limit() -> None:
     watches.create(stream, key=b"b", start_revision=2)
     watches.hub.catch_up()
     assert watches.history.reads == 2
+
+
+def test_little_history_is_read_for_a_stalled_stream() -> None:
+    watches = WatchHarness()
+    for _ in range(8):
+        watches.history.write((b"a", b"v" * WATCH_STALLED_SLICE_BYTES))
+    watches.hub.replace_history(watches.history)
+    client, stream = watches.open()
+    watches.create(stream, key=b"a", start_revision=2)
+    client.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+    watches.hub.catch_up()
+    assert watches.history.reads == 1
+    client.drain()
+    watches.catch_up()
+    assert received_revisions(client) == list(range(2, 10))
 
 
 @pytest.mark.slow

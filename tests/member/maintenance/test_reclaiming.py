@@ -1,0 +1,64 @@
+"""The compactor reclaims the garbage that RocksDB leaves in blob files."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from random import Random
+
+import pytest
+import trio
+import trio.lowlevel
+import trio.testing
+
+from dualmode.member.maintenance.compaction import CompactionPace, Compactor
+from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc.compaction import CompactionBounds
+from dualmode.storage.mvcc.store import Store
+
+VALUE_BYTES = 100_000
+
+
+@pytest.fixture
+def backend(tmp_path: Path) -> Iterator[Backend]:
+    """A store in which one live value keeps a blob file with 19 compacted ones on disk."""
+    store, rng = Store(Backend.open(tmp_path / "store")), Random(1)
+    store.begin_batch()
+    for _ in range(20):
+        store.put(b"key", rng.randbytes(VALUE_BYTES))
+    store.compact(store.revision)
+    store.end_batch(1, 1)
+    store.backend.flush()
+    while not store.compaction_step(100):
+        pass
+    yield store.backend
+    store.backend.close()
+
+
+async def run_inline(work: Callable[[], None]) -> None:
+    work()
+
+
+@pytest.mark.parametrize(("garbage_bytes", "values_on_disk"), [(10 * VALUE_BYTES, 1), (20 * VALUE_BYTES, 20)])
+async def test_files_are_rewritten_only_above_the_garbage_limit(
+    backend: Backend, autojump_clock: trio.testing.MockClock, garbage_bytes: int, values_on_disk: int
+) -> None:
+    store = Store(backend, compaction_bounds=CompactionBounds(garbage_bytes=garbage_bytes))
+    expected = store.hash_by_revision()
+    compactor = Compactor(
+        store,
+        CompactionPace(100, 0),
+        until_writable=trio.lowlevel.checkpoint,
+        run_blocking=run_inline,
+        store_guard=trio.Lock(),
+    )
+    with trio.move_on_after(60):
+        await compactor.run()
+    assert sum(path.stat().st_size for path in backend.directory.glob("*.blob")) // VALUE_BYTES == values_on_disk
+    assert store.hash_by_revision() == expected
+
+
+def test_files_are_not_rewritten_without_space_for_the_copy(backend: Backend) -> None:
+    compaction = Store(backend, compaction_bounds=CompactionBounds(garbage_bytes=0)).compaction
+    assert compaction.wants_rewrite(free_bytes=lambda: 3 * VALUE_BYTES)
+    assert not compaction.wants_rewrite(free_bytes=lambda: VALUE_BYTES)
