@@ -1,19 +1,10 @@
-"""The decorator and the interface for commands that work on data directories rather than on a running member.
-
-`ctl` cannot import `member`, so `main` injects the implementation.
-"""
+"""The interface through which commands work on data directories. `ctl` cannot import `member`, so `main` injects it."""
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Protocol
-
-from dualmode.ctl.call import Call
-from dualmode.ctl.errors import CommandError
-from dualmode.ctl.termination import clean_up_on_signal
-from dualmode.errors import StartError
 
 
 class ProgressCallback(Protocol):
@@ -62,21 +53,3 @@ class DataDirs(Protocol):
 
 #: Imports the implementation on demand, since most commands do not need it.
 LoadDataDirs = Callable[[], DataDirs]
-
-
-def offline(function: Callable[..., None]) -> Callable[..., None]:
-    """Adapt a function whose first argument is the data directory tools for use as `Command.run`.
-
-    A StartError exits with status 1, as in etcdutl. SIGTERM and SIGHUP raise an exception, so that partial output is
-    removed.
-    """
-
-    @functools.wraps(function)
-    @clean_up_on_signal()
-    def run(call: Call, *words: Any, **flags: Any) -> None:
-        try:
-            function(call.load_data_dirs(), *words, **flags)
-        except StartError as error:
-            raise CommandError(str(error)) from None
-
-    return run

@@ -9,8 +9,9 @@ from typing import Final
 from dualmode import datadir
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, path, text
-from dualmode.ctl.data_dirs import DataDirs, offline
+from dualmode.ctl.data_dirs import DataDirs
 from dualmode.ctl.errors import CommandError, bad_arguments
+from dualmode.ctl.offline_commands import offline
 from dualmode.ctl.output.go_strings import format_size, quoted
 from dualmode.ctl.progress import Progress, print_status
 

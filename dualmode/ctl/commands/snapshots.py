@@ -14,8 +14,9 @@ from dualmode.config.urls import parse_initial_cluster, parse_urls
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import UsageError, boolean, number, path, text
-from dualmode.ctl.data_dirs import DataDirs, offline
+from dualmode.ctl.data_dirs import DataDirs
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
+from dualmode.ctl.offline_commands import offline
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.reply import Reply, line
 from dualmode.ctl.progress import Progress, print_status

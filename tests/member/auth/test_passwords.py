@@ -228,8 +228,8 @@ def test_the_cache_stores_no_password_or_unkeyed_hash() -> None:
     first, second = VerifiedPasswords(KEY), VerifiedPasswords(b"o" * 32)
     for verified in (first, second):
         verified.add(b"secret", b"hash")
-    assert first._right != second._right
-    assert b"secret" not in b"".join(first._right.values())
+    assert first._digests != second._digests
+    assert b"secret" not in b"".join(first._digests.values())
 
 
 def test_the_cache_evicts_the_least_recently_used_entry() -> None:
