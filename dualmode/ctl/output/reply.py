@@ -70,8 +70,6 @@ class Reply(NamedTuple):
             )
             return "".join(_field(name, value) for name, value in shown).encode()
         if form == "table" and self.table is not None:
-            from dualmode.ctl.output.reply import table
-
             return table(*self.table()).encode() + b"\n"
         raise CommandError(f"{form} not supported as output format", Exit.BAD_FEATURE)
 
