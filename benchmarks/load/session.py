@@ -117,7 +117,10 @@ class Session:
         self.latencies_ms: dict[str, list[float]] = defaultdict(list)
         with contextlib.ExitStack() as stack:
             stack.callback(self.close)
-            for connection in [self._connect(number, is_json) for number in range(connections)]:
+            # Each connection sends before it is first read. Otherwise a TLS session ticket makes it readable, and the
+            # read blocks if the server waits for the client to speak first.
+            for number in range(connections):
+                connection = self._connect(number, is_json)
                 for _ in range(streams):
                     self._busy += 1
                     self._advance(_Worker(connection, script()), None)
