@@ -30,64 +30,68 @@ LARGE = 1 << 30
 BOUNDS = {"response_bytes": LARGE, "response_read_bytes": LARGE, "response_read_keys": LARGE}
 
 
-class Twin:
-    """A store backed by a dictionary, which notifies all segments of its changes."""
+class FakeStore:
+    """A store backed by a dictionary, which notifies all its caches of changes."""
 
     def __init__(self) -> None:
         self.kvs: dict[bytes, bytes] = {}
         self.listeners: list[RangeCache] = []
         self.revision = 1
         self.compacted = -1
-        self.past = UndoLog(1, 4000)
+        self.undo_log = UndoLog(1, 4000)
         #: The contents at each revision.
-        self.then: dict[int, dict[bytes, bytes]] = {}
+        self.history: dict[int, dict[bytes, bytes]] = {}
         #: The revision at which each key was last written or deleted.
         self.changed: dict[bytes, int] = {}
         #: The number of keys read, and the number of history reads.
-        self.read = self.read_past = 0
+        self.keys_read = self.history_reads = 0
 
-    def segments(self, keys_only: bool = False, budget_bytes: int = LARGE, **bounds: int) -> RangeCache:
+    def new_cache(self, keys_only: bool = False, budget_bytes: int = LARGE, **bounds: int) -> RangeCache:
         self.listeners.append(
-            RangeCache(self, self.past, PinnedViews(self), keys_only, budget_bytes, SegmentBounds(**BOUNDS | bounds))
+            RangeCache(
+                self, self.undo_log, PinnedViews(self), keys_only, budget_bytes, SegmentBounds(**BOUNDS | bounds)
+            )
         )
         return self.listeners[-1]
 
     def select_page(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]:
         assert range_end
         found = self.between(*interval(key, range_end))[:limit]
-        self.read += len(found)
+        self.keys_read += len(found)
         return found, len(found) == limit
 
     def changed_since(
         self, low: bytes, high: bytes | None, revision: int, most_rows: int, most_bytes: int
     ) -> tuple[dict[bytes, bytes], int] | None:
-        self.read_past += 1
+        self.history_reads += 1
         keys = sorted(key for key, last in self.changed.items() if last > revision and contains(low, high, key))
-        return ({key: self.then[revision].get(key, b"") for key in keys}, len(keys)) if len(keys) < most_rows else None
+        return (
+            ({key: self.history[revision].get(key, b"") for key in keys}, len(keys)) if len(keys) < most_rows else None
+        )
 
     def has_changed_since(self, low: bytes, high: bytes | None, revision: int, most_rows: int) -> bool:
         return any(last > revision and contains(low, high, key) for key, last in self.changed.items())
 
     def between(self, low: bytes, high: bytes | None, revision: int = 0) -> list[bytes]:
-        kvs = self.then[revision] if revision else self.kvs
+        kvs = self.history[revision] if revision else self.kvs
         return [kvs[key] for key in sorted(kvs) if contains(low, high, key)]
 
     def write(self, *changes: tuple[bytes, bytes | None]) -> None:
         """Write (key, value) pairs at one revision. A value of None deletes the key."""
-        self.then[self.revision] = self.kvs.copy()
+        self.history[self.revision] = self.kvs.copy()
         self.revision += 1
-        made = []
+        applied = []
         for key, value in changes:
             previous = self.kvs.pop(key, None)
             self.changed[key] = self.revision
             if value is not None:
                 self.kvs[key] = keyvalue.encode(key, 2, self.revision, 1, value, 0)
-                made.append(Change(key, self.kvs[key], False, previous))
+                applied.append(Change(key, self.kvs[key], False, previous))
             elif previous is not None:
-                made.append(Change(key, keyvalue.encode_deleted(key, b"\x07"), True, previous))
-        self.past.on_change([Commit(self.revision, made)])
+                applied.append(Change(key, keyvalue.encode_deleted(key, b"\x07"), True, previous))
+        self.undo_log.on_change([Commit(self.revision, applied)])
         for listener in self.listeners:
-            listener.on_change([Commit(self.revision, made)])
+            listener.on_change([Commit(self.revision, applied)])
 
 
 def key(number: int) -> bytes:
@@ -95,182 +99,182 @@ def key(number: int) -> bytes:
 
 
 @pytest.fixture
-def twin() -> Twin:
+def store() -> FakeStore:
     """A thousand keys with values of a hundred bytes."""
-    twin = Twin()
-    twin.write(*((key(number), b"v" * 100) for number in range(1000)))
-    return twin
+    store = FakeStore()
+    store.write(*((key(number), b"v" * 100) for number in range(1000)))
+    return store
 
 
-def check(
-    twin: Twin,
-    segments: RangeCache,
+def check_read(
+    store: FakeStore,
+    cache: RangeCache,
     low: bytes,
     high: bytes | None,
     keys_only: bool = False,
     limit: int = 0,
     revision: int = 0,
 ) -> None:
-    """Assert that the segments return the twin's contents and that their accounting is correct."""
-    pieces, count, rest = segments.read(low, high, limit, revision)
-    expected = twin.between(low, high, revision)
+    """Assert that the cache returns the store's contents and that its size accounting is correct."""
+    chunks, count, rest = cache.read(low, high, limit, revision)
+    expected = store.between(low, high, revision)
     if 0 < limit < len(expected):
         assert rest is not None
-        assert twin.between(rest, high, revision) == expected[limit:]
+        assert store.between(rest, high, revision) == expected[limit:]
         expected = expected[:limit]
     else:
         assert rest is None
     if keys_only:
         expected = [keyvalue.without_value(kv) for kv in expected]
-    assert b"".join(pieces) == b"".join(map(ranges.field, expected))
+    assert b"".join(chunks) == b"".join(map(ranges.field, expected))
     assert count == len(expected)
-    kept = segments._segments
-    assert segments._lows == [segment.low for segment in kept]
-    assert segments.size_bytes == sum(segment.size_bytes for segment in kept) <= segments._budget_bytes
-    for former, segment in pairwise(kept):
+    segments = cache._segments
+    assert cache._lows == [segment.low for segment in segments]
+    assert cache.size_bytes == sum(segment.size_bytes for segment in segments) <= cache._budget_bytes
+    for former, segment in pairwise(segments):
         assert former.high is not None
         assert former.low < former.high <= segment.low
 
 
-def test_cached_keys_are_not_read_again(twin: Twin) -> None:
-    segments = twin.segments()
-    check(twin, segments, key(100), key(900))
-    assert twin.read == 800
-    check(twin, segments, key(101), key(899))
-    check(twin, segments, key(500), key(501))
-    assert twin.read == 800
-    check(twin, segments, b"\0", None)
-    assert twin.read == 1000
-    check(twin, segments, b"\0", None)
-    check(twin, segments, key(999), None)
-    assert twin.read == 1000
+def test_cached_keys_are_not_read_again(store: FakeStore) -> None:
+    cache = store.new_cache()
+    check_read(store, cache, key(100), key(900))
+    assert store.keys_read == 800
+    check_read(store, cache, key(101), key(899))
+    check_read(store, cache, key(500), key(501))
+    assert store.keys_read == 800
+    check_read(store, cache, b"\0", None)
+    assert store.keys_read == 1000
+    check_read(store, cache, b"\0", None)
+    check_read(store, cache, key(999), None)
+    assert store.keys_read == 1000
 
 
-def test_a_write_updates_the_cache(twin: Twin) -> None:
-    segments = twin.segments()
-    segments.read(b"\0", None)
-    twin.write((key(5), b"longer" * 100), (key(6), None), (b"00006new", b""), (b"a", b"last"))
-    twin.write((b"00006new", None), (key(7), b""), (key(6), b"again"), (b"\0", b"first"), (key(999), None))
-    check(twin, segments, b"\0", None)
-    check(twin, segments, key(6), key(7))
-    assert twin.read == 1000
+def test_a_write_updates_the_cache(store: FakeStore) -> None:
+    cache = store.new_cache()
+    cache.read(b"\0", None)
+    store.write((key(5), b"longer" * 100), (key(6), None), (b"00006new", b""), (b"a", b"last"))
+    store.write((b"00006new", None), (key(7), b""), (key(6), b"again"), (b"\0", b"first"), (key(999), None))
+    check_read(store, cache, b"\0", None)
+    check_read(store, cache, key(6), key(7))
+    assert store.keys_read == 1000
 
 
-def test_a_segment_that_is_only_written_is_evicted(twin: Twin) -> None:
-    segments = twin.segments()
-    segments.read(b"\0", None)
-    size, number = segments.size_bytes, len(segments._segments)
+def test_a_segment_that_is_only_written_is_evicted(store: FakeStore) -> None:
+    cache = store.new_cache()
+    cache.read(b"\0", None)
+    size, number = cache.size_bytes, len(cache._segments)
     for _ in range(3):
-        twin.write(*((key(number), b"") for number in range(SEGMENT_CHANGES + 1)))
-    assert len(segments._segments) == number - 1
-    assert segments.size_bytes < size
-    check(twin, segments, b"\0", None)
-    assert twin.read == 1000 + SEGMENT_KEYS
+        store.write(*((key(number), b"") for number in range(SEGMENT_CHANGES + 1)))
+    assert len(cache._segments) == number - 1
+    assert cache.size_bytes < size
+    check_read(store, cache, b"\0", None)
+    assert store.keys_read == 1000 + SEGMENT_KEYS
 
 
-def test_historical_reads_undo_recent_changes(twin: Twin) -> None:
-    segments = twin.segments()
-    segments.read(b"\0", None)
-    first = twin.revision
+def test_historical_reads_undo_recent_changes(store: FakeStore) -> None:
+    cache = store.new_cache()
+    cache.read(b"\0", None)
+    first = store.revision
     for number in range(12):
-        twin.write((key(number * 80), b"changed"), (key(number * 80 + 1), None), (b"new%d" % number, b""))
-    for revision in range(first, twin.revision):
-        before = twin.read_past
-        check(twin, segments, b"\0", None, revision=revision)
-        check(twin, segments, key(70), key(900), limit=500, revision=revision)
-        assert (twin.read_past > before) == (revision < twin.past.start)
-    assert first < twin.past.start < twin.revision - 3
-    assert not segments.has(twin.revision + 1)
-    assert twin.read == 1000
+        store.write((key(number * 80), b"changed"), (key(number * 80 + 1), None), (b"new%d" % number, b""))
+    for revision in range(first, store.revision):
+        before = store.history_reads
+        check_read(store, cache, b"\0", None, revision=revision)
+        check_read(store, cache, key(70), key(900), limit=500, revision=revision)
+        assert (store.history_reads > before) == (revision < store.undo_log.start)
+    assert first < store.undo_log.start < store.revision - 3
+    assert not cache.has(store.revision + 1)
+    assert store.keys_read == 1000
 
 
-def test_a_historical_read_with_too_many_changes_is_abandoned(twin: Twin) -> None:
-    segments = twin.segments(response_read_keys=1200)
+def test_a_historical_read_with_too_many_changes_is_abandoned(store: FakeStore) -> None:
+    cache = store.new_cache(response_read_keys=1200)
     for number in range(1000):
-        twin.write((key(number), b"changed"))
-    assert twin.past.start > 3
+        store.write((key(number), b"changed"))
+    assert store.undo_log.start > 3
     with pytest.raises(ranges.ReadTooLargeError):
-        segments.read(b"\0", None, revision=3)
-    check(twin, segments, key(100), key(200), revision=3)
+        cache.read(b"\0", None, revision=3)
+    check_read(store, cache, key(100), key(200), revision=3)
 
 
-def test_after_an_oversized_page_the_later_pages_of_that_list_are_not_read(twin: Twin) -> None:
-    segments = twin.segments(response_bytes=10_000, keys=20)
-    revision = twin.revision
+def test_after_an_oversized_page_the_later_pages_of_that_list_are_not_read(store: FakeStore) -> None:
+    cache = store.new_cache(response_bytes=10_000, keys=20)
+    revision = store.revision
     with pytest.raises(ranges.ReadTooLargeError):
-        segments.read(b"\0", None, 500, revision)
-    read = twin.read
+        cache.read(b"\0", None, 500, revision)
+    read = store.keys_read
     with pytest.raises(ranges.ReadTooLargeError):
-        segments.read(key(500), None, 500, revision)
-    assert twin.read == read
-    assert segments.read(key(500), None, 10, revision).total == 10
+        cache.read(key(500), None, 500, revision)
+    assert store.keys_read == read
+    assert cache.read(key(500), None, 10, revision).total == 10
 
 
-def test_replacing_the_store_clears_the_cache(twin: Twin) -> None:
-    segments = twin.segments()
-    segments.read(b"\0", None)
-    twin.kvs.clear()
-    segments.on_change(None)
-    assert segments.size_bytes == 0
-    check(twin, segments, b"\0", None)
+def test_replacing_the_store_clears_the_cache(store: FakeStore) -> None:
+    cache = store.new_cache()
+    cache.read(b"\0", None)
+    store.kvs.clear()
+    cache.on_change(None)
+    assert cache.size_bytes == 0
+    check_read(store, cache, b"\0", None)
 
 
-def test_a_full_scan_does_not_evict_hot_segments(twin: Twin) -> None:
-    whole = twin.segments()
-    whole.read(b"\0", None)
-    segments = twin.segments(budget_bytes=whole.size_bytes * 3 // 4)
+def test_a_full_scan_does_not_evict_hot_segments(store: FakeStore) -> None:
+    unlimited = store.new_cache()
+    unlimited.read(b"\0", None)
+    cache = store.new_cache(budget_bytes=unlimited.size_bytes * 3 // 4)
     for _ in range(2):
-        check(twin, segments, key(300), key(500))
+        check_read(store, cache, key(300), key(500))
     for _ in range(3):
         for first in range(0, 1000, 10):
-            check(twin, segments, key(first), key(first + 10))
-    read = twin.read
-    check(twin, segments, key(300), key(500))
-    assert twin.read == read
+            check_read(store, cache, key(first), key(first + 10))
+    read = store.keys_read
+    check_read(store, cache, key(300), key(500))
+    assert store.keys_read == read
 
 
-def test_changes_count_toward_the_memory_limit(twin: Twin) -> None:
-    segments = twin.segments(budget_bytes=500_000)
-    segments.read(b"\0", None)
+def test_changes_count_toward_the_memory_limit(store: FakeStore) -> None:
+    cache = store.new_cache(budget_bytes=500_000)
+    cache.read(b"\0", None)
     for number in range(20):
-        twin.write((key(50 * number), b"v" * 100_000))
-        assert segments.size_bytes <= 500_000
-    check(twin, segments, b"\0", None)
+        store.write((key(50 * number), b"v" * 100_000))
+        assert cache.size_bytes <= 500_000
+    check_read(store, cache, b"\0", None)
 
 
-def test_an_oversized_read_is_abandoned_and_resumes_on_retry(twin: Twin) -> None:
+def test_an_oversized_read_is_abandoned_and_resumes_on_retry(store: FakeStore) -> None:
     """The limit counts records: 1,000 are read, 200 at a time."""
-    segments = twin.segments(response_read_keys=200, keys=20, read_keys=50)
-    for asked in (
-        lambda: segments.read(b"", None),
-        lambda: segments.ranked(b"", None, 1, 0, keyvalue.MOD_REVISION_TAG, False),
+    cache = store.new_cache(response_read_keys=200, keys=20, read_keys=50)
+    for read_all in (
+        lambda: cache.read(b"", None),
+        lambda: cache.ranked(b"", None, 1, 0, keyvalue.MOD_REVISION_TAG, False),
     ):
         attempts = 1
         while True:
-            before = twin.read
+            before = store.keys_read
             try:
-                asked()
+                read_all()
                 break
             except ranges.ReadTooLargeError:
                 attempts += 1
-            assert twin.read - before <= 250
+            assert store.keys_read - before <= 250
         assert attempts in (5, 6)
-    short = twin.segments(response_bytes=10_000, keys=20)
+    limited = store.new_cache(response_bytes=10_000, keys=20)
     with pytest.raises(ranges.ReadTooLargeError):
-        short.read(b"", None)
-    assert short.read(key(0), key(50)).total == 50
+        limited.read(b"", None)
+    assert limited.read(key(0), key(50)).total == 50
 
 
 def test_a_queue_workload_keeps_segments_few_and_small() -> None:
     """Appending keys and deleting the oldest must leave neither many empty segments nor one that keeps growing."""
-    twin = Twin()
-    segments = twin.segments()
+    store = FakeStore()
+    cache = store.new_cache()
     for number in range(3000):
-        twin.write((key(number), b"job"), (key(number - 20), None))
+        store.write((key(number), b"job"), (key(number - 20), None))
         if number % 7 == 0:
-            check(twin, segments, b"0", b"1")
-    assert len(segments._segments) < 5
-    assert twin.read < 200
+            check_read(store, cache, b"0", b"1")
+    assert len(cache._segments) < 5
+    assert store.keys_read < 200
 
 
 # --- Random reads and writes ----------------------------------------------------------------------------------------
@@ -287,17 +291,17 @@ def test_random_reads_and_writes_match_the_model(
     steps: list[Any], keys_only: bool, budget_bytes: int, length: int
 ) -> None:
     """The segments are so short that a few keys fill many."""
-    twin = Twin()
-    segments = twin.segments(keys_only, budget_bytes, keys=length, size_bytes=800, changes=3, read_keys=7)
+    store = FakeStore()
+    cache = store.new_cache(keys_only, budget_bytes, keys=length, size_bytes=800, changes=3, read_keys=7)
     for step in steps:
         if isinstance(step, list):
-            twin.write(*step)
+            store.write(*step)
         else:
             low, high, limit = step
-            check(twin, segments, low, high, keys_only, limit)
-            for revision in range(1, twin.revision):
-                check(twin, segments, low, high, keys_only, limit, revision)
-    check(twin, segments, b"\0", None, keys_only)
+            check_read(store, cache, low, high, keys_only, limit)
+            for revision in range(1, store.revision):
+                check_read(store, cache, low, high, keys_only, limit, revision)
+    check_read(store, cache, b"\0", None, keys_only)
 
 
 ENDS = st.just(b"") | st.just(b"\0") | KEYS
@@ -319,7 +323,7 @@ STORE_WRITES = st.one_of(
     st.tuples(st.just("delete"), KEYS, ENDS),
     st.tuples(st.just("compact"), st.integers(1, 3)),
 )
-PASSES = st.tuples(st.booleans(), st.lists(STORE_WRITES, min_size=1, max_size=3))
+BATCHES = st.tuples(st.booleans(), st.lists(STORE_WRITES, min_size=1, max_size=3))
 
 
 def write(store: Store, is_transaction: bool, writes: list[tuple[Any, ...]]) -> None:
@@ -342,19 +346,21 @@ def write(store: Store, is_transaction: bool, writes: list[tuple[Any, ...]]) -> 
 
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
-@given(st.lists(st.tuples(REQUESTS, st.none() | PASSES), max_size=30))
+@given(st.lists(st.tuples(REQUESTS, st.none() | BATCHES), max_size=30))
 def test_cached_responses_equal_uncached_responses(steps: list[Any]) -> None:
     """Responses and errors are identical byte for byte, including those of incremental reads."""
-    with tempfile.TemporaryDirectory() as folder:
-        backend = Backend.open(Path(folder) / "store")
+    with tempfile.TemporaryDirectory() as directory:
+        backend = Backend.open(Path(directory) / "store")
         store = Store(backend)
-        counts, past = Counts(store), UndoLog(store.revision, 1500)
+        counts, undo_log = Counts(store), UndoLog(store.revision, 1500)
         views = PinnedViews(store, least_keys=1)
-        with_values, keys_only = (RangeCache(store, past, views, is_without, LARGE) for is_without in (False, True))
+        with_values, keys_only = (
+            RangeCache(store, undo_log, views, omits_values, LARGE) for omits_values in (False, True)
+        )
 
         def on_change(commits: list[Commit] | None) -> None:
             counts.on_change(commits)
-            past.on_change(commits or [])
+            undo_log.on_change(commits or [])
             with_values.on_change(commits)
             keys_only.on_change(commits)
 
@@ -362,16 +368,16 @@ def test_cached_responses_equal_uncached_responses(steps: list[Any]) -> None:
         for request, writes in steps:
             if writes is not None:
                 write(store, *writes)
-            kept = keys_only if request.keys_only else with_values
-            assert outcome(store, request, counts, kept) == outcome(store, request)
+            cache = keys_only if request.keys_only else with_values
+            assert outcome(store, request, counts, cache) == outcome(store, request)
         views.close()
         backend.close()
 
 
-def outcome(store: Store, request: Any, *memory: Any) -> Any:
+def outcome(store: Store, request: Any, *caches: Any) -> Any:
     try:
         try:
-            return ranges.execute(store, request, HEADER, *memory)
+            return ranges.execute(store, request, HEADER, *caches)
         except ranges.ReadTooLargeError:
             return read_response(incremental_range(store, request))
     except RpcError as error:

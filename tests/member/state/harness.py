@@ -37,7 +37,7 @@ class ApplierHarness:
         """Apply a request in its own batch and return the decoded response or the `RpcError`."""
         self.index += 1
         self.store.begin_batch()
-        taken = parse_transaction(request) if kind == requests.TXN else request
-        outcome = self.applier.apply(taken, caller, self.index)
+        parsed = parse_transaction(request) if kind == requests.TXN else request
+        outcome = self.applier.apply(parsed, caller, self.index)
         self.store.end_batch(self.index, 1)
         return outcome if isinstance(outcome, RpcError) else response.FromString(outcome)

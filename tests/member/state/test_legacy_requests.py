@@ -12,7 +12,7 @@ from dualmode.member.state import requests
 from dualmode.member.state.legacy_requests import is_legacy, translate
 
 
-def legacy(**fields: Any) -> bytes:
+def v2_entry(**fields: Any) -> bytes:
     """Encode a v2 request as gogo/protobuf does for proto2, including zero fields."""
     request = etcdserverpb.Request()
     for field in request.DESCRIPTOR.fields:
@@ -23,7 +23,7 @@ def legacy(**fields: Any) -> bytes:
 
 def test_member_attributes_are_translated() -> None:
     value = '{"name":"one","clientURLs":["http://127.0.0.1:2379"]}'
-    decoded = requests.decode(legacy(ID=5, Method="PUT", Path="/0/members/2e1259d415f2a040/attributes", Val=value))
+    decoded = requests.decode(v2_entry(ID=5, Method="PUT", Path="/0/members/2e1259d415f2a040/attributes", Val=value))
     assert requests.kind_of(decoded.request) == requests.CLUSTER_MEMBER_ATTR_SET
     assert decoded.request.member_ID == 0x2E1259D415F2A040
     assert decoded.request.member_attributes.name == "one"
@@ -31,7 +31,7 @@ def test_member_attributes_are_translated() -> None:
 
 
 def test_the_cluster_version_is_translated() -> None:
-    decoded = requests.decode(legacy(ID=1 << 63, Method="PUT", Path="/0/version", Val="3.5.0"))
+    decoded = requests.decode(v2_entry(ID=1 << 63, Method="PUT", Path="/0/version", Val="3.5.0"))
     assert (requests.kind_of(decoded.request), decoded.request.ver) == (requests.CLUSTER_VERSION_SET, "3.5.0")
 
 
@@ -45,7 +45,7 @@ def test_the_cluster_version_is_translated() -> None:
     ],
 )
 def test_other_v2_requests_are_no_ops(fields: dict[str, Any]) -> None:
-    assert requests.decode(legacy(ID=7, **fields)).request is None
+    assert requests.decode(v2_entry(ID=7, **fields)).request is None
 
 
 @pytest.mark.parametrize(
@@ -54,14 +54,14 @@ def test_other_v2_requests_are_no_ops(fields: dict[str, Any]) -> None:
 )
 def test_malformed_attributes_raise_a_decode_error(path: str, value: str) -> None:
     with pytest.raises(DecodeError):
-        requests.decode(legacy(ID=7, Method="PUT", Path=path, Val=value))
+        requests.decode(v2_entry(ID=7, Method="PUT", Path=path, Val=value))
 
 
 def test_strings_that_are_not_utf8_are_ignored_or_raise_a_decode_error() -> None:
-    assert translate(legacy(Method="PUT", Path="/0/???", Val="3.5.0").replace(b"???", b"\xff" * 3))[0] is None
+    assert translate(v2_entry(Method="PUT", Path="/0/???", Val="3.5.0").replace(b"???", b"\xff" * 3))[0] is None
     for path in ("/0/version", "/0/members/1/attributes"):
         with pytest.raises(DecodeError):
-            translate(legacy(Method="PUT", Path=path, Val="???").replace(b"???", b"\xff" * 3))
+            translate(v2_entry(Method="PUT", Path=path, Val="???").replace(b"???", b"\xff" * 3))
 
 
 def test_v3_requests_are_not_mistaken_for_v2_requests() -> None:

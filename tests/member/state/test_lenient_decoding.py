@@ -12,7 +12,7 @@ from dualmode.runtime.varints import varint
 from tests.member.state.harness import ApplierHarness
 
 
-def nested(depth: int) -> bytes:
+def nested_txn(depth: int) -> bytes:
     """Return nested transactions, the innermost of which puts a key and reads it."""
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a", value=b"deep"))
     data = pb.TxnRequest(success=[put, pb.RequestOp(request_range=pb.RangeRequest(key=b"a"))]).SerializeToString()
@@ -24,32 +24,32 @@ def nested(depth: int) -> bytes:
 
 @pytest.mark.parametrize("depth", [2, 49, 51, 128])
 def test_a_deeply_nested_transaction_is_applied(harness: ApplierHarness, depth: int) -> None:
-    decoded = requests.decode(requests.encode(requests.TXN, nested(depth), 77))
+    decoded = requests.decode(requests.encode(requests.TXN, nested_txn(depth), 77))
     assert (requests.kind_of(decoded.request), decoded.request_id) == (requests.TXN, 77)
     harness.store.begin_batch()
-    answer = harness.applier.apply(decoded.request)
-    assert isinstance(answer, bytes)
-    assert b"deep" in answer
+    response = harness.applier.apply(decoded.request)
+    assert isinstance(response, bytes)
+    assert b"deep" in response
     assert harness.store.get(b"a") is not None
 
 
-LATIN = "m\xfcller".encode("latin-1")
+LATIN1_NAME = "m\xfcller".encode("latin-1")
 
 
 def test_non_utf8_names_are_preserved(harness: ApplierHarness) -> None:
     """The names are stored byte for byte and can be looked up again."""
-    name = pb.AuthUserAddRequest(name="123456").SerializeToString().replace(b"123456", LATIN)
+    name = pb.AuthUserAddRequest(name="123456").SerializeToString().replace(b"123456", LATIN1_NAME)
     for kind, data in (
         (requests.AUTH_USER_ADD, name),
         (requests.AUTH_ROLE_ADD, name),
-        (requests.AUTH_USER_GRANT_ROLE, name + b"\x12\x06" + LATIN),
+        (requests.AUTH_USER_GRANT_ROLE, name + b"\x12\x06" + LATIN1_NAME),
     ):
         decoded = requests.decode(requests.encode(kind, data, 77))
         assert names.serialised(decoded.request) == data
         harness.apply(kind, decoded.request, pb.AuthUserAddResponse)
     accounts = harness.applier.accounts
     ((row, stored),) = harness.store.bucket_rows(b"authUsers")
-    assert (row, stored.count(LATIN)) == (LATIN, 2)
+    assert (row, stored.count(LATIN1_NAME)) == (LATIN1_NAME, 2)
     (user,) = accounts.users()
     assert accounts.user(user.name.decode()) == user
     assert accounts.role(user.roles[0]).name == user.name == "m\U0010fffcller".encode()
@@ -77,18 +77,18 @@ def test_utf8_names_are_encoded_as_by_protobuf(name: str) -> None:
 
 
 #: Unknown fields: a group with a mismatched end tag, which contains another group.
-NONSENSE = bytes.fromhex("9301 7001 9b06 9c06 9c06")
+MALFORMED_FIELDS = bytes.fromhex("9301 7001 9b06 9c06 9c06")
 
 
 @pytest.mark.parametrize(
     ("kind", "data"),
     [
-        (requests.PUT, b"\x0a\x01a" + NONSENSE),
-        (requests.DELETE_RANGE, b"\x0a\x01a" + NONSENSE),
-        (requests.AUTH_USER_ADD, b"\x0a\x01a" + NONSENSE),
-        (requests.TXN, nested(1) + NONSENSE),
-        (requests.TXN, nested(60) + NONSENSE),
-        (requests.TXN, b"\x0a\x0d\x1a\x01a" + NONSENSE + nested(1)),
+        (requests.PUT, b"\x0a\x01a" + MALFORMED_FIELDS),
+        (requests.DELETE_RANGE, b"\x0a\x01a" + MALFORMED_FIELDS),
+        (requests.AUTH_USER_ADD, b"\x0a\x01a" + MALFORMED_FIELDS),
+        (requests.TXN, nested_txn(1) + MALFORMED_FIELDS),
+        (requests.TXN, nested_txn(60) + MALFORMED_FIELDS),
+        (requests.TXN, b"\x0a\x0d\x1a\x01a" + MALFORMED_FIELDS + nested_txn(1)),
     ],
 )
 def test_malformed_unknown_fields_are_tolerated(kind: int, data: bytes) -> None:

@@ -28,7 +28,7 @@ from dualmode.member.state.missing_checks import (
 from tests.member.auth.harness import READ, WRITE, AuthHarness, permission
 from tests.member.state.harness import ApplierHarness
 
-ALL = (
+ALL_CHECKS = (
     NESTED_PERMISSIONS,
     PUT_PERMISSIONS,
     NESTED_SPACE,
@@ -58,12 +58,14 @@ def auth(harness: ApplierHarness) -> AuthHarness:
     return auth
 
 
-def say(harness: ApplierHarness, checks: int) -> None:
+def set_missing_checks(harness: ApplierHarness, checks: int) -> None:
     harness.apply(requests.MISSING_CHECKS_SET, checks, pb.LeaseCheckpointResponse)
 
 
 @given(st.integers(0, 127), st.integers(0, 2**64 - 1))
-def test_the_entry_round_trips_and_is_an_empty_lease_checkpoint_to_etcd(checks: int, request_id: int) -> None:
+def test_a_missing_checks_entry_round_trips_and_is_an_empty_lease_checkpoint_to_etcd(
+    checks: int, request_id: int
+) -> None:
     data = encode(checks, request_id)
     assert read(data) == (checks, request_id)
     decoded = requests.decode(data)
@@ -72,10 +74,10 @@ def test_the_entry_round_trips_and_is_an_empty_lease_checkpoint_to_etcd(checks: 
         checks,
         request_id,
     )
-    theirs = pb.InternalRaftRequest.FromString(data)
-    assert theirs.HasField("lease_checkpoint")
-    assert not theirs.lease_checkpoint.checkpoints
-    assert request_id == theirs.header.ID
+    etcd_view = pb.InternalRaftRequest.FromString(data)
+    assert etcd_view.HasField("lease_checkpoint")
+    assert not etcd_view.lease_checkpoint.checkpoints
+    assert request_id == etcd_view.header.ID
 
 
 @given(st.binary(max_size=30))
@@ -95,46 +97,46 @@ def test_other_entries_are_not_parsed_as_missing_checks(data: bytes) -> None:
     ],
 )
 def test_missing_permission_checks_are_skipped(auth: AuthHarness, check: int, request_: Any) -> None:
-    say(auth.harness, sum(ALL) - check)
+    set_missing_checks(auth.harness, sum(ALL_CHECKS) - check)
     assert auth.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
-    say(auth.harness, check)
+    set_missing_checks(auth.harness, check)
     assert not isinstance(auth.apply(requests.TXN, request_, "alice"), RpcError)
 
 
 @pytest.mark.parametrize("request_", [in_txn(request_put=PUT), in_txn(request_range=pb.RangeRequest(key=b"s"))])
 def test_permission_checks_common_to_all_releases_still_apply(auth: AuthHarness, request_: Any) -> None:
-    say(auth.harness, sum(ALL))
+    set_missing_checks(auth.harness, sum(ALL_CHECKS))
     assert auth.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
 
 
 def test_permission_checks_under_an_alarm_can_be_disabled(auth: AuthHarness) -> None:
     delete = pb.DeleteRangeRequest(key=b"s")
-    say(auth.harness, PERMISSIONS_UNDER_ALARM)
+    set_missing_checks(auth.harness, PERMISSIONS_UNDER_ALARM)
     assert auth.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
     alarm = pb.AlarmRequest(action=1, memberID=1, alarm=NOSPACE)
     auth.harness.apply(requests.ALARM, alarm, pb.AlarmResponse)
     assert auth.apply(requests.DELETE_RANGE, delete, "alice").deleted == 1
-    say(auth.harness, 0)
+    set_missing_checks(auth.harness, 0)
     assert auth.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
 
 
 def test_a_permission_for_an_empty_range_is_stored_but_grants_nothing(auth: AuthHarness) -> None:
     """This matches the etcd releases that do not reject such a permission."""
-    grant, upside_down = requests.AUTH_ROLE_GRANT_PERMISSION, permission(READ, b"t", b"s")
+    grant, empty_range = requests.AUTH_ROLE_GRANT_PERMISSION, permission(READ, b"t", b"s")
     revision = auth.accounts.revision
-    say(auth.harness, sum(ALL) - PERMITTED_KEYS)
-    assert auth.change(grant, name="reader", perm=upside_down) == errors.INVALID_AUTH_MANAGEMENT
-    say(auth.harness, PERMITTED_KEYS)
-    auth.must_change(grant, name="reader", perm=upside_down)
+    set_missing_checks(auth.harness, sum(ALL_CHECKS) - PERMITTED_KEYS)
+    assert auth.change(grant, name="reader", perm=empty_range) == errors.INVALID_AUTH_MANAGEMENT
+    set_missing_checks(auth.harness, PERMITTED_KEYS)
+    auth.must_change(grant, name="reader", perm=empty_range)
     assert auth.accounts.revision == revision + 1
-    assert upside_down in auth.accounts.role("reader").keyPermission
+    assert empty_range in auth.accounts.role("reader").keyPermission
     assert auth.change(grant, name="reader") == errors.PERMISSION_NOT_GIVEN
 
 
 def test_the_space_check_for_nested_puts_can_be_disabled(harness: ApplierHarness) -> None:
     harness.apply(requests.ALARM, pb.AlarmRequest(action=1, memberID=1, alarm=NOSPACE), pb.AlarmResponse)
     assert harness.apply(requests.TXN, NESTED_PUT, pb.TxnResponse) == errors.NO_SPACE
-    say(harness, NESTED_SPACE)
+    set_missing_checks(harness, NESTED_SPACE)
     assert harness.apply(requests.TXN, NESTED_PUT, pb.TxnResponse).header.revision == 2
     assert harness.apply(requests.TXN, in_txn(request_put=PUT), pb.TxnResponse) == errors.NO_SPACE
 
@@ -142,9 +144,9 @@ def test_the_space_check_for_nested_puts_can_be_disabled(harness: ApplierHarness
 def test_missing_checks_persist_and_survive_a_snapshot_without_them(
     harness: ApplierHarness, other_harness: ApplierHarness
 ) -> None:
-    say(harness, NESTED_SPACE)
-    again = MissingChecks(harness.store)
-    assert (again.checks, again.is_kept) == (NESTED_SPACE, True)
-    again._rows = other_harness.store
-    again.load()
-    assert (again.checks, again.is_kept) == (NESTED_SPACE, False)
+    set_missing_checks(harness, NESTED_SPACE)
+    reloaded = MissingChecks(harness.store)
+    assert (reloaded.checks, reloaded.is_kept) == (NESTED_SPACE, True)
+    reloaded._rows = other_harness.store
+    reloaded.load()
+    assert (reloaded.checks, reloaded.is_kept) == (NESTED_SPACE, False)

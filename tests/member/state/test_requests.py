@@ -64,7 +64,7 @@ def test_ids_with_the_same_high_bytes_are_decoded_independently(parts: list[tupl
 
 
 @pytest.mark.parametrize(
-    ("kind", "request_", "may"),
+    ("kind", "request_", "expected"),
     [
         (requests.PUT, etcdserverpb.PutRequest(key=b"k"), False),
         (requests.DELETE_RANGE, etcdserverpb.DeleteRangeRequest(key=b"k"), False),
@@ -75,8 +75,8 @@ def test_ids_with_the_same_high_bytes_are_decoded_independently(parts: list[tupl
         (requests.LEASE_GRANT, etcdserverpb.LeaseGrantRequest(ID=7), False),
     ],
 )
-def test_potentially_large_deletions_are_detected(kind: int, request_: Any, may: bool) -> None:
-    assert requests.may_delete_many(requests.encode(kind, request_.SerializeToString(), 1)) is may
+def test_potentially_large_deletions_are_detected(kind: int, request_: Any, expected: bool) -> None:
+    assert requests.may_delete_many(requests.encode(kind, request_.SerializeToString(), 1)) is expected
 
 
 def test_an_authenticated_put_keeps_its_caller() -> None:
@@ -105,10 +105,10 @@ def test_entries_of_a_user_take_the_fast_path() -> None:
 
 
 @given(st.integers(0, 40), st.binary(max_size=3))
-def test_malformed_entries_are_decoded_as_by_protobuf(cut: int, tail: bytes) -> None:
+def test_malformed_entries_are_decoded_as_by_protobuf(length: int, tail: bytes) -> None:
     """A truncated entry with any suffix gives the same request or error, unless only etcd could decode it."""
-    whole = requests.encode(requests.PUT, PUT, 300)
-    data = whole[:cut] + tail
+    entry = requests.encode(requests.PUT, PUT, 300)
+    data = entry[:length] + tail
     try:
         expected = etcdserverpb.InternalRaftRequest.FromString(data)
     except DecodeError:

@@ -65,8 +65,8 @@ def test_intervals_are_merged(
     ],
 )
 def test_coverage_by_two_ranges_and_an_open_ended_range(key: bytes, range_end: bytes, is_covered: bool) -> None:
-    held = KeySet([(b"b", b"c"), (b"c", b"d"), (b"x", None)])
-    assert held.covers(*interval(key, range_end)) is is_covered
+    key_set = KeySet([(b"b", b"c"), (b"c", b"d"), (b"x", None)])
+    assert key_set.covers(*interval(key, range_end)) is is_covered
 
 
 pairs = st.tuples(st.sampled_from(KEYS), st.sampled_from([b"", *KEYS]))
@@ -75,21 +75,21 @@ pairs = st.tuples(st.sampled_from(KEYS), st.sampled_from([b"", *KEYS]))
 @given(st.lists(pairs, max_size=6), pairs)
 @example([(b"a", b"\x00")], (b"a", b"\x00"))
 @example([(b"\x00", b"a"), (b"a", b"\xff")], (b"\x00", b"\xff"))
-def test_coverage_matches_a_per_key_check(granted: list[tuple[bytes, bytes]], asked: tuple[bytes, bytes]) -> None:
-    granted_intervals = [interval(*one) for one in granted]
-    low, high = interval(*asked)
+def test_coverage_matches_a_per_key_check(granted: list[tuple[bytes, bytes]], requested: tuple[bytes, bytes]) -> None:
+    granted_intervals = [interval(*pair) for pair in granted]
+    low, high = interval(*requested)
     wanted = [key for key in PROBES if contains(low, high, key)]
     if not wanted:
         return  # the table above covers these
-    expected = all(any(contains(*one, key) for one in granted_intervals) for key in wanted)
-    if high is None and not any(one_high is None for _, one_high in granted_intervals):
+    expected = all(any(contains(*pair, key) for pair in granted_intervals) for key in wanted)
+    if high is None and not any(granted_high is None for _, granted_high in granted_intervals):
         expected = False  # an open-ended range, which the probes cover only in part
     assert KeySet(granted_intervals).covers(low, high) is expected
 
 
 @given(st.lists(pairs, max_size=8))
 def test_intervals_are_disjoint_and_sorted(granted: list[tuple[bytes, bytes]]) -> None:
-    merged = KeySet(interval(*one) for one in granted).intervals
+    merged = KeySet(interval(*pair) for pair in granted).intervals
     for (low, high), (next_low, _) in pairwise(merged):
         assert high is not None
         assert low < high < next_low

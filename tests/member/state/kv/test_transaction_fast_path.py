@@ -20,10 +20,10 @@ from tests.member.state.kv.transactions import (
 
 @pytest.mark.slow
 @given(TRANSACTIONS, st.sampled_from([2, 3, 128, UNLIMITED]))
-def test_the_result_matches_protobuf(request_: Any, most: int) -> None:
-    usual = fast_path.parse_txn(request_.SerializeToString(), most)
-    if usual is not None:
-        assert fields_of(usual) == fields_of(parse_transaction(request_, most))
+def test_the_result_matches_protobuf(request_: Any, max_operations: int) -> None:
+    parsed = fast_path.parse_txn(request_.SerializeToString(), max_operations)
+    if parsed is not None:
+        assert fields_of(parsed) == fields_of(parse_transaction(request_, max_operations))
 
 
 @pytest.mark.slow
@@ -33,14 +33,14 @@ def test_corrupted_bytes_are_declined_or_parsed_as_by_protobuf(request_: Any, da
     encoded = bytearray(request_.SerializeToString())
     if not encoded:
         return
-    place = data.draw(st.integers(0, min(len(encoded) - 1, 60)))
+    offset = data.draw(st.integers(0, min(len(encoded) - 1, 60)))
     if data.draw(st.booleans()):
-        encoded[place] = data.draw(st.integers(0, 255))
+        encoded[offset] = data.draw(st.integers(0, 255))
     else:
-        del encoded[place:]
-    usual = fast_path.parse_txn(bytes(encoded))
-    if usual is not None:
-        assert fields_of(usual) == fields_of(parse_transaction(pb.TxnRequest.FromString(bytes(encoded))))
+        del encoded[offset:]
+    parsed = fast_path.parse_txn(bytes(encoded))
+    if parsed is not None:
+        assert fields_of(parsed) == fields_of(parse_transaction(pb.TxnRequest.FromString(bytes(encoded))))
 
 
 def put(key: bytes, value: bytes = b"v" * 256) -> Any:
@@ -61,12 +61,12 @@ def put(key: bytes, value: bytes = b"v" * 256) -> Any:
     ],
 )
 def test_common_transactions_take_the_fast_path(request_: Any) -> None:
-    usual = fast_path.parse_txn(request_.SerializeToString(), 128)
-    assert usual is not None
-    assert fields_of(usual) == fields_of(parse_transaction(request_, 128))
+    parsed = fast_path.parse_txn(request_.SerializeToString(), 128)
+    assert parsed is not None
+    assert fields_of(parsed) == fields_of(parse_transaction(request_, 128))
 
 
-def outcome(transaction: Transaction) -> RpcError | None:
+def validation_error(transaction: Transaction) -> RpcError | None:
     try:
         checks.check_txn(transaction)
     except RpcError as error:
@@ -78,9 +78,9 @@ def outcome(transaction: Transaction) -> RpcError | None:
 @given(TRANSACTIONS)
 @example(pb.TxnRequest(success=[put(b"a"), put(b"a")], failure=[put(b"")]))
 def test_both_paths_reject_the_same_requests(request_: Any) -> None:
-    usual = fast_path.parse_txn(request_.SerializeToString(), 128)
-    if usual is not None:
-        assert outcome(usual) == outcome(parse_transaction(request_, 128))
+    parsed = fast_path.parse_txn(request_.SerializeToString(), 128)
+    if parsed is not None:
+        assert validation_error(parsed) == validation_error(parse_transaction(request_, 128))
 
 
 def test_both_paths_have_the_same_effects(harness: ApplierHarness, other_harness: ApplierHarness) -> None:
@@ -88,21 +88,23 @@ def test_both_paths_have_the_same_effects(harness: ApplierHarness, other_harness
     keys = [b"%d" % number for number in range(5)]
     for step in range(40):
         names = [keys[(step * 7 + number) % 5] for number in range(step % 4 + 1)]
-        wanted = pb.Compare(key=names[0], target=0, result=1, version=0 if step % 5 else 3)
+        condition = pb.Compare(key=names[0], target=0, result=1, version=0 if step % 5 else 3)
         failure = [put(b"else"), pb.RequestOp(request_range=pb.RangeRequest(key=b"0"))]
         request = pb.TxnRequest(
-            compare=[wanted] if step > 5 else [], success=[put(name, b"%d" % step) for name in names], failure=failure
+            compare=[condition] if step > 5 else [],
+            success=[put(name, b"%d" % step) for name in names],
+            failure=failure,
         )
-        usual = fast_path.parse_txn(request.SerializeToString())
-        assert usual is not None
+        parsed = fast_path.parse_txn(request.SerializeToString())
+        assert parsed is not None
         found = []
-        for one, transaction in ((harness, usual), (other_harness, parse_transaction(request))):
-            one.index += 1
-            one.store.begin_batch()
+        for target, transaction in ((harness, parsed), (other_harness, parse_transaction(request))):
+            target.index += 1
+            target.store.begin_batch()
             if step % 9 == 8:  # a put without a lease detaches the key
-                one.store.put(names[0], b"leased", 5)
-            answer = one.applier.apply(transaction)
-            found.append((answer, repr(one.store.end_batch(one.index, 1)), one.store.state))
+                target.store.put(names[0], b"leased", 5)
+            response = target.applier.apply(transaction)
+            found.append((response, repr(target.store.end_batch(target.index, 1)), target.store.state))
         assert found[0] == found[1]
     assert list(harness.store.backend.scan(b"", b"\xff")) == list(other_harness.store.backend.scan(b"", b"\xff"))
 
