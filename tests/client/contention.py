@@ -35,6 +35,7 @@ from pathlib import Path
 from typing import Any
 
 import dualmode
+from tests.client.authentication import enable_authentication
 from tests.client.contender import LIMITS, TTL_SECONDS
 from tests.client.programs import OpenClient, blocking, on_asyncio, on_trio
 from tests.client.relay import Relay
@@ -258,10 +259,7 @@ def _secure_cluster(directory: Path, stack: ExitStack) -> tuple[dualmode.Cluster
     stack.enter_context(cluster)
     options = {"ca_file": str(files.authority), "cert_file": str(files.nameless), "key_file": str(files.nameless_key)}
     with dualmode.Client(*cluster.endpoints, timeout=60, **options) as client:
-        client.users.add("root", "secret")
-        client.users.add_role("root")
-        client.users.grant_role("root", "root")
-        client.users.enable()
+        enable_authentication(client, "secret")
     return cluster, options | {"user": "root", "password": "secret"}
 
 

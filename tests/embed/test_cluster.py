@@ -9,22 +9,16 @@ import pytest
 import trustme
 
 import dualmode
+from tests.client.authentication import enable_authentication
 
 pytestmark = pytest.mark.slow
-
-
-def enable_authentication(cluster: dualmode.Cluster, **options: str) -> None:
-    with cluster.client(**options) as etcd:
-        etcd.users.add("root", "x")
-        etcd.users.add_role("root")
-        etcd.users.grant_role("root", "root")
-        etcd.users.enable()
 
 
 @pytest.mark.parametrize("options", [{}, {"auto_tls": True}], ids=["plain", "tls"])
 def test_leader_lookup_and_restart_work_with_authentication_enabled(options: Any) -> None:
     with dualmode.Cluster(**options) as cluster:
-        enable_authentication(cluster)
+        with cluster.client() as etcd:
+            enable_authentication(etcd, "x")
         lost = cluster.leader
         lost.kill()
         assert cluster.leader is not lost
@@ -42,7 +36,8 @@ def test_leader_lookup_works_with_a_certificate_for_an_unknown_user(tmp_path: Pa
     ca.cert_pem.write_to_path(tmp_path / "ca.pem")
     files = {"cert_file": tmp_path / "server.pem", "key_file": tmp_path / "key.pem"}
     with dualmode.Cluster(**files, trusted_ca_file=tmp_path / "ca.pem", client_cert_auth=True) as cluster:
-        enable_authentication(cluster, server_name="etcd.example.org")
+        with cluster.client(server_name="etcd.example.org") as etcd:
+            enable_authentication(etcd, "x")
         lost = cluster.leader
         lost.kill()
         assert cluster.leader is not lost

@@ -19,6 +19,7 @@ from dualmode.client.drivers.on_asyncio import _Flag
 from dualmode.client.status import CallError, lost
 from dualmode.main import main
 from dualmode.urls import parse_address
+from tests.client.authentication import enable_authentication
 from tests.client.programs import OpenClient, on_every_driver
 from tests.interop.servers import Certificates, Server
 
@@ -104,10 +105,7 @@ def test_one_shot_streams_fail_over_and_refresh_their_token(etcd: Server, tmp_pa
     with dualmode.Member(bcrypt_cost=4) as member:
         with member.client() as client:
             lease = client.lease(600, keep_alive=False).grant()
-            client.users.add("root", "x")
-            client.users.add_role("root")
-            client.users.grant_role("root", "root")
-            client.users.enable()
+            enable_authentication(client, "x")
         with member.client(user="root", password="x") as client:
             for _ in range(2):
                 assert client.snapshot(tmp_path / "data") > 0

@@ -10,6 +10,7 @@ import dualmode
 from dualmode.client.core.cluster_guard import ClusterGuard
 from dualmode.embed.ports import Port
 from dualmode.urls import parse_url
+from tests.client.authentication import enable_authentication
 from tests.client.programs import OpenClient, on_asyncio, on_every_driver, until
 from tests.client.relay import Relay
 from tests.interop.servers import Server, start_etcd
@@ -32,13 +33,6 @@ def other_member() -> Iterator[dualmode.Member]:
 def revision_of(member: dualmode.Member) -> int:
     with member.client() as client:
         return client.status().revision
-
-
-def enable_authentication(client: dualmode.Client) -> None:
-    client.users.add("root", "secret")
-    client.users.add_role("root")
-    client.users.grant_role("root", "root")
-    client.users.enable()
 
 
 async def is_refused(client: dualmode.AsyncClient) -> bool:

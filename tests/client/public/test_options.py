@@ -18,6 +18,7 @@ import dualmode
 from dualmode import Delete, Get, Key, Put, Txn
 from dualmode.client.core.endpoints import servers_of, synchronized
 from dualmode.embed.member import wait_until
+from tests.client.authentication import enable_authentication
 from tests.client.programs import OpenClient, on_every_driver
 from tests.interop.servers import Server
 
@@ -123,10 +124,7 @@ def test_a_user_logs_in_once_and_again_when_authentication_is_enabled() -> None:
         return nullcontext(methods.append(call.method.rpartition("/")[2]))
 
     with dualmode.Member(bcrypt_cost=4) as member, member.client(user="root", password="x", trace=trace) as client:
-        client.users.add("root", "x")
-        client.users.add_role("root")
-        client.users.grant_role("root", "root")
-        client.users.enable()
+        enable_authentication(client, "x")
         assert methods.count("Authenticate") == 1
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(lambda _: client.watch("a").close() or client.put("a", "b"), range(8)))

@@ -11,6 +11,7 @@ import dualmode
 from dualmode import Delete, Put
 from dualmode.client.recipes import mirror as mirror_module
 from dualmode.embed.member import wait_until
+from tests.client.authentication import enable_authentication
 from tests.client.programs import OpenClient, on_every_driver, run_in_fork, until
 from tests.client.relay import Relay
 from tests.interop.servers import Server
@@ -95,10 +96,7 @@ def test_a_mirror_survives_a_failing_callback_and_a_fork(
 async def test_a_mirror_raises_instead_of_serving_stale_data_once_it_is_refused() -> None:
     with dualmode.Member() as member, Relay(member.url) as relay, member.client() as admin:
         async with dualmode.AsyncClient(relay.url) as client, client.mirror("a") as mirror:
-            admin.users.add("root", "x")
-            admin.users.add_role("root")
-            admin.users.grant_role("root", "root")
-            admin.users.enable()
+            enable_authentication(admin, "x")
             relay.inject("reset", "idle")
             with pytest.raises(dualmode.EtcdError, match=r"user name is empty|permission denied"):
                 await mirror.wait_for(100, 60)

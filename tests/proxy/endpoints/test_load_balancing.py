@@ -13,8 +13,7 @@ from dualmode.proxy.endpoints.load_balancing import POLICIES, LoadBalancer
 from dualmode.urls import parse_address
 from tests.client.channel import Channel
 from tests.edge.peers import serving, until
-from tests.proxy.forwarding.test_grpc_route import PROXY_OPTIONS
-from tests.proxy.grpc_member import PUT, RANGE, Member
+from tests.proxy.grpc_member import PROXY_OPTIONS, PUT, RANGE, Member
 from tests.proxy.mock_members import forwarding_to, upstreams_to
 
 
