@@ -30,17 +30,17 @@ from tests.edge.fakes import BufferedRoute, EchoSink, RecordingSink, StreamedRou
 from tests.edge.peers import serving, until
 
 HEAD = Fields((b":status", b"200"), (b"content-type", b"application/grpc"))
-DONE = Fields((b"grpc-status", b"0"))
+OK_TRAILERS = Fields((b"grpc-status", b"0"))
 
 
 def echo(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-    link.respond(stream_id, HEAD, body, DONE)
+    link.respond(stream_id, HEAD, body, OK_TRAILERS)
 
 
 def echo_stream(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
     class GrpcEcho(EchoSink):
         def on_end(self, trailers: Any) -> None:
-            link.end_stream(stream_id, DONE)
+            link.end_stream(stream_id, OK_TRAILERS)
 
     link.start_response(stream_id, HEAD)
     return GrpcEcho(link, stream_id)
@@ -63,19 +63,19 @@ async def channel_to(options: ServerOptions | None = None, **routes: Routes) -> 
 
 async def test_unary_calls_from_many_tasks_share_one_connection() -> None:
     async with channel_to() as (channel, server):
-        answers: dict[int, bytes] = {}
+        responses: dict[int, bytes] = {}
 
         async def call(number: int) -> None:
-            answers[number] = await channel.unary("/s/echo", b"%d" % number)
+            responses[number] = await channel.unary("/s/echo", b"%d" % number)
 
         async with trio.open_nursery() as nursery:
             for number in range(200):
                 nursery.start_soon(call, number)
-        assert answers == {number: b"%d" % number for number in range(200)}
+        assert responses == {number: b"%d" % number for number in range(200)}
         assert server.accepted == 1
 
 
-async def test_large_messages_pass_the_windows() -> None:
+async def test_a_message_larger_than_the_flow_control_windows_is_echoed() -> None:
     async with channel_to() as (channel, _):
         message = bytes(range(256)) * 100_000
         assert await channel.unary("/s/echo", message) == message
@@ -84,11 +84,11 @@ async def test_large_messages_pass_the_windows() -> None:
 async def test_metadata_and_timeout_reach_the_server() -> None:
     heads: list[RequestHead] = []
 
-    def look(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+    def record_head(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         heads.append(head)
         echo(link, stream_id, head, body)
 
-    async with channel_to(look=look) as (channel, _):
+    async with channel_to(look=record_head) as (channel, _):
         for _ in range(2):
             await channel.unary("/s/look", b"", [("Token", "t")], timeout=5)
         await channel.unary("/s/look", b"")
@@ -103,28 +103,28 @@ async def test_metadata_and_timeout_reach_the_server() -> None:
     assert heads[2].get(b"grpc-timeout") is None
 
 
-async def test_a_status_is_raised() -> None:
+async def test_each_kind_of_failed_response_raises_its_error() -> None:
     def fail(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         fields = (b"grpc-status", b"9"), (b"grpc-message", b"etcdserver: not%20now")
         link.respond(stream_id, HEAD.plus(*fields), b"")
 
     def silent(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        link.respond(stream_id, HEAD, b"", DONE)
+        link.respond(stream_id, HEAD, b"", OK_TRAILERS)
 
-    def cut_short(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        link.respond(stream_id, HEAD, frame(b"abc")[:-1], DONE)
+    def truncated(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+        link.respond(stream_id, HEAD, frame(b"abc")[:-1], OK_TRAILERS)
 
     def text(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.respond(stream_id, Fields((b":status", b"503")), b"try later")
 
     def compressed(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        link.respond(stream_id, HEAD, b"\1\0\0\0\0", DONE)
+        link.respond(stream_id, HEAD, b"\1\0\0\0\0", OK_TRAILERS)
 
     def reset(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.reset_stream(stream_id, ErrorCode.REFUSED_STREAM)
 
     routes: dict[str, Routes] = {
-        "fail": fail, "silent": silent, "short": cut_short, "text": text, "compressed": compressed, "reset": reset
+        "fail": fail, "silent": silent, "short": truncated, "text": text, "compressed": compressed, "reset": reset
     }  # fmt: skip
     expected = [
         ("fail", Code.FAILED_PRECONDITION, "etcdserver: not now", True),
@@ -174,9 +174,9 @@ async def test_streams_carry_messages_both_ways() -> None:
             for number in range(100):
                 await stream.send(b"%d" % number)
                 assert await stream.receive() == b"%d" % number
-            big = b"x" * 6_000_000  # more than a stream's window
-            await stream.send(big)
-            assert await stream.receive() == big
+            large = b"x" * 6_000_000  # more than a stream's window
+            await stream.send(large)
+            assert await stream.receive() == large
             await stream.close_send()
             await stream.close_send()
             assert await stream.receive() is None
@@ -192,36 +192,36 @@ async def test_streams_carry_messages_both_ways() -> None:
 
 
 async def test_a_stream_waits_while_the_server_does_not_read() -> None:
-    notes: list[RecordingSink] = []
+    sinks: list[RecordingSink] = []
 
-    class Lazy(RecordingSink):
+    class StalledSink(RecordingSink):
         def on_data(self, data: bytes, flow_bytes: int) -> None:
             self.events.append(flow_bytes)
 
-    def lazy(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        notes.append(Lazy(link, stream_id))
-        return notes[-1]
+    def stall(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
+        sinks.append(StalledSink(link, stream_id))
+        return sinks[-1]
 
-    mux = MuxBuilder().grpc(b"/s/lazy", StreamedRoute(lazy)).build()
+    mux = MuxBuilder().grpc(b"/s/lazy", StreamedRoute(stall)).build()
     async with serving(mux) as (_, address), open_channel(f"http://{address}") as channel:
         with await channel.stream("/s/lazy") as stream:
             sent = 0
 
-            async def send_on() -> None:
+            async def send_forever() -> None:
                 nonlocal sent
                 while True:
                     await stream.send(b"x" * 100_000)
                     sent += 100_000
 
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(send_on)
-                await until(lambda: bool(notes) and sum(notes[0].events) >= HTTP2_STREAM_WINDOW_BYTES)
+                nursery.start_soon(send_forever)
+                await until(lambda: bool(sinks) and sum(sinks[0].events) >= HTTP2_STREAM_WINDOW_BYTES)
                 await trio.testing.wait_all_tasks_blocked(0.1)
                 nursery.cancel_scope.cancel()
-            taken = sum(notes[0].events)
-            assert taken == HTTP2_STREAM_WINDOW_BYTES
-            assert sent <= taken + CLIENT_UNSENT_BYTES + 100_005
-            notes[0].link.acknowledge(notes[0].stream_id, taken)
+            received_bytes = sum(sinks[0].events)
+            assert received_bytes == HTTP2_STREAM_WINDOW_BYTES
+            assert sent <= received_bytes + CLIENT_UNSENT_BYTES + 100_005
+            sinks[0].link.acknowledge(sinks[0].stream_id, received_bytes)
             await stream.send(b"more")
 
 
@@ -281,7 +281,7 @@ async def test_an_exception_in_one_sink_does_not_leave_other_calls_hanging() -> 
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         pass
 
-    class Faulty(UnaryCall):
+    class FailingCall(UnaryCall):
         def on_reset(self, error_code: int, may_have_left: bool, reason: str) -> None:
             raise ZeroDivisionError
 
@@ -295,7 +295,7 @@ async def test_an_exception_in_one_sink_does_not_leave_other_calls_hanging() -> 
 
         connection = await channel.connection()
         head = RequestHeads(channel.target).head("/s/park", (), None)
-        connection.open_stream(head, Faulty(connection), end=True)
+        connection.open_stream(head, FailingCall(connection), end=True)
         nursery.start_soon(call)
         await until(lambda: connection.open_streams == 2)
         connection.abort()
@@ -332,10 +332,10 @@ async def test_after_goaway_open_calls_finish_and_new_ones_reconnect() -> None:
         parked.append((link, stream_id))
 
     async with channel_to(park=park) as (channel, server), trio.open_nursery() as nursery:
-        answers: list[bytes] = []
+        responses: list[bytes] = []
 
         async def call() -> None:
-            answers.append(await channel.unary("/s/park", b""))
+            responses.append(await channel.unary("/s/park", b""))
 
         nursery.start_soon(call)
         await until(lambda: bool(parked))
@@ -346,13 +346,13 @@ async def test_after_goaway_open_calls_finish_and_new_ones_reconnect() -> None:
         await until(lambda: not first.is_open)
         assert await channel.unary("/s/echo", b"new") == b"new"
         assert server.accepted == 2
-        parked[0][0].respond(parked[0][1], HEAD, frame(b"old"), DONE)
+        parked[0][0].respond(parked[0][1], HEAD, frame(b"old"), OK_TRAILERS)
         await first.ended.wait()
-        await until(lambda: answers == [b"old"])
+        await until(lambda: responses == [b"old"])
 
 
 async def test_calls_wait_for_the_servers_limit_on_streams() -> None:
-    def make(classify: Any) -> ServerConnection:
+    def limited_connection(classify: Any) -> ServerConnection:
         return ServerConnection(classify, Http2Options(concurrent_streams=2))
 
     parked: list[tuple[Link, int]] = []
@@ -360,20 +360,23 @@ async def test_calls_wait_for_the_servers_limit_on_streams() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         parked.append((link, stream_id))
 
-    async with channel_to(ServerOptions(http2=make), park=park) as (channel, _), trio.open_nursery() as nursery:
+    async with (
+        channel_to(ServerOptions(http2=limited_connection), park=park) as (channel, _),
+        trio.open_nursery() as nursery,
+    ):
         for _ in range(5):
             nursery.start_soon(channel.unary, "/s/park", b"")
         for _ in range(5):
             await until(lambda: bool(parked))
             assert len(parked) <= 2
             link, stream_id = parked.pop()
-            link.respond(stream_id, HEAD, frame(b""), DONE)
+            link.respond(stream_id, HEAD, frame(b""), OK_TRAILERS)
 
 
 async def test_a_failed_connection_is_unavailable_and_the_call_unsent(tmp_path: Path) -> None:
-    with socket.socket() as deaf:
-        deaf.bind(("127.0.0.1", 0))
-        for url in (f"http://127.0.0.1:{deaf.getsockname()[1]}", f"unix://{tmp_path}/none"):
+    with socket.socket() as not_listening:
+        not_listening.bind(("127.0.0.1", 0))
+        for url in (f"http://127.0.0.1:{not_listening.getsockname()[1]}", f"unix://{tmp_path}/none"):
             async with open_channel(url) as channel:
                 with pytest.raises(CallError, match="connection error") as raised:
                     await channel.unary("/s/echo", b"")
@@ -381,8 +384,8 @@ async def test_a_failed_connection_is_unavailable_and_the_call_unsent(tmp_path: 
 
 
 async def test_a_silent_server_times_out() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as dumb:
-        async with open_channel(f"http://127.0.0.1:{dumb.getsockname()[1]}", connect_seconds=0.1) as channel:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        async with open_channel(f"http://127.0.0.1:{silent.getsockname()[1]}", connect_seconds=0.1) as channel:
             with pytest.raises(CallError, match=r"no response within 0\.1 s"):
                 await channel.unary("/s/echo", b"")
             with pytest.raises(CallError) as raised:
@@ -412,16 +415,16 @@ async def test_a_timed_out_connection_attempt_closes_its_socket(mock_clock: trio
                         pass
 
 
-async def test_tls_and_unix(tmp_path: Path) -> None:
+async def test_mutual_tls_works_over_tcp_and_unix_sockets(tmp_path: Path) -> None:
     certs = certificates.make(tmp_path / "certs")
     options = ServerOptions(
         tls=ServerTls(TlsOptions(certs.cert, certs.key, trusted_ca_file=certs.ca, client_cert_auth=True), print)
     )
     mux = MuxBuilder().grpc(b"/s/echo", BufferedRoute(echo)).build()
-    mine = ClientTlsOptions(certs.ca, certs.client_cert, certs.client_key)
+    client_tls = ClientTlsOptions(certs.ca, certs.client_cert, certs.client_key)
     async with serving(mux, "https://127.0.0.1:0", f"unixs://{tmp_path}/s", options=options) as (_, address):
         for url in (f"https://{address}", f"unixs://{tmp_path}/s"):
-            async with open_channel(url, mine) as channel:
+            async with open_channel(url, client_tls) as channel:
                 assert await channel.unary("/s/echo", b"x") == b"x"
             async with open_channel(url, ClientTlsOptions(certs.ca)) as channel:  # no certificate of its own
                 with pytest.raises(CallError) as raised:
