@@ -31,6 +31,9 @@ COMPACTION_MAX_PAUSE_SECONDS: Final = 0.01
 COMPACTION_PAUSE_FACTOR: Final = 3
 #: With more than this much work left, pauses shrink in proportion, so that compaction keeps up with sustained writes.
 COMPACTION_BACKLOG_SECONDS: Final = 0.5
+#: With that much left, each turn also walks this many records per record written since the previous turn. One step per
+#: event-loop iteration would fall behind clients that write more than a step's worth in each.
+COMPACTION_CATCH_UP_FACTOR: Final = 2
 
 _FIRST_ROWS: Final = 100
 _MIN_ROWS: Final = 20
@@ -48,6 +51,12 @@ class CompactionPace:
         self._max_rows = max_rows
         self._min_pause_seconds = pause_seconds
         self.rows = min(_FIRST_ROWS, max_rows)
+
+    def steps(self, written_rows: int, backlog_seconds: float) -> int:
+        """Return how many steps to take before the next pause. Together they stay within `max_rows` rows."""
+        if backlog_seconds <= COMPACTION_BACKLOG_SECONDS:
+            return 1
+        return max(1, min(written_rows * COMPACTION_CATCH_UP_FACTOR, self._max_rows) // self.rows)
 
     def pause_seconds(self, step_seconds: float, backlog_seconds: float = 0.0) -> float:
         """Adapt `rows` to a step that took `step_seconds`, and return how long to pause.
@@ -153,6 +162,7 @@ class Compactor:
 
     async def _delete(self) -> None:
         is_done, backlog = False, Backlog()
+        backlog_seconds, records_left = 0.0, self._store.state.record_count
         while not is_done:
             await self._until_writable()
             if self.before_deletion is not None and self._is_new_compaction():
@@ -161,14 +171,19 @@ class Compactor:
             self._backend, self._target = self._store.backend, self._store.compacted
             started, records = trio.current_time(), self._store.state.record_count
             position = self._store.compaction.position
+            steps, taken = self._pace.steps(records - records_left, backlog_seconds), 0
             with suppress(NoSpaceError):  # Retried once the store is writable again.
-                is_done = self._store.compaction_step(self._pace.rows)
+                while taken < steps and not is_done:
+                    taken += 1
+                    is_done = self._store.compaction_step(self._pace.rows)
             step_seconds = trio.current_time() - started
-            self.removed += records - self._store.state.record_count
+            records_left = self._store.state.record_count
+            self.removed += records - records_left
             self.step_milliseconds.observe(step_seconds * 1000)
             reached = self._store.compaction.position
             backlog.note(step_seconds, reached - position)
-            await trio.sleep(self._pace.pause_seconds(step_seconds, backlog.seconds(self._target - reached)))
+            backlog_seconds = backlog.seconds(self._target - reached)
+            await trio.sleep(self._pace.pause_seconds(step_seconds / taken, backlog_seconds))
             if self._store.compaction.wants_flush:
                 await self._flush()
 

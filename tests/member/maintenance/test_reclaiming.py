@@ -1,4 +1,4 @@
-"""The compactor reclaims the garbage that RocksDB leaves in blob files."""
+"""The compactor keeps up with writes, and reclaims the garbage that RocksDB leaves in blob files."""
 
 from __future__ import annotations
 
@@ -62,3 +62,14 @@ def test_files_are_not_rewritten_without_space_for_the_copy(backend: Backend) ->
     compaction = Store(backend, compaction_bounds=CompactionBounds(garbage_bytes=0)).compaction
     assert compaction.wants_rewrite(free_bytes=lambda: 3 * VALUE_BYTES)
     assert not compaction.wants_rewrite(free_bytes=lambda: VALUE_BYTES)
+
+
+@pytest.mark.parametrize(
+    ("written_rows", "backlog_seconds", "steps"), [(200, 0.1, 1), (0, 9, 1), (-50, 9, 1), (200, 9, 4), (10**6, 9, 10)]
+)
+def test_with_a_backlog_the_steps_of_a_turn_outpace_the_writes(
+    written_rows: int, backlog_seconds: float, steps: int
+) -> None:
+    pace = CompactionPace(1000, 0)
+    assert pace.rows == 100
+    assert pace.steps(written_rows, backlog_seconds) == steps
