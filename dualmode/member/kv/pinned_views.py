@@ -71,9 +71,9 @@ class PinnedViews:
         if view is None:
             return None
         self._views[revision], self._used_at[revision] = view, self._clock()
-        heads = view.rows(*head_rows(low, FROM_KEY if high is None else high), limit, self._most_bytes)
-        found = large_records.records_within(view, [head for _, head in heads], self._most_bytes)
-        return None if sum(map(len, found)) >= self._most_bytes else found
+        rows = view.rows(*head_rows(low, FROM_KEY if high is None else high), limit, self._most_bytes)
+        found, is_full = large_records.records_within(view, [head for _, head in rows], self._most_bytes)
+        return None if is_full else found
 
     async def run(self) -> None:
         """Close unused views periodically, and all views when cancelled."""

@@ -57,15 +57,20 @@ def records_of(backend: Reader, heads: list[bytes]) -> list[bytes]:
     return [head if head[0] != _MARK else record_of(backend, head) for head in heads]
 
 
-def records_within(backend: Reader, heads: list[bytes], limit_bytes: int) -> list[bytes]:
-    """Return the KeyValues for head rows, but stop resolving references once the result totals `limit_bytes`."""
+def records_within(backend: Reader, heads: list[bytes], limit_bytes: int) -> tuple[list[bytes], bool]:
+    """Return the KeyValues for head rows that were read up to `limit_bytes`, and whether that limit was reached.
+
+    References are resolved only until the result totals `limit_bytes`. A reference can be longer than its record, so
+    the heads may have reached the limit although the result has not.
+    """
+    is_full = sum(map(len, heads)) >= limit_bytes
     if not _has_references(heads):
-        return heads
+        return heads, is_full
     found: list[bytes] = []
     for head in heads:
         kv = record_of(backend, head)
         found.append(kv)
         limit_bytes -= len(kv)
         if limit_bytes <= 0:
-            break
-    return found
+            return found, True
+    return found, is_full

@@ -201,9 +201,8 @@ class Store:
         """
         low, high = head_rows(key, range_end)
         heads = self.backend.values(low, high, limit, head_row_of, limit_bytes)
-        found = large_records.records_within(self.backend, heads, limit_bytes)
-        # A head that refers to its record can be longer than the record, so either list may reach the limit first.
-        return found, len(found) == limit or max(sum(map(len, heads)), sum(map(len, found))) >= limit_bytes
+        found, is_full = large_records.records_within(self.backend, heads, limit_bytes)
+        return found, is_full or len(found) == limit
 
     def changed_since(
         self, low: bytes, high: bytes | None, revision: int, max_rows: int, max_bytes: int

@@ -13,6 +13,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.member.kv.pinned_views import MAX_PINNED_VIEWS, PAGE_KEYS, PINNED_VIEW_SECONDS, PinnedViews
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
+from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 from tests.member.harness import running_member, submit
 
 
@@ -57,6 +58,16 @@ def test_an_oversized_read_is_not_served_from_a_pinned_view(store: Store) -> Non
     views.begin(PAGE_KEYS)
     assert views.read(b"149", None, 5, store.revision) is None
     assert len(views.read(b"151", None, 5, store.revision) or []) == 5
+    views.close()
+
+
+def test_a_page_is_not_cut_short_by_references_that_are_longer_than_their_records(store: Store) -> None:
+    write(store, *[(b"long%d" % number + bytes(LARGE_RECORD_BYTES), b"") for number in range(10)])
+    records = store.select(b"long", b"m")
+    views = PinnedViews(store, most_bytes=sum(map(len, records[:5])) + 1)
+    views.begin(PAGE_KEYS)
+    assert views.read(b"long", None, 4, store.revision) == records[:4]
+    assert views.read(b"long", None, 10, store.revision) is None
     views.close()
 
 
