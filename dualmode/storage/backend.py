@@ -455,8 +455,8 @@ class Backend:
         return sum(self._database.property_int_value(f"rocksdb.{name}") or 0 for name in names)
 
     def blob_bytes(self) -> int:
-        """Return the size of the current blob files, including the deleted values in them."""
-        return self._database.property_int_value("rocksdb.live-blob-file-size") or 0
+        """Return the size of the records' blob files, including the deleted values in them."""
+        return self._database.record_blob_bytes()  # type: ignore[no-any-return]
 
     def close(self) -> None:
         """Flush the store and release its directory."""

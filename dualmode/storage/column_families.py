@@ -186,6 +186,10 @@ class Database:
             number += self._records.property_int_value(name) or 0
         return number
 
+    def record_blob_bytes(self) -> int:
+        """Return the size of the records family's current blob files."""
+        return self._records.property_int_value("rocksdb.live-blob-file-size") or 0
+
     def close(self) -> None:
         """Flush the database and release its directory."""
         try:

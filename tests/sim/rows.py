@@ -248,6 +248,9 @@ class Database:
             return self._errors
         return 0 if "flush" in name else len(self._state.keys) * _ROW_BYTES
 
+    def record_blob_bytes(self) -> int:
+        return 0
+
     def close(self) -> None:
         try:
             self.flush()

@@ -13,6 +13,7 @@ import trio.testing
 
 from dualmode.member.maintenance.compaction import CompactionPace, Compactor
 from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.compaction import CompactionBounds
 from dualmode.storage.mvcc.store import Store
 
@@ -73,3 +74,13 @@ def test_with_a_backlog_the_steps_of_a_turn_outpace_the_writes(
     pace = CompactionPace(1000, 0)
     assert pace.rows == 100
     assert pace.steps(written_rows, backlog_seconds) == steps
+
+
+def test_second_copies_from_format_1_do_not_count_as_garbage(backend: Backend) -> None:
+    """A rewrite of the records does not remove them, so it would be repeated after every compaction."""
+    store = Store(backend, compaction_bounds=CompactionBounds(garbage_bytes=0))
+    batch = backend.new_batch()
+    batch.put(rows.HEAD + b"key", store.get(b"key") or b"")
+    backend.write(batch)
+    backend.compact(*rows.RECORDS)
+    assert not store.compaction.wants_rewrite(free_bytes=lambda: 100 * VALUE_BYTES)
