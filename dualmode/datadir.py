@@ -27,7 +27,13 @@ from typing import Final
 
 from dualmode.config.option import Mode
 from dualmode.errors import IncompleteDataError, StartError, StorageError
-from dualmode.runtime.directories import LOST_AND_FOUND, make_private_directory, sync_directory, write_durably
+from dualmode.runtime.directories import (
+    LOST_AND_FOUND,
+    make_private_directory,
+    sync_directory,
+    unfinished_path,
+    write_durably,
+)
 
 FORMAT: Final = 1
 MARKER: Final = "dualmode.json"
@@ -159,10 +165,11 @@ def read_listing(path: Path, wal_dir: Path | None = None) -> Listing:
     names = _names(path)
     member = path / Mode.MEMBER
     has_etcd_guard = os.path.isdir(member / _ETCD_DATABASE)
+    member_names = _names(member) - {unfinished_path(member / MARKER).name}
     return Listing(
         path=str(path),
         names=names,
-        member_names=frozenset(name for name in _names(member) if not _is_empty(member / name)),
+        member_names=frozenset(name for name in member_names if not _is_empty(member / name)),
         has_log=any(name.endswith(".wal") for name in _names(wal_dir or member / "wal")),
         has_bbolt=_ETCD_DATABASE.name in _names(member / _ETCD_DATABASE.parent) and not has_etcd_guard,
         marker=_read_marker(member / MARKER),

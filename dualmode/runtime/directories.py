@@ -35,12 +35,17 @@ def sync_directory(directory: Path) -> None:
         os.close(descriptor)
 
 
+def unfinished_path(path: Path) -> Path:
+    """Return the file that an interrupted `write_durably` of `path` may leave behind."""
+    return path.with_suffix(".tmp")
+
+
 def write_durably(path: Path, content: str | bytes, mode: int | None = None) -> None:
     """Replace the file at `path` atomically and sync it to disk. Raises `OSError`.
 
     `mode` is set before anything is written. Without it, the umask decides. Writers of one path must take turns.
     """
-    temporary = path.with_suffix(".tmp")
+    temporary = unfinished_path(path)
     with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode or 0o666), "wb") as file:
         if mode is not None:
             os.fchmod(file.fileno(), mode)

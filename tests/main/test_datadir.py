@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,7 @@ from dualmode.datadir import (
     unexpected,
 )
 from dualmode.errors import StartError
+from dualmode.runtime import platform
 
 CURRENT_MARKER = f'{{"format": {FORMAT}}}'
 
@@ -132,6 +134,17 @@ def test_a_data_dir_with_only_an_empty_wal_dir_counts_as_new(tmp_path: Path) -> 
     (tmp_path / "member" / "store").touch()
     with pytest.raises(StartError, match="has no dualmode"):
         identify(read_listing(tmp_path))
+
+
+def test_a_first_start_that_crashed_while_writing_the_marker_is_repeated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(platform, "sync_file", sys.exit)
+        with pytest.raises(SystemExit):
+            claim(tmp_path, Mode.MEMBER)
+    assert identify(read_listing(tmp_path)) is Mode.MEMBER
+    assert sorted(os.listdir(claim(tmp_path, Mode.MEMBER))) == ["dualmode.json", "snap"]
 
 
 def test_the_import_hint_includes_the_wal_dir(tmp_path: Path) -> None:
