@@ -91,7 +91,7 @@ def test_counting_an_unreadable_revision_fails(store: CountingStore, revision: i
     store.end_batch(store.applied_index + 1, 1)
     with pytest.raises(RpcError) as caught:
         counts.total(store, *ALL, revision)
-    assert caught.value is error
+    assert caught.value == error
 
 
 @pytest.mark.parametrize("reset", [lambda store: write(store, b"k" * 2000), lambda store: store.on_change(None)])
