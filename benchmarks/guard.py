@@ -28,9 +28,8 @@ from dualmode.http.native import ClientConnection, ServerConnection
 from dualmode.http.options import Http2Options
 from dualmode.member.kv.read_caches import ReadCaches
 from dualmode.member.state.auth.caller import ANONYMOUS
-from dualmode.member.state.kv import ranges
+from dualmode.member.state.kv import fast_path, ranges
 from dualmode.member.state.kv.counts import CountIncompleteError
-from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS
 from dualmode.storage.backend import Backend
@@ -325,7 +324,6 @@ def transactions_of_reads() -> Iterator[Callable[[], None]]:
     rng, get = Random(1), etcdserverpb.RangeRequest
     with _store() as store:
         put(store, range(KEYS))
-        applier = ApplierHarness(store).applier
 
         def run() -> None:
             for _ in range(RANGES):
@@ -333,9 +331,9 @@ def transactions_of_reads() -> Iterator[Callable[[], None]]:
                 request = etcdserverpb.TxnRequest(
                     success=[etcdserverpb.RequestOp(request_range=read) for read in reads]
                 )
-                applier.read_only_txn(
-                    parse_transaction(etcdserverpb.TxnRequest.FromString(request.SerializeToString()))
-                )
+                keys = fast_path.parse_gets(request.SerializeToString(), 128)
+                assert keys is not None
+                fast_path.gets_response(store.get_all(keys), store.revision, b"")
 
         yield run
 

@@ -86,15 +86,18 @@ def _content(value: Any) -> Any:
 def _check_request(data: bytes) -> None:
     put = fast_path.parse_put(data)
     txn = fast_path.parse_txn(data, _MAX_OPERATIONS)
-    if put is None and txn is None:
+    keys = fast_path.parse_gets(data, _MAX_OPERATIONS)
+    if (put, txn, keys) == (None, None, None):
         return
     expected = _library(pb.TxnRequest if put is None else pb.PutRequest, data)
     if expected is REFUSED:
         assert _has_padded_varint(data)
     elif put is not None:
         assert _content(put) == expected
-    else:
+    elif txn is not None:
         assert _content(txn) == _content(parse_transaction(expected, _MAX_OPERATIONS))
+    else:
+        assert expected == pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=key)) for key in keys])
 
 
 def _check_entry(data: bytes) -> None:

@@ -27,6 +27,7 @@ from dualmode.member.kv.txn_reads import BoundedReads, WriteTxnReply
 from dualmode.member.lease.interface import ProposeFor
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import requests
+from dualmode.member.state.applier import Operations
 from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.member.state.kv import fast_path, ranges
 from dualmode.member.state.kv.counts import CountIncompleteError
@@ -36,10 +37,13 @@ from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.step_scheduler import StepScheduler
+from dualmode.storage.mvcc.large_records import TooManyLargeRecordsError
 
 _SERVICE: Final = "etcdserverpb.KV"
 _KEY_TAG: Final = 0x0A
 _ONE_BYTE_LENGTHS: Final = 0x80
+#: How many large values (about 1 MB each at most) a transaction of single-key reads may fetch inline.
+_LARGE_READS: Final = 4
 #: The estimated cost of reading and sending a value, which saves timing single-key reads.
 _SECONDS_PER_BYTE: Final = 2e-9
 
@@ -202,6 +206,10 @@ class KvService:
 
     def txn(self, call: UnaryCall, message: bytes) -> None:
         """Propose a transaction that may write, or read it locally like a range if it cannot."""
+        keys = None if self._accounts.is_enabled else fast_path.parse_gets(message, self._max_txn_operations)
+        if keys is not None:
+            self._replica.pending.when_readable(lambda: self._send_gets(call, message, keys), call)
+            return
         simple = fast_path.parse_txn(message, self._max_txn_operations)
         if simple is not None and not unsafe_branches.is_unsafe(simple.failure):
             checks.check_txn(simple)
@@ -252,6 +260,24 @@ class KvService:
             call.spawn(self.large_responses.txn, call, transaction)
         finally:
             self._queue.charge(call, time.perf_counter() - began, len(response))
+
+    def _send_gets(self, call: UnaryCall, message: bytes, keys: list[bytes]) -> None:
+        if self._queue.is_active and self._queue.defers(call, partial(self._send_gets, call, message, keys)):
+            return
+        if self._accounts.is_enabled or self._range_limit.is_on:
+            self._send_txn(call, message, parse_transaction(decode(etcdserverpb.TxnRequest, message)))
+            return
+        store, began = self._store, time.perf_counter()
+        try:
+            found = store.get_all(keys, most_large=_LARGE_READS)
+        except TooManyLargeRecordsError:
+            self._send_txn(call, message, parse_transaction(decode(etcdserverpb.TxnRequest, message)))
+            return
+        response = fast_path.gets_response(found, store.revision, self._headers.field(store.revision))
+        self._replica.applier.counts.add(Operations(ranges=len(keys)))
+        self._slow_reads.after_txn(began, message, response)
+        call.reply(response)
+        self._queue.charge(call, time.perf_counter() - began, len(response))
 
     def compact(self, call: UnaryCall, message: bytes) -> None:
         """Propose a compaction, and respond when it is scheduled or, with `physical`, when this member has finished it.

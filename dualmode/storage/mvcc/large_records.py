@@ -17,6 +17,10 @@ _MARK: Final = 0
 _REVISION_END: Final = 17
 
 
+class TooManyLargeRecordsError(Exception):
+    """A read would load more large records at once than its caller allows."""
+
+
 def head_of(kv: bytes, main: int, sub: int, key: bytes) -> bytes:
     """Return the value of the head row for a record: the record itself, or a reference if it is large."""
     if len(kv) < LARGE_RECORD_BYTES:

@@ -35,7 +35,7 @@ from dualmode.storage.mvcc.hashing import HashRun, StoreHash
 from dualmode.storage.mvcc.head_cache import HeadCache, head_row_of, head_rows
 from dualmode.storage.mvcc.large_deletion import LargeDeletion
 from dualmode.storage.mvcc.pending_writes import PendingRows, values_of
-from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
+from dualmode.storage.rocksdb import BLOB_BYTES, LARGE_RECORD_BYTES
 from dualmode.storage.view import View
 
 #: The size of etcd's empty database: five pages. Some clients treat a size of 0 as a missing response.
@@ -150,8 +150,12 @@ class Store:
                 self._heads.remember(row, kv)
         return kv
 
-    def get_all(self, keys: list[bytes]) -> list[bytes | None]:
-        """Return the newest KeyValues of keys that are about to be overwritten, with at most one backend read."""
+    def get_all(self, keys: list[bytes], fills_cache: bool = True, most_large: int = sys.maxsize) -> list[bytes | None]:
+        """Return the newest KeyValues of several keys, with one backend read for those that are not cached.
+
+        Pass `fills_cache=False` for keys that are about to be overwritten. Raises `TooManyLargeRecordsError` once it
+        has loaded more than `most_large` records of at least `BLOB_BYTES`.
+        """
         written, heads = self._pending.written, self._heads
         found: list[bytes | None] = []
         unknown: list[bytes] = []
@@ -165,9 +169,16 @@ class Store:
                 places.append(len(found))
             found.append(kv)
         if unknown:
-            for place, head in zip(places, self.backend.get_many(unknown), strict=True):
-                if head is not None:
-                    found[place] = large_records.record_of(self.backend, head)
+            for place, row, head in zip(places, unknown, self.backend.get_many(unknown), strict=True):
+                if head is None:
+                    continue
+                found[place] = kv = large_records.record_of(self.backend, head)
+                if fills_cache:
+                    heads.remember(row, kv)
+                if len(kv) >= BLOB_BYTES:
+                    most_large -= 1
+                    if most_large < 0:
+                        raise large_records.TooManyLargeRecordsError
         return found
 
     def select(self, key: bytes, range_end: bytes = b"", revision: int = 0, limit: int = 0) -> list[bytes]:
@@ -438,7 +449,7 @@ class Store:
         if len(puts) == 1:
             self.put(*puts[0])
             return
-        before = self.get_all([key for key, _ in puts])
+        before = self.get_all([key for key, _ in puts], fills_cache=False)
         written = [self._change(key, value, 0, kv) for (key, value), kv in zip(puts, before, strict=True)]
         self._write(written, 0)
         self._advance(written)

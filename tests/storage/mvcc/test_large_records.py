@@ -10,7 +10,7 @@ from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
+from dualmode.storage.rocksdb import BLOB_BYTES, LARGE_RECORD_BYTES
 
 LARGE = b"v" * LARGE_RECORD_BYTES
 
@@ -57,6 +57,13 @@ def test_a_large_record_that_an_earlier_release_stored_twice_stays_valid(backend
     records = backend.rows(*rows.RECORDS)
     assert store.state.record_count == len(records) == 3
     assert store.state.record_bytes == sum(len(row) - 1 + len(kv) + rows.RECORD_OVERHEAD_BYTES for row, kv in records)
+
+
+def test_only_records_of_blob_size_count_toward_the_limit_of_a_multi_key_read(backend: Backend) -> None:
+    write(backend, (b"a", LARGE), (b"b", LARGE), (b"c", bytes(BLOB_BYTES)), (b"d", bytes(BLOB_BYTES)))
+    assert all(Store(backend).get_all([b"a", b"b", b"c"], most_large=1))
+    with pytest.raises(large_records.TooManyLargeRecordsError):
+        Store(backend).get_all([b"c", b"d"], most_large=1)
 
 
 def test_a_missing_record_is_reported(backend: Backend) -> None:

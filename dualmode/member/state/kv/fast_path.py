@@ -1,8 +1,8 @@
 """Hand-written parsers for the most common KV requests, which are several times cheaper than protobuf objects.
 
-They accept a Put of only a key and a value, and a Txn of single-key comparisons and such puts (with any failure
-branch). For any other shape, or any encoding that a serializer would not produce, they return None and the caller uses
-protobuf, which also reports malformed input.
+They accept a Put of only a key and a value, a Txn of single-key comparisons and such puts (with any failure branch),
+and a Txn of single-key reads. For any other shape, or any encoding that a serializer would not produce, they return
+None and the caller uses protobuf, which also reports malformed input.
 
     PutRequest { key = 1, value = 2, lease = 3 ... }
     TxnRequest { compare = 1, success = 2, failure = 3 }        RequestOp { request_range = 1, request_put = 2 ... }
@@ -17,6 +17,7 @@ from typing import ClassVar, Final
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb
+from dualmode.member.state.kv import ranges, transaction_run
 from dualmode.member.state.kv.transaction import (
     UNLIMITED,
     Compare,
@@ -194,3 +195,41 @@ def parse_put(data: bytes) -> SimplePut | None:
     if value_start + value_size != len(data):
         return None
     return SimplePut(data[start:end], data[value_start:])
+
+
+_REQUEST_RANGE: Final = 0x0A
+#: The three tags and three one-byte lengths that precede a short key.
+_LEAD_BYTES: Final = 6
+_LONGEST_KEY_BYTES: Final = 0x7F - 4
+
+
+def parse_gets(data: bytes, maximum: int) -> list[bytes] | None:
+    """Return the keys of a TxnRequest that only reads between 1 and `maximum` single keys, or None."""
+    at, end = 0, len(data)
+    keys: list[bytes] = []
+    while at < end:
+        if end - at <= _LEAD_BYTES or len(keys) == maximum:
+            return None
+        size = data[at + 5]
+        if (
+            data[at] != _SUCCESS
+            or data[at + 1] != size + 4
+            or data[at + 2] != _REQUEST_RANGE
+            or data[at + 3] != size + 2
+            or data[at + 4] != _KEY
+            or not 0 < size <= _LONGEST_KEY_BYTES
+        ):
+            return None
+        start = at + _LEAD_BYTES
+        at = start + size
+        keys.append(data[start:at])
+    return keys if keys and at == end else None
+
+
+def gets_response(found: list[bytes | None], revision: int, header_field: bytes) -> bytes:
+    """Return the serialized TxnResponse for `parse_gets`. `found` has each key's KeyValue, or None if it is absent."""
+    header = transaction_run.inner_header(revision)
+    parts = [header_field, b"\x10\x01"]
+    for kv in found:
+        parts += transaction_run.response(b"\x0a", ranges.one_key(kv, header))
+    return b"".join(parts)
