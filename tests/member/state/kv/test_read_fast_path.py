@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.member.state import requests
 from dualmode.member.state.kv import fast_path
 from dualmode.member.state.kv.transaction import parse_transaction
 from tests.member.state.harness import ApplierHarness
@@ -61,7 +62,7 @@ def test_corrupted_bytes_are_declined_or_parsed_as_by_protobuf(keys: list[bytes]
 
 def test_the_response_matches_the_general_path(harness: ApplierHarness) -> None:
     for key, size in ((b"a", 1), (b"b", 5000), (b"c", 0), (b"a", 130)):
-        harness.apply(pb.PutRequest(key=key, value=b"v" * size), pb.PutResponse)
+        harness.apply(requests.PUT, pb.PutRequest(key=key, value=b"v" * size), pb.PutResponse)
     keys = [b"b", b"missing", b"a", b"a", b"c", b"missing"]
     store, headers = harness.store, harness.applier.headers
     for _ in range(2):  # first from the store, then from the cache
