@@ -89,7 +89,7 @@ LOWEST_TESTS := $(addprefix tests/,test_end_to_end.py api backups client/public/
   proxy/endpoints/test_member_discovery.py proxy/forwarding/test_http_route.py rpc/gateway rpc/test_decode.py \
   rpc/test_json.py runtime status/test_metrics.py storage/test_backend.py storage/test_column_families.py)
 test-lowest: $(READY_LOWEST) ## run tests with the lowest version of each dependency that pyproject.toml allows
-	PYTHONPATH=$(CURDIR)/build/lowest $(BIN)/python $(PYTEST) -m "not slow" $(or $(ARGS),$(LOWEST_TESTS))
+	PYTHONPATH=$(CURDIR)/build/lowest $(BIN)/python $(PYTEST) $(or $(ARGS),$(LOWEST_TESTS))
 
 lint: $(READY_DEV) ## run ruff, mypy --strict and import-linter
 	$(BIN)/ruff check .

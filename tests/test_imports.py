@@ -5,8 +5,10 @@ import sys
 from graphlib import TopologicalSorter
 
 import grimp
+import pytest
 
 
+@pytest.mark.slow
 def test_there_are_no_import_cycles() -> None:
     graph = grimp.build_graph("dualmode", cache_dir=None)
     needs = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
@@ -14,6 +16,7 @@ def test_there_are_no_import_cycles() -> None:
     TopologicalSorter(needs).prepare()  # raises CycleError, which names them
 
 
+@pytest.mark.slow
 def test_a_member_starts_without_importing_rarely_needed_libraries():
     program = "import sys, dualmode.lifecycle, dualmode.member.start; print(*sys.modules)"
     result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
@@ -22,6 +25,7 @@ def test_a_member_starts_without_importing_rarely_needed_libraries():
     assert loaded.isdisjoint({"httpx", "h11", "h2", "wsproto", "prometheus_client", "bcrypt", "jwt", "yaml"})
 
 
+@pytest.mark.slow
 def test_a_server_does_not_load_the_command_line_of_httpx():
     program = (
         "import sys; from dualmode.runtime.lazy_imports import skip_httpx_command_line as skip; skip(); "

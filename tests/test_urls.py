@@ -97,11 +97,13 @@ _urls = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(_urls)
 def test_a_formatted_url_parses_to_the_same_url(url: Url) -> None:
     assert parse_url(str(url)) == url
 
 
+@pytest.mark.slow
 @given(st.text(max_size=30))
 def test_any_text_is_a_url_or_a_value_error(text: str) -> None:
     for scheme in ("", "http://", "unix://"):

@@ -6,6 +6,8 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 #: Uses pure-Python protobuf, as on free-threaded Python, where creating classes is slow.
 PROGRAM = """
 import sys, threading
@@ -32,6 +34,7 @@ print(errors)
 """
 
 
+@pytest.mark.slow
 def test_concurrent_threads_get_complete_classes() -> None:
     environment = {**os.environ, "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
     for _ in range(3):

@@ -36,6 +36,7 @@ def restored_value(tmp_path):
         return etcd.get("a").text
 
 
+@pytest.mark.slow
 def test_the_newest_backup_is_restored(member, tmp_path, capsys):
     assert run_backup("take", tmp_path / "b", "--endpoints", member.url) == 0
     assert "verified" in capsys.readouterr().out
@@ -47,6 +48,7 @@ def test_the_newest_backup_is_restored(member, tmp_path, capsys):
     assert restored_value(tmp_path) == "1"
 
 
+@pytest.mark.slow
 def test_a_damaged_backup_is_reported_with_the_next_intact_one(member, tmp_path, capsys):
     directory = tmp_path / "b"
     assert run_backup("take", directory, "--endpoints", member.url) == 0
@@ -69,6 +71,7 @@ def test_a_damaged_backup_is_reported_with_the_next_intact_one(member, tmp_path,
     assert f"{flipped} is damaged (" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_an_encrypted_backup_needs_its_key(member, tmp_path, capsys):
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     secret, other = pyrage.x25519.Identity.generate(), pyrage.x25519.Identity.generate()
@@ -86,6 +89,7 @@ def test_an_encrypted_backup_needs_its_key(member, tmp_path, capsys):
     assert restored_value(tmp_path) == "1"
 
 
+@pytest.mark.slow
 def test_a_wrong_key_is_distinguished_from_corruption(member, tmp_path, capsys):
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     secret, other = pyrage.x25519.Identity.generate(), pyrage.x25519.Identity.generate()
@@ -125,6 +129,7 @@ def test_no_plaintext_is_written_to_the_backup_directory(member, tmp_path, monke
     assert not saved_paths[0].parent.exists()
 
 
+@pytest.mark.slow
 def test_a_new_backup_is_the_newest_despite_clock_skew(member, tmp_path, capsys):
     future_backup = tmp_path / backup_name(time.time() + 120, 1, False)
     future_backup.write_bytes(b"x")
@@ -171,6 +176,7 @@ def test_an_endpoint_without_a_leader_is_tried_last(
     assert ("has no leader" in capsys.readouterr().err) == warns
 
 
+@pytest.mark.slow
 def test_a_backup_is_piped_to_a_command(member, tmp_path, capfd):
     assert run_backup("take", "--to-command", f"tee {tmp_path / 'copy'}", "--endpoints", member.url) == 0
     assert (tmp_path / "copy").stat().st_size > 10_000
@@ -180,6 +186,7 @@ def test_a_backup_is_piped_to_a_command(member, tmp_path, capfd):
     assert backups_in(tmp_path / "b") == []
 
 
+@pytest.mark.slow
 def test_a_command_that_reads_only_part_of_the_backup_is_a_failure(member, tmp_path, capfd):
     assert run_backup("take", "--to-command", "head -c 100", "--endpoints", member.url) == 1
     assert "read only " in capfd.readouterr().err
@@ -211,6 +218,7 @@ def test_old_backups_are_pruned(tmp_path):
     assert (tmp_path / "notes.txt").exists()
 
 
+@pytest.mark.slow
 def test_check_fails_when_the_newest_backup_is_too_old(tmp_path, capsys):
     assert run_backup("check", tmp_path) == 1
     (tmp_path / backup_name(time.time() - 7200, 1, False)).write_bytes(b"x")
@@ -218,6 +226,7 @@ def test_check_fails_when_the_newest_backup_is_too_old(tmp_path, capsys):
     assert "2h0m" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_backup_is_kept_even_if_its_result_cannot_be_written(member, tmp_path, capsys, monkeypatch):
     """A periodic run takes the next backup on schedule and does not report this one as failed."""
     (tmp_path / "backup.tmp").mkdir()
@@ -243,6 +252,7 @@ def test_a_file_name_with_an_invalid_date_does_not_prevent_a_backup(member, tmp_
     assert len(backups_in(tmp_path)) == 1
 
 
+@pytest.mark.slow
 def test_backups_with_swapped_names_are_detected(member, tmp_path, capsys):
     assert run_backup("take", tmp_path / "b", "--endpoints", member.url) == 0
     (taken,) = backups_in(tmp_path / "b")
@@ -257,6 +267,7 @@ def test_backups_with_swapped_names_are_detected(member, tmp_path, capsys):
     assert run_backup("restore", path_of(renamed), "--data-dir", tmp_path / "restored") == 0  # chosen explicitly
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("suffix", [".gz", ".partial", ".age.zst"])
 def test_restore_does_not_skip_a_compressed_or_incomplete_newest_backup(member, tmp_path, capsys, suffix):
     assert run_backup("take", tmp_path, "--endpoints", member.url) == 0
@@ -273,6 +284,7 @@ def test_restore_does_not_skip_a_compressed_or_incomplete_newest_backup(member, 
     assert not (tmp_path / "second").exists()
 
 
+@pytest.mark.slow
 def test_check_detects_a_truncated_encrypted_backup(member, tmp_path, capsys):
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     recipient = pyrage.x25519.Identity.generate().to_public()
@@ -322,6 +334,7 @@ console()
         assert not (tmp_path / "restored").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "cp1252"])
 def test_every_recipient_can_decrypt(member, tmp_path, encoding):
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")

@@ -26,6 +26,7 @@ def test_without_a_rule_everything_is_kept():
     assert KeepRule().kept([1, 2]) == {1, 2}
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(0, 1e9), min_size=1), st.integers(0, 5), st.integers(0, 5), st.integers(0, 5))
 def test_the_newest_backup_is_always_kept(times, hours, days, weeks):
     kept = KeepRule(hours, days, weeks).kept(times)

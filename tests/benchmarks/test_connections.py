@@ -52,6 +52,7 @@ def test_the_client_waits_for_the_window_of_a_stream_that_stays_open() -> None:
     assert 16_000 < len(connection.output) - before < 2 * 16_000
 
 
+@pytest.mark.slow
 def test_the_client_sends_window_updates() -> None:
     connection = Connection()
     connection.output.clear()

@@ -26,6 +26,7 @@ def test_a_twofold_slowdown_is_reported(
     assert ("SLOWER" in result.output) is bool(code)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", guard.GUARDED)
 def test_every_measurement_runs_and_has_a_baseline(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(guard, "CALLS", 20)

@@ -75,6 +75,7 @@ async def test_unary_calls_from_many_tasks_share_one_connection() -> None:
         assert server.accepted == 1
 
 
+@pytest.mark.slow
 async def test_a_message_larger_than_the_flow_control_windows_is_echoed() -> None:
     async with channel_to() as (channel, _):
         message = bytes(range(256)) * 100_000
@@ -277,6 +278,7 @@ async def test_a_lost_connection_is_reopened() -> None:
         assert server.accepted == 3
 
 
+@pytest.mark.slow
 async def test_an_exception_in_one_sink_does_not_leave_other_calls_hanging() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         pass
@@ -415,6 +417,7 @@ async def test_a_timed_out_connection_attempt_closes_its_socket(mock_clock: trio
                         pass
 
 
+@pytest.mark.slow
 async def test_mutual_tls_works_over_tcp_and_unix_sockets(tmp_path: Path) -> None:
     certs = certificates.make(tmp_path / "certs")
     options = ServerOptions(

@@ -76,6 +76,7 @@ def test_formats_as_go(nanoseconds: int, text: str) -> None:
     assert format_duration(nanoseconds) == text
 
 
+@pytest.mark.slow
 @given(st.integers(-MAX_NANOSECONDS, MAX_NANOSECONDS))
 def test_durations_round_trip_through_their_text(nanoseconds: int) -> None:
     assert parse_duration(format_duration(nanoseconds)) == nanoseconds

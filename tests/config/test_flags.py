@@ -67,6 +67,7 @@ def test_sources_name_the_spelling_that_was_used() -> None:
     assert one.source.kind == "flag"
 
 
+@pytest.mark.slow
 @given(st.lists(st.text(alphabet="-=ahnme. \u00e9", max_size=8), max_size=6))
 def test_every_argument_is_accepted_or_reported(words: list[str]) -> None:
     reading = parse_flags(words, BY_NAME)

@@ -80,6 +80,7 @@ def test_bare_durations_in_the_file_are_nanoseconds() -> None:
     assert kinds.DURATION.parse(kinds.DURATION.from_number(600_000_000_000)) == 600_000_000_000
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.text("abyz", min_size=1, max_size=5), st.sets(st.integers(1, 9), min_size=1), max_size=4))
 def test_cluster_round_trip(ports_by_name: dict[str, set[int]]) -> None:
     members = {name: tuple(Url("http", "h", port) for port in sorted(ports)) for name, ports in ports_by_name.items()}

@@ -31,6 +31,7 @@ def test_every_option_becomes_a_setting(mode: Mode) -> None:
     assert accepted - names - READ_BEFORE == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mode", "settings", "unread"),
     [(Mode.MEMBER, "MemberSettings", set()), (Mode.PROXY, "ProxySettings", UNREAD_BY_PROXIES.keys())],

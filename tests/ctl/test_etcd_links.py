@@ -25,6 +25,7 @@ def names_in(directory):
     return sorted(file.name for file in directory.iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "start"),
     [

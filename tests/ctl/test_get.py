@@ -19,6 +19,7 @@ FIELDS = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.slow
 @given(FIELDS)
 def test_a_request_is_encoded_as_protobuf_encodes_it(fields: dict[str, bytes | int]) -> None:
     assert sorted(fields) == sorted(NAMES)

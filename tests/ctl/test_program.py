@@ -65,6 +65,7 @@ def test_help_shows_inherited_flags_and_defaults(capsys):
     assert re.search(r"--command-timeout [^(]*\(default 5s\)", text)
 
 
+@pytest.mark.slow
 def test_every_command_has_help_text():
     def walk(command):
         yield command

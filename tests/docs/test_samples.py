@@ -33,6 +33,7 @@ def test_alerts_use_existing_metrics() -> None:
     assert {name.removesuffix("_bucket") for name in asked} <= {*FAMILIES, *OF_BACKUPS}
 
 
+@pytest.mark.slow
 def test_each_catalogued_metric_is_bound() -> None:
     sources = [file for file in (CONF.parent / "dualmode").rglob("*.py") if file.name != "catalogue.py"]
     text = "".join(file.read_text() for file in sources)

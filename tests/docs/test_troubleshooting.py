@@ -7,6 +7,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 
 
@@ -25,6 +27,7 @@ def strings_in(source: str) -> Iterator[str]:
             yield node.value
 
 
+@pytest.mark.slow
 def test_quoted_messages_exist() -> None:
     messages = quoted_messages((ROOT / "docs" / "troubleshooting.md").read_text())
     assert "no leader" in messages

@@ -35,6 +35,7 @@ def test_a_limit_of_zero_means_unlimited() -> None:
 _steps = st.lists(st.tuples(st.sampled_from(["connect", "disconnect"]), st.sampled_from(["a", "b", None])), max_size=60)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 5), st.integers(0, 3), _steps)
 def test_random_connects_and_disconnects_match_the_model(
     total: int, per_address: int, steps: list[tuple[str, str | None]]

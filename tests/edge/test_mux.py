@@ -79,6 +79,7 @@ STEPS = st.sampled_from(
 )
 
 
+@pytest.mark.slow
 @example(["v3", "kv", "put", "a%252f..%2f.."])
 @example(["v3", "kv", "put", "a%5c..%2f.."])
 @example(["v3", "kv", "put", "a\\..\\b", ".."])

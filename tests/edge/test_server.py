@@ -363,6 +363,7 @@ async def test_exceptions_outside_a_read_do_not_stop_the_server() -> None:
         assert await H2Peer(await dial(address)).request(b"/reply") == (200, b"/reply||")
 
 
+@pytest.mark.slow
 async def test_an_exception_in_an_engine_timer_closes_only_that_connection() -> None:
     class Faulty(EngineWrapper):
         def tick(self, now: float) -> list[Any]:
@@ -460,6 +461,7 @@ async def test_a_large_response_reaches_a_half_closed_client() -> None:
 # --- Back-pressure -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_slow_reader_is_not_read_from_and_loses_nothing() -> None:
     chunk = b"x" * 500_000
 
@@ -486,6 +488,7 @@ async def test_a_slow_reader_is_not_read_from_and_loses_nothing() -> None:
         assert connection._socket_stream.unsent_bytes == 0
 
 
+@pytest.mark.slow
 async def test_a_slow_half_closed_reader_receives_everything() -> None:
     large_body = b"x" * 8_000_000  # more than the kernel buffers
 

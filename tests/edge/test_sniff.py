@@ -49,6 +49,7 @@ def test_a_full_window_of_bytes_is_never_undecided(data: bytes) -> None:
     assert sniff(data) is not WireProtocol.UNDECIDED
 
 
+@pytest.mark.slow
 @given(st.binary(min_size=len(PREFACE), max_size=40), st.binary(max_size=20))
 def test_bytes_after_the_window_change_nothing(data: bytes, more: bytes) -> None:
     assert sniff(data) is sniff(data + more)

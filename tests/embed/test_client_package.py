@@ -64,6 +64,7 @@ def test_the_client_package_works_standalone(installed: Path) -> None:
     assert result.stdout == "Member is not part of dualmode-client; install the dualmode package\n"
 
 
+@pytest.mark.slow
 def test_it_shares_no_file_with_the_full_package(installed):
     assert not (installed / "dualmode").exists()
 

@@ -30,6 +30,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.slow
 def test_data_survives_a_stop_and_a_kill(tmp_path: Path) -> None:
     with dualmode.Member(data_dir=tmp_path / "data") as member, member.client() as etcd:
         etcd.put("hello", "world")
@@ -46,6 +47,7 @@ def test_data_survives_a_stop_and_a_kill(tmp_path: Path) -> None:
     assert (tmp_path / "data" / "member").is_dir()
 
 
+@pytest.mark.slow
 def test_clients_do_not_delay_a_stop_and_survive_a_restart(tmp_path: Path) -> None:
     with dualmode.Member(data_dir=tmp_path / "data") as member, member.client() as etcd, etcd.watch("a") as events:
         etcd.put("a", "1")
@@ -98,6 +100,7 @@ def test_a_failed_start_reports_the_cause() -> None:
         dualmode.Member(quota_backend_bytes="much").start()  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("signal_before", [signal.SIGCONT, signal.SIGSTOP, signal.SIGKILL])
 def test_a_killed_program_leaves_nothing_behind(signal_before: int, tmp_path: Path) -> None:
     (tmp_path / "trio.py").write_text("raise ImportError('members must not import from the working directory')")
@@ -187,6 +190,7 @@ def test_an_interrupted_start_does_not_affect_the_next_one() -> None:
             etcd.put("a", "b")
 
 
+@pytest.mark.slow
 def test_an_unsupported_python_reports_the_cause(tmp_path: Path) -> None:
     (tmp_path / "structlog.py").write_text("raise ImportError('not for this Python')")
     environment = {**os.environ, "PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}"}
@@ -195,6 +199,7 @@ def test_an_unsupported_python_reports_the_cause(tmp_path: Path) -> None:
     assert result.stderr.splitlines()[-1].endswith("this Python cannot run members: ImportError: not for this Python")
 
 
+@pytest.mark.slow
 def test_name_and_url_come_from_the_configuration_file(tmp_path: Path) -> None:
     ports = [Port() for _ in range(2)]
     clients, peers = ports[0].url("https"), ports[1].url()
@@ -218,6 +223,7 @@ client-transport-security:
         port.release()
 
 
+@pytest.mark.slow
 def test_concurrent_starts_launch_one_process() -> None:
     with dualmode.Member() as member, ThreadPoolExecutor(4) as threads:
         for _ in range(3):

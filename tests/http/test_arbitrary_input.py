@@ -137,6 +137,7 @@ def test_arbitrary_frames_do_not_crash_a_client(chunks: list[bytes], joined: boo
     assert not client.can_open_stream()
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=60))
 @pytest.mark.parametrize("engine", list(ENGINES))
 def test_an_invalid_preface_does_not_crash_a_server(engine: str, raw: bytes) -> None:

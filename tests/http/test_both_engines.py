@@ -335,6 +335,7 @@ def test_cancelling_established_streams_is_not_a_rapid_reset_attack(engine: str)
     assert (wire.ended, wire.server.open_streams) == (None, 1)
 
 
+@pytest.mark.slow
 def test_a_rapid_reset_attack_closes_the_connection(engine: str) -> None:
     wire = Wire(engine, auto_respond=False)
     for number in range(limits.HTTP2_RESET_BUDGET + 1):

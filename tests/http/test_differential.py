@@ -182,6 +182,7 @@ def run_actions(
 PAIRS = [("native", "h2"), ("h2", "native"), ("native", "native")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("client", "server"), PAIRS)
 @settings(max_examples=60, deadline=None)
 @given(actions=ACTION_SEQUENCES)

@@ -27,6 +27,7 @@ def test_input_split_into_single_bytes_yields_the_same_frames() -> None:
     assert read([STREAM[offset : offset + 1] for offset in range(len(STREAM))]) == FRAMES
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 40), min_size=1))
 def test_input_split_at_arbitrary_points_yields_the_same_frames(sizes: list[int]) -> None:
     chunks, rest = [], STREAM

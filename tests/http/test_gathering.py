@@ -108,6 +108,7 @@ def test_requests_split_in_two_match_streaming() -> None:
         assert summarize_requests(WHOLE_OR_STREAMED, split_at(REQUESTS, [offset])) == expected, offset
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, len(REQUESTS)), max_size=8))
 def test_requests_split_at_arbitrary_points_match_streaming(offsets: list[int]) -> None:
     assert summarize_requests(WHOLE_OR_STREAMED, split_at(REQUESTS, offsets)) == summarize_requests(
@@ -185,6 +186,7 @@ def test_responses_split_in_two_match_streaming() -> None:
         assert summarize_responses(True, split_at(RESPONSES, [offset])) == expected, offset
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, len(RESPONSES)), max_size=8))
 def test_responses_split_at_arbitrary_points_match_streaming(offsets: list[int]) -> None:
     assert summarize_responses(True, split_at(RESPONSES, offsets)) == summarize_responses(False, [RESPONSES])

@@ -588,6 +588,7 @@ CHUNKS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(st.lists(CHUNKS, max_size=8), st.sampled_from([0, 4, STREAMED]), st.booleans())
 def test_garbage_produces_events_and_no_exceptions(chunks: list[bytes], body_limit: int, auto_respond: bool) -> None:
@@ -600,6 +601,7 @@ def test_garbage_produces_events_and_no_exceptions(chunks: list[bytes], body_lim
     assert wire.server.is_finished or not auto_respond
 
 
+@pytest.mark.slow
 @settings(max_examples=100)
 @given(st.lists(st.sampled_from([GET, POST, CHUNKED + b"5\r\nhello\r\n0\r\n\r\n"]), min_size=1, max_size=4), st.data())
 def test_pipelined_requests_are_served_however_they_are_split(requests: list[bytes], drawn: Any) -> None:

@@ -111,6 +111,7 @@ def test_two_requests_give_the_same_result_at_every_split(name: str) -> None:
         assert serve([encoded[:offset], encoded[offset:]]) == expected, offset
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(
     st.lists(st.sampled_from(KEEP_ALIVE_REQUESTS), max_size=8),

@@ -36,6 +36,7 @@ def test_an_encoded_block_is_cached_and_decodable_by_hpack() -> None:
     assert not decoder.header_table.dynamic_entries
 
 
+@pytest.mark.slow
 @given(LISTS)
 def test_header_lists_round_trip(pairs: list[tuple[bytes, bytes]]) -> None:
     encoded = block_of(Fields(*pairs))
@@ -49,6 +50,7 @@ def test_long_values_round_trip(name: bytes, length: int) -> None:
     assert tuple(map(tuple, hpack.Decoder().decode(block_of(Fields(*pairs)), raw=True))) == pairs
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(LISTS, st.booleans()), max_size=6))
 def test_blocks_from_an_indexing_encoder_are_decoded(blocks: list[tuple[list[tuple[bytes, bytes]], bool]]) -> None:
     encoder, decoder = hpack.Encoder(), HeaderDecoder(1 << 20)

@@ -718,6 +718,7 @@ def test_resets_provoked_by_the_client_are_limited() -> None:
     assert_closed_as_flood(wire)
 
 
+@pytest.mark.slow
 def test_finished_calls_and_time_refill_the_reset_budget() -> None:
     wire = Wire(auto_respond=False)
     stream_id = 1

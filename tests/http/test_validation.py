@@ -57,6 +57,7 @@ def test_content_length_is_parsed_and_bounded() -> None:
         response_head(((b":status", b"200"), (b"content-length", b"9" * 19)))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.binary(max_size=6), st.binary(max_size=6)), max_size=4))
 def test_accepted_fields_are_safe_to_write_as_http_1(pairs: list[tuple[bytes, bytes]]) -> None:
     """No accepted field can end its line, begin another one, or be taken for a pseudo-header."""

@@ -180,6 +180,7 @@ def test_a_failed_systemd_notification_is_not_fatal(tmp_path: Path) -> None:
     assert [line["state"] for line in lines] == ["READY=1", "STOPPING=1"]
 
 
+@pytest.mark.slow
 def test_a_second_signal_exits_immediately_even_when_the_loop_hangs() -> None:
     program = """
 import os, signal, time, trio

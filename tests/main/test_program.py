@@ -62,6 +62,7 @@ def child(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
     process.communicate()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "code"),
     [
@@ -81,6 +82,7 @@ def test_commands_exit_with_their_status_and_leave_no_files(arguments: list[str]
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [["--help"], ["--nmae=x"], ["version"]])
 def test_informational_commands_import_few_modules(arguments: list[str], tmp_path: Path) -> None:
     script = (
@@ -94,6 +96,7 @@ def test_informational_commands_import_few_modules(arguments: list[str], tmp_pat
     assert result.stdout.splitlines()[-1] == "[]"
 
 
+@pytest.mark.slow
 def test_a_plain_member_loads_nothing_for_certificates_tokens_and_dns(tmp_path: Path) -> None:
     script = (
         "import sys\nimport dualmode.member.start\nprint(sorted({'cryptography', 'jwt', 'dns'} & sys.modules.keys()))"
@@ -104,6 +107,7 @@ def test_a_plain_member_loads_nothing_for_certificates_tokens_and_dns(tmp_path: 
     assert result.stdout == "[]\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("signal_number", [signal.SIGTERM, signal.SIGINT])
 def test_the_process_shuts_down_gracefully(
     signal_number: signal.Signals, child: subprocess.Popen[str], tmp_path: Path
@@ -117,6 +121,7 @@ def test_the_process_shuts_down_gracefully(
     assert list(tmp_path.iterdir()) == []  # the mode creates the data directory only after it has bound its ports
 
 
+@pytest.mark.slow
 def test_a_port_in_use_is_one_line(tmp_path: Path) -> None:
     with socket.socket() as occupied:
         occupied.bind(("127.0.0.1", 0))

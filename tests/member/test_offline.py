@@ -65,6 +65,7 @@ async def test_a_copy_is_a_separate_cluster_with_all_the_data(tmp_path: Path) ->
             revision += 1
 
 
+@pytest.mark.slow
 async def test_defragmentation_reclaims_deleted_data(tmp_path: Path) -> None:
     datadir.claim(tmp_path, Mode.MEMBER)
     async with running_member(tmp_path) as member:

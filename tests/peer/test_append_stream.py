@@ -177,6 +177,7 @@ def test_entries_of_the_newest_etcd_take_the_fast_path() -> None:
     assert [one.encoded for one in message.entries] == [*map(encode_entry, entries), b""]
 
 
+@pytest.mark.slow
 @given(st.integers(0, 30), st.integers(0, 255), st.integers(-2, 3))
 def test_a_corrupted_entry_is_decoded_as_by_protobuf(position: int, byte: int, more: int) -> None:
     """Any input that differs from the encoder's output takes the general path, so it cannot be misread."""

@@ -33,6 +33,7 @@ def chunked(chunks: list[bytes]) -> bytes:
     return b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in chunks)
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.binary(min_size=1, max_size=40), max_size=6),
     st.lists(st.integers(1, 30), min_size=1, max_size=20),
@@ -95,6 +96,7 @@ def test_a_malformed_chunk_is_rejected(data: bytes) -> None:
         [body.feed(bytes((byte,))) for byte in data]
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from([b"0", b"5", b"a", b"\r\n", b"\r", b"\n", b";", b"hello", b" ", b"g"]), max_size=12))
 def test_input_that_h11_rejects_is_not_accepted(chunks: list[bytes]) -> None:
     data = b"".join(chunks)

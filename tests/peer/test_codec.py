@@ -35,6 +35,7 @@ def test_messages_round_trip(message: Message) -> None:
     assert decode_message(encode_message(message)) == message
 
 
+@pytest.mark.slow
 @given(strategies.messages())
 def test_protobuf_decodes_the_same_fields(message: Message) -> None:
     decoded = raftpb.Message.FromString(encode_message(message))
@@ -70,6 +71,7 @@ def test_entries_round_trip(entry: Entry) -> None:
     assert raftpb.Entry.FromString(encode_entry(entry)).Data == entry.data
 
 
+@pytest.mark.slow
 @given(strategies.conf_states)
 def test_conf_states_round_trip(state: ConfState) -> None:
     assert conf_state_of(raftpb.ConfState.FromString(encode_conf_state(state))) == state

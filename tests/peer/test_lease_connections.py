@@ -95,6 +95,7 @@ async def test_a_dualmode_leader_renews_a_whole_batch(tmp_path: Path) -> None:
         await client.close()
 
 
+@pytest.mark.slow
 async def test_an_etcd_leader_gets_single_requests_on_a_limited_number_of_connections() -> None:
     async with etcd_leader() as (leader, client):
         assert await client.keep_alive(leader.url, [5, 6, 7]) == [60, RETRY, NOT_FOUND]

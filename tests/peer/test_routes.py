@@ -116,6 +116,7 @@ async def test_a_removed_member_is_notified_of_its_removal(node: PeerNode) -> No
     assert not node.transport.peers
 
 
+@pytest.mark.slow
 async def test_a_request_for_another_member_gets_no_removal_notice(node: PeerNode) -> None:
     """The sender may belong to a restored cluster that reuses old IDs, from before this member was added."""
     node.receiver.removed.add(B)
@@ -225,6 +226,7 @@ async def test_an_unknown_stream_type_returns_404(node: PeerNode) -> None:
 # --- Plain HTTP endpoints ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_the_probing_members_version_and_downgrade_endpoints_respond_like_etcd(node: PeerNode) -> None:
     probing = await http_request(node, "GET", "/raft/probing")
     assert probing.json()["OK"] is True
@@ -275,6 +277,7 @@ async def test_the_lease_endpoints_renew_and_describe_a_lease(node: PeerNode) ->
     assert found.HasField("header")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/leases", "/leases/internal"])
 async def test_invalid_lease_requests_are_rejected(node: PeerNode, path: str) -> None:
     assert (await http_request(node, "GET", path)).status_code == 405

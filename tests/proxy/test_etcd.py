@@ -90,6 +90,7 @@ def test_keys_transactions_and_status(any_proxy: Server) -> None:
     assert ctl(any_proxy, "member", "list").count("started") == 1
 
 
+@pytest.mark.slow
 def test_watch_and_leases(any_proxy: Server) -> None:
     command = [str(ETCDCTL), f"--endpoints={any_proxy.url}", *_tls_flags(any_proxy.tls), "watch", "w", "--prefix"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as watch:

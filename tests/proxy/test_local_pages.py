@@ -28,6 +28,7 @@ def test_health_of_a_proxy_without_endpoints(tmp_path: Path) -> None:
         assert (health.status_code, health.json()["health"]) == (503, "false")
 
 
+@pytest.mark.slow
 @pytest.mark.interop
 def test_the_status_page_lists_the_endpoints(tmp_path: Path, etcd: Server) -> None:
     """The proxy serves the page to browsers. Other clients that request `/` get the member's response."""

@@ -6,6 +6,8 @@ import ast
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 import dualmode.proxy
 
 DIRECTORY = Path(dualmode.proxy.__file__).parent
@@ -47,6 +49,7 @@ def _is_local(file: Path, name: str) -> bool:
     )
 
 
+@pytest.mark.slow
 def test_only_the_connector_opens_connections() -> None:
     assert list(connecting_calls(CONNECTOR))
     assert [found for file in DIRECTORY.rglob("*.py") if file != CONNECTOR for found in connecting_calls(file)] == []

@@ -57,6 +57,7 @@ def _messages() -> tuple[Any, Any]:
 _OldMessage, _NewMessage = _messages()
 
 
+@pytest.mark.slow
 @given(_OLD)
 def test_conf_change_encoding_matches_protobuf(change: ConfChange) -> None:
     context = change.context or None
@@ -66,6 +67,7 @@ def test_conf_change_encoding_matches_protobuf(change: ConfChange) -> None:
     assert change.as_v2().changes == (ConfChangeSingle(change.type, change.node_id),)
 
 
+@pytest.mark.slow
 @given(_NEW)
 def test_conf_change_v2_encoding_matches_protobuf(change: ConfChangeV2) -> None:
     message = _NewMessage(transition=change.transition, context=change.context or None)
@@ -94,6 +96,7 @@ def test_arbitrary_bytes_decode_to_a_change_or_raise_a_decode_error(data: bytes,
     assert decode_change(change.entry()) == change
 
 
+@pytest.mark.slow
 @given(_NEW, st.data())
 def test_truncated_data_decodes_to_a_shorter_change_or_fails(change: ConfChangeV2, data: st.DataObject) -> None:
     encoded = change.encode()

@@ -48,6 +48,7 @@ def _check_step(kind: str, before: Configuration, after: Configuration) -> None:
         assert not after.joint
 
 
+@pytest.mark.slow
 @given(_STEPS)
 def test_every_reachable_configuration_satisfies_the_invariants(
     steps: list[tuple[str, list[ConfChangeSingle], bool]],
@@ -60,6 +61,7 @@ def test_every_reachable_configuration_satisfies_the_invariants(
     assert tracker.ids == tuple(sorted(tracker.progress))
 
 
+@pytest.mark.slow
 @given(_STEPS)
 def test_a_snapshot_restores_the_configuration(steps: list[tuple[str, list[ConfChangeSingle], bool]]) -> None:
     original = _apply_steps(steps)

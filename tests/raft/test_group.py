@@ -36,6 +36,7 @@ def test_committed_entries_are_never_lost(kind: str, seed: int) -> None:
     assert group.leaders
 
 
+@pytest.mark.slow
 def test_reads_complete_despite_faults() -> None:
     groups = [Group(seed, size=3) for seed in range(3)]
     for group in groups:

@@ -127,10 +127,11 @@ class LogMachine(RuleBasedStateMachine):
         assert self.log.find_not_above_term(index, term) == expected
 
 
-TestLog = LogMachine.TestCase
+TestLog = pytest.mark.slow(LogMachine.TestCase)
 TestLog.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(0, 2**64 - 1), st.integers(0, 2**64 - 1), st.binary(max_size=300))))
 def test_limit_size_counts_encoded_bytes_and_keeps_one_entry(parts: list[tuple[int, int, bytes]]) -> None:
     entries = [Entry(index=index, term=term, data=data) for index, term, data in parts]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -42,7 +43,7 @@ class WindowMachine(RuleBasedStateMachine):
         assert self.window.full == (len(self.model) >= 4 or self.window.bytes >= 100)
 
 
-TestWindow = WindowMachine.TestCase
+TestWindow = pytest.mark.slow(WindowMachine.TestCase)
 TestWindow.settings = settings(max_examples=40, stateful_step_count=25, deadline=None)
 
 
@@ -99,7 +100,7 @@ class ProgressMachine(RuleBasedStateMachine):
         assert len(progress.inflights) == 0 or progress.state == ProgressState.REPLICATE
 
 
-TestProgress = ProgressMachine.TestCase
+TestProgress = pytest.mark.slow(ProgressMachine.TestCase)
 TestProgress.settings = settings(max_examples=60, stateful_step_count=25, deadline=None)
 
 

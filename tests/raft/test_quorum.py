@@ -34,6 +34,7 @@ def _naive_vote(voters: set[int], votes: dict[int, bool]) -> VoteResult:
     return VoteResult.PENDING if 2 * (granted + missing) > len(voters) else VoteResult.LOST
 
 
+@pytest.mark.slow
 @given(_VOTERS, _INDEXES)
 def test_majority_committed_matches_the_naive_implementation(voters: set[int], acknowledged: dict[int, int]) -> None:
     assert majority_committed(voters, acknowledged) == _naive_committed(voters, acknowledged)
@@ -50,6 +51,7 @@ def test_joint_committed_is_the_minimum_of_both_majorities(
     assert joint_committed(incoming, set(), acknowledged) == joint_committed(incoming, incoming, acknowledged)
 
 
+@pytest.mark.slow
 @given(_VOTERS, _VOTERS, _INDEXES, st.data())
 def test_lowering_indexes_below_the_commit_index_does_not_change_it(
     incoming: set[int], outgoing: set[int], acknowledged: dict[int, int], data: st.DataObject
@@ -62,11 +64,13 @@ def test_lowering_indexes_below_the_commit_index_does_not_change_it(
         assert joint_committed(incoming, outgoing, lowered) == result
 
 
+@pytest.mark.slow
 @given(_VOTERS, _VOTES)
 def test_majority_vote_matches_the_naive_implementation(voters: set[int], votes: dict[int, bool]) -> None:
     assert majority_vote(voters, votes) == _naive_vote(voters, votes)
 
 
+@pytest.mark.slow
 @given(_VOTERS, _VOTERS, _VOTES)
 def test_a_joint_vote_needs_both_majorities(incoming: set[int], outgoing: set[int], votes: dict[int, bool]) -> None:
     halves = [_naive_vote(incoming, votes), _naive_vote(outgoing, votes)]
@@ -79,6 +83,7 @@ def test_a_joint_vote_needs_both_majorities(incoming: set[int], outgoing: set[in
     assert joint_vote(incoming, outgoing, votes) == expected
 
 
+@pytest.mark.slow
 @given(_VOTERS, _VOTERS, _VOTES, st.integers(1, 9), st.booleans())
 def test_later_votes_do_not_change_a_decided_result(
     incoming: set[int], outgoing: set[int], votes: dict[int, bool], voter: int, granted: bool

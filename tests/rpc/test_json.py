@@ -67,6 +67,7 @@ def contents(descriptor: Any, depth: int = 3) -> st.SearchStrategy[dict[str, Any
     return st.fixed_dictionaries({}, optional=fields).map(one_of_each)
 
 
+@pytest.mark.slow
 @settings(max_examples=25)
 @pytest.mark.parametrize("message_class", MESSAGES, ids=lambda message_class: message_class.DESCRIPTOR.name)
 @given(data=st.data())

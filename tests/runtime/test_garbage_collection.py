@@ -3,6 +3,8 @@
 import gc
 import weakref
 
+import pytest
+
 from dualmode.runtime.garbage_collection import collect_all_garbage, collector_paused
 
 
@@ -21,6 +23,7 @@ def test_the_collector_does_not_scan_imported_objects() -> None:
     assert gc.get_freeze_count() == 0
 
 
+@pytest.mark.slow
 def test_a_full_collection_frees_frozen_cycles():
     class Cursor:
         pass

@@ -39,6 +39,7 @@ async def use():
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("setup", "library"), [(SCRAPE, "prometheus_client"), (CALL_TO_A_PEER, "httpx")])
 def test_the_event_loop_runs_during_an_import(setup: str, library: str) -> None:
     program = PROGRAM.format(setup=setup, library=library)

@@ -70,6 +70,7 @@ def test_labels_are_sorted_by_name() -> None:
 LABELS = st.text(st.characters(exclude_categories=["Cs", "Cc", "Zl", "Zp"]) | st.just("\n"))
 
 
+@pytest.mark.slow
 @given(LABELS, LABELS, st.floats() | st.integers(-(1 << 70), 1 << 70))
 def test_any_label_and_number_round_trips(one: str, other: str, value: float) -> None:
     text = render(Family("a", "gauge", "A.", ("one", "other")), {(one, other): value})

@@ -33,6 +33,7 @@ def put_rows(backend: Backend, rows: dict[bytes, bytes]) -> None:
     backend.write(batch)
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None, max_examples=50)
 @given(st.dictionaries(KEYS, st.binary(max_size=2)), KEYS, KEYS, st.integers(0, 4))
 def test_scans_are_slices_of_the_sorted_rows(
@@ -134,6 +135,7 @@ def test_rows_are_durable_after_a_close_or_a_flush(tmp_path: Path) -> None:
     reader.close()
 
 
+@pytest.mark.slow
 def test_a_store_open_in_another_process_is_refused(tmp_path: Path, backend: Backend) -> None:
     script = f"from dualmode.storage.backend import Backend; Backend.open({str(tmp_path / 'store')!r})"
     child = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -15,6 +16,7 @@ entry_lists = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(entry_lists)
 def test_batch_encoding_matches_single_entry_encoding(entries: list[Entry]) -> None:
     found = encode_entries(entries)
@@ -29,6 +31,7 @@ def test_batch_encoding_matches_single_entry_encoding(entries: list[Entry]) -> N
         )
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**40), st.integers(1, 40))
 def test_batch_encoding_handles_every_varint_length_of_the_index(first: int, count: int) -> None:
     for start in (first, 0x4000 - count // 2, 0x20_0000 - count // 2, 0x1000_0000 - count // 2):

@@ -51,6 +51,7 @@ def test_reservations_are_spaced_at_the_rate() -> None:
     assert TokenBuckets(0, 10).reserve("a", 0.0) == 0.0
 
 
+@pytest.mark.slow
 @given(
     rate=st.integers(1, 50),
     pauses=st.lists(st.floats(0, 0.5), min_size=1, max_size=300),

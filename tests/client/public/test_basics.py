@@ -112,6 +112,7 @@ def test_the_client_connects_with_mutual_tls(tls_etcd: Server, certificates: Cer
         assert client.count("tls") == 1
 
 
+@pytest.mark.slow
 def test_a_watch_resumes_after_its_member_restarts() -> None:
     with dualmode.Member() as member, member.client() as client:
         events = client.watch("a")

@@ -211,6 +211,7 @@ except dualmode.EtcdError as error:
 """
 
 
+@pytest.mark.slow
 def test_the_clients_need_no_call_that_windows_lacks(etcd: Server) -> None:
     result = subprocess.run([sys.executable, "-c", WITHOUT_POSIX, etcd.target], capture_output=True, timeout=120)
     assert (result.stdout.split(), result.stderr) == ([b"blocking", b"asyncio", b"True"], b"")

@@ -248,6 +248,7 @@ async def test_unauthorized_password_requests_do_not_run_bcrypt(root: Client) ->
         assert await alice.error(name, name="bob", password="x") == DENIED
 
 
+@pytest.mark.slow
 async def test_a_restart_keeps_users_and_invalidates_simple_tokens(tmp_path: Path) -> None:
     async with running_member(tmp_path, auth=FAST_BCRYPT) as member:
         root = await set_up_users(Client(member))

@@ -138,5 +138,5 @@ class SimpleTokensMachine(RuleBasedStateMachine):
         assert len(self.tokens) >= len(alive)
 
 
-TestSimpleTokens = SimpleTokensMachine.TestCase
+TestSimpleTokens = pytest.mark.slow(SimpleTokensMachine.TestCase)
 TestSimpleTokens.settings = settings(max_examples=30, stateful_step_count=30)

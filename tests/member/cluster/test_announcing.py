@@ -102,6 +102,7 @@ async def test_peers_are_queried_while_the_cluster_version_is_undecided(
             assert await announcer.has_old_members() is expected
 
 
+@pytest.mark.slow
 async def test_a_joining_member_waits_for_the_membership_before_announcing_itself(tmp_path: Path) -> None:
     """A joining member knows neither that the cluster version is 3.4 nor which members it has."""
     async with running_group(tmp_path) as group:

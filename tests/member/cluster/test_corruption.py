@@ -125,6 +125,7 @@ async def test_consistent_members_pass_the_periodic_and_compaction_checks(cluste
     assert cluster.alarmed == []
 
 
+@pytest.mark.slow
 async def test_a_different_hash_raises_the_alarm_and_stops_writes(cluster: Cluster) -> None:
     cluster.peers.tampered[cluster.follower] = corrupt_hash
     await cluster.checks.check()
@@ -136,6 +137,7 @@ async def test_a_different_hash_raises_the_alarm_and_stops_writes(cluster: Clust
         assert caught.value == errors.CORRUPT
 
 
+@pytest.mark.slow
 async def test_a_compaction_is_compared_after_the_next_write(cluster: Cluster) -> None:
     await submit(cluster.leader, pb.CompactionRequest(revision=2))
     cluster.peers.tampered[cluster.follower] = corrupt_hash
@@ -193,6 +195,7 @@ async def test_a_follower_without_a_hash_is_reported(cluster: Cluster) -> None:
     assert cluster.alarmed == []
 
 
+@pytest.mark.slow
 async def test_an_incomplete_check_is_repeated_early(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     delays: list[float] = []
 
@@ -238,6 +241,7 @@ async def test_a_different_auth_revision_is_detected(cluster: Cluster, is_etcd: 
     assert cluster.alarmed == [follower]
 
 
+@pytest.mark.slow
 async def test_metrics_of_another_server_are_not_compared(cluster: Cluster) -> None:
     cluster.peers.etcd_members.add(cluster.follower)
     await cluster.leader.announcer.announce_version("3.5.0")

@@ -90,6 +90,7 @@ async def test_unusable_srv_records_are_reported(
         await discover_by_srv(records, own_url)
 
 
+@pytest.mark.slow
 @pytest.mark.interop
 @pytest.mark.parametrize("start", [start_etcd, start_dualmode])
 async def test_three_members_discover_each_other_through_etcd(start: object, tmp_path: Path) -> None:

@@ -37,6 +37,7 @@ async def promote_by_autopilot(leader: MemberServer) -> None:
     assert autopilot.decisions.get(("promotion", "refused")) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("promote", [promote_by_request, promote_by_autopilot])
 async def test_a_learner_needs_90_of_100_entries(tmp_path: Path, promote) -> None:
     async with running_member(tmp_path) as leader:

@@ -135,6 +135,7 @@ async def test_a_count_and_its_header_share_one_revision(member: MemberServer, m
     assert response.count == response.header.revision - 1
 
 
+@pytest.mark.slow
 async def test_a_compaction_does_not_affect_a_started_stream(member: MemberServer) -> None:
     async def compact(number: int) -> None:
         if number == 1:
@@ -161,6 +162,7 @@ def test_unsupported_stream_requests_are_rejected(fields: dict[str, Any], code: 
     assert caught.value.code == code
 
 
+@pytest.mark.slow
 async def test_a_sort_target_without_an_order_sorts_ascending(member: MemberServer) -> None:
     await submit(member, pb.PutRequest(key=b"000"))
     chunks = await read_chunks(member, pb.RangeRequest(key=b"\0", range_end=b"\0", sort_target=pb.RangeRequest.MOD))

@@ -38,6 +38,7 @@ def changes_kept_after_many_puts(store, caches):
     return store.revision - caches.past.start
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["records", "keys"])
 def test_the_undo_log_has_its_full_size_only_while_a_range_is_cached(store, caches, name):
     cache = getattr(caches, name)
@@ -48,6 +49,7 @@ def test_the_undo_log_has_its_full_size_only_while_a_range_is_cached(store, cach
     assert FULL_CHANGES / 8 < changes_kept_after_many_puts(store, caches) <= FULL_CHANGES / 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_older_revisions_are_exact_while_the_undo_log_grows_and_shrinks(store, caches, seed):
     rng, states, state = Random(seed), {}, {}

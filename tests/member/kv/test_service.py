@@ -76,6 +76,7 @@ class RecordingCall:
         self.reply = responses.append
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fields", "kvs"), [({"count_only": True}, 0), ({"limit": 7}, 7)])
 async def test_counting_many_keys_does_not_block_other_requests(
     tmp_path: Path, fields: dict[str, Any], kvs: int

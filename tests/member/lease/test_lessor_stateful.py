@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule
@@ -106,5 +107,5 @@ class LessorMachine(RuleBasedStateMachine):
         assert len(self.lessor) == len(self.model)
 
 
-TestLessor = LessorMachine.TestCase
+TestLessor = pytest.mark.slow(LessorMachine.TestCase)
 TestLessor.settings = settings(max_examples=100, stateful_step_count=50, deadline=None)

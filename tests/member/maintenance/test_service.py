@@ -65,6 +65,7 @@ async def test_status_lists_alarms(member: MemberServer) -> None:
     assert sorted(MemberFacts(member.replica).alarms) == ["CORRUPT", "NOSPACE", "UNKNOWN"]
 
 
+@pytest.mark.slow
 async def test_exceeding_the_quota_raises_an_alarm_and_disarming_restores_writes(tmp_path: Path) -> None:
     async with running_member(tmp_path, quota_bytes=4000) as member:
         value = b"v" * 1000

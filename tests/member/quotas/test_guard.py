@@ -248,6 +248,7 @@ async def test_usage_stays_exact_under_random_operations(tmp_path: Path, seed: i
             assert reported_usage(member) == expected_usage(model)
 
 
+@pytest.mark.slow
 async def test_usage_is_recounted_after_a_large_deletion(tmp_path: Path) -> None:
     """A large deletion does not report the individual keys."""
     limits = (PrefixLimit(A, max_keys=3000), PrefixLimit(B, max_keys=3000))

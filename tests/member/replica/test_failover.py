@@ -31,6 +31,7 @@ async def response(reply: AwaitableReply) -> bytes:
     return found
 
 
+@pytest.mark.slow
 async def test_a_lost_write_and_a_lost_read_succeed_once_there_is_a_new_leader(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()

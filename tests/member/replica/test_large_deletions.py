@@ -63,6 +63,7 @@ async def test_a_large_deletion_is_atomic_and_does_not_block_reads(tmp_path: Pat
         assert count(member) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("exists", [True, False])
 async def test_a_large_delete_transaction_responds_like_a_small_one(tmp_path: Path, exists: bool) -> None:
     deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True))
@@ -102,6 +103,7 @@ async def test_revoking_a_lease_deletes_many_keys_at_one_revision(tmp_path: Path
         assert not member.lessor.has(LEASE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lease", [0, LEASE])
 @pytest.mark.plain  # It replaces a method of a compiled class.
 async def test_an_interrupted_deletion_completes_after_a_restart(tmp_path: Path, lease: int) -> None:

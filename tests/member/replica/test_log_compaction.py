@@ -32,6 +32,7 @@ def entries_in_memory(member: MemberServer) -> int:
     return storage.last_index() - storage.first_index() + 1
 
 
+@pytest.mark.slow
 async def test_large_entries_trigger_compaction_by_size(tmp_path: Path) -> None:
     async with running_member(tmp_path, snapshot_bytes=100_000) as member:
         await put(member, 50, 10_000)
@@ -48,6 +49,7 @@ async def test_small_entries_trigger_compaction_by_count(tmp_path: Path) -> None
         assert entries_in_memory(member) < 20
 
 
+@pytest.mark.slow
 async def test_a_nearly_full_disk_retains_only_the_wal_needed_for_startup(tmp_path: Path) -> None:
     disk_space = FakeFreeSpace()
     async with running_member(tmp_path, segment_bytes=1 << 14, environment=Environment(statvfs=disk_space)) as member:
@@ -81,6 +83,7 @@ def test_the_newest_entries_within_the_budget_are_retained_for_followers(budget_
     assert index_before_tail(entries, budget_bytes) == last
 
 
+@pytest.mark.slow
 async def test_entries_that_every_member_has_are_dropped_from_memory(tmp_path: Path) -> None:
     async with running_group(tmp_path, snapshot_catch_up_entries=10) as group:
         await put(await group.leader(), 40, 1)

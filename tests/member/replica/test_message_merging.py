@@ -90,6 +90,7 @@ class Follower:
         self.commit = max(self.commit, min(message.commit, message.index + len(message.entries)))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(0, 3)), max_size=10))
 def test_merging_does_not_change_the_resulting_follower_state(steps: list[tuple[int, int]]) -> None:
     messages, index, commit = [], 0, 0

@@ -25,6 +25,7 @@ from tests.member.harness import BOOTSTRAP, running_member, submit
 VALUE = b"v" * 20_000
 
 
+@pytest.mark.slow
 def test_closing_after_a_snapshot_install_closes_the_new_store(tmp_path: Path) -> None:
     opened = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
     former = opened.store.backend
@@ -111,6 +112,7 @@ async def test_a_former_store_is_kept_while_the_current_one_does_not_open(tmp_pa
     assert_refused_twice(member_dir, "the store is missing")
 
 
+@pytest.mark.slow
 async def test_corruption_stops_the_member_and_later_starts_until_the_file_is_restored(tmp_path: Path) -> None:
     member_dir = await run_once(tmp_path)
     (blob,) = (member_dir / "store").glob("*.blob")
@@ -132,6 +134,7 @@ async def test_corruption_stops_the_member_and_later_starts_until_the_file_is_re
     assert not (member_dir / "store" / CORRUPTION_MARKER).exists()
 
 
+@pytest.mark.slow
 def test_a_member_that_lost_acknowledged_entries_continues_only_without_its_peers(tmp_path: Path) -> None:
     member_dir, bootstrap = tmp_path / "member", Bootstrap("one", URLS, "token")
     member_dir.mkdir()
@@ -151,6 +154,7 @@ def test_a_member_that_lost_acknowledged_entries_continues_only_without_its_peer
     assert [entry.type for entry in opened.raft_storage.entries(4, 6)] == [EntryType.CONF_CHANGE] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_applied", [False, True])
 async def test_a_new_cluster_is_not_forced_on_a_removed_member(tmp_path: Path, is_applied: bool) -> None:
     member_dir = await run_once(tmp_path / "data")

@@ -1,5 +1,6 @@
 """Rounds of linearizable reads."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -159,6 +160,7 @@ def test_reads_that_expire_without_a_leader_count_as_slow_and_failed() -> None:
     assert (rounds.slow_rounds, rounds.failed_rounds) == (1, 1)
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from(("add", "begin", "index", "apply")), max_size=60))
 def test_every_read_is_served_once_and_never_before_its_round(steps: list[str]) -> None:
     rounds = reads()

@@ -42,6 +42,7 @@ async def test_concurrent_proposals_are_synced_and_applied_together(tmp_path: Pa
         assert disk.call_log.count("sync") == 1
 
 
+@pytest.mark.slow
 async def test_acknowledged_writes_survive_a_restart(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         for number in range(20):
@@ -57,6 +58,7 @@ async def test_acknowledged_writes_survive_a_restart(tmp_path: Path) -> None:
         assert response.header.raft_term > 2
 
 
+@pytest.mark.slow
 async def test_a_restart_reads_the_log_from_its_last_snapshot_only(tmp_path: Path) -> None:
     async with running_member(tmp_path, snapshot_count=10) as member:
         for number in range(35):
@@ -71,6 +73,7 @@ async def test_a_restart_reads_the_log_from_its_last_snapshot_only(tmp_path: Pat
         assert [one.id for one in member.replica.applier.membership.members()] == [member.opened.member_id]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("snapshot_count", [2, 10_000])
 async def test_a_change_that_was_refused_stays_refused(tmp_path: Path, snapshot_count: int) -> None:
     """Each change has a member's ID, or the URL of a member that is removed before the restart.

@@ -67,6 +67,7 @@ def copy_as_if_killed(directory: Path) -> Path:
     return Path(shutil.copytree(directory, directory.with_name(directory.name + "-killed")))
 
 
+@pytest.mark.slow
 async def test_membership_survives_restarts_after_a_kill_following_a_log_snapshot(tmp_path: Path) -> None:
     """The log is replayed in batches, and a log snapshot due in the first must reflect what the store has applied."""
     first = tmp_path / "first"
@@ -89,6 +90,7 @@ async def test_membership_survives_restarts_after_a_kill_following_a_log_snapsho
             await member.log_compactor.wait_until_taken()
 
 
+@pytest.mark.slow
 async def test_a_second_process_leaves_the_data_dir_untouched(tmp_path: Path) -> None:
     """The second process must fail before its cleanup can remove a snapshot that the first is about to install."""
     running = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)

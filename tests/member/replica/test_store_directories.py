@@ -84,6 +84,7 @@ def test_a_partially_loaded_store_is_dropped(member_dir: Path) -> None:
     assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
+@pytest.mark.slow
 def test_a_store_that_the_log_has_not_recorded_is_dropped(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     assert selected_at_start(member_dir) == (member_dir / "store", 5)
@@ -105,6 +106,7 @@ def test_a_store_recorded_in_the_log_is_installed(member_dir: Path) -> None:
     assert selected_at_start(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
+@pytest.mark.slow
 def test_the_newest_recorded_store_is_installed(member_dir: Path) -> None:
     for index in (8, INDEX, 0x30):
         make_store(store_directories.incoming(member_dir, index), index)

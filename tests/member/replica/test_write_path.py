@@ -107,6 +107,7 @@ async def test_a_write_waits_for_disk_space_and_is_applied_once(tmp_path: Path) 
     assert member.store.revision == revision + 2
 
 
+@pytest.mark.slow
 async def test_writes_survive_a_restart(tmp_path: Path) -> None:
     async with running_member(tmp_path, environment=QUICK_DISK) as member:
         await submit(member, PUT)

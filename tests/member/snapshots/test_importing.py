@@ -31,6 +31,7 @@ def target(tmp_path: Path) -> Iterator[Path]:
     return tmp_path / "imported"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("applied", "snapshot", "waiting"), [(10, 0, 0), (10, 8, 0), (6, 0, 4), (6, 5, 4), (2, 0, 8), (6, 8, 4)]
 )
@@ -59,6 +60,7 @@ async def test_an_imported_member_starts_with_its_identity_and_data(
         assert member.replica.applier.membership.cluster_version == "3.5.0"
 
 
+@pytest.mark.slow
 async def test_a_data_dir_of_the_newest_etcd_is_imported(etcd: EtcdDir, target: Path) -> None:
     """The `meta` bucket also has a storage version, and the cluster keeps its own version."""
     etcd.write(10, 11, 10, 8)
@@ -70,6 +72,7 @@ async def test_a_data_dir_of_the_newest_etcd_is_imported(etcd: EtcdDir, target: 
         assert member.opened.store.get(b"k10") is not None
 
 
+@pytest.mark.slow
 async def test_a_promoted_member_stored_as_a_learner_is_imported_as_a_voter(etcd: EtcdDir, target: Path) -> None:
     etcd.write(10, 10, 10)
     etcd.write_database(10, isLearner=True)
@@ -143,6 +146,7 @@ def test_a_damaged_snapshot_file_is_reported(etcd: EtcdDir, target: Path, conten
     assert not target.exists()
 
 
+@pytest.mark.slow
 def test_an_invalid_log_entry_fails_the_import(etcd: EtcdDir, target: Path) -> None:
     etcd.snap_dir.mkdir(parents=True)
     etcd.write_database(3)

@@ -104,6 +104,7 @@ async def test_an_outdated_snapshot_is_skipped(tmp_path: Path) -> None:
         assert extra_files(tmp_path / "member") == set()
 
 
+@pytest.mark.slow
 @pytest.mark.plain
 async def test_concurrent_snapshots_are_loaded_sequentially(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     concurrent_loads: list[int] = [0]

@@ -71,6 +71,7 @@ async def test_a_member_starts_from_a_restored_snapshot(snapshot: Path, tmp_path
         assert store.revision == 4
 
 
+@pytest.mark.slow
 def test_each_member_of_the_new_cluster_is_restored_separately(snapshot: Path, tmp_path: Path) -> None:
     cluster = {"a": ["http://10.0.0.1:2380"], "b": ["http://10.0.0.2:2380", "http://10.0.0.3:2380"]}
     seen = []

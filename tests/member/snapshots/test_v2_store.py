@@ -76,6 +76,7 @@ def test_invalid_input_is_rejected(data: bytes) -> None:
         decode(data)
 
 
+@pytest.mark.slow
 @given(st.sampled_from(["members", "removed_members", "version"]), json_values)
 def test_arbitrary_node_contents_are_rejected_or_decoded(name: str, value: object) -> None:
     store = json.loads(encode([VOTER], [1], "3.5.0", 1))

@@ -48,6 +48,7 @@ def test_a_txn_round_trips(request_: Any, request_id: int) -> None:
     assert fields_of(decoded.request) == fields_of(parse_transaction(request_))
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.sampled_from([0, 1, 2**14, 2**40, 2**63, 2**64 - 2**14]), st.integers(0, 2**14 - 1)), max_size=8

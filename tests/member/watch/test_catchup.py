@@ -69,6 +69,7 @@ def test_a_large_revision_is_read_incrementally_and_sent_in_one_response() -> No
         assert ("fragment" in options) is (len(responses) > 1)
 
 
+@pytest.mark.slow
 def test_a_watcher_near_the_head_does_not_wait_for_one_far_behind() -> None:
     watches = with_history(20_000)
     far, far_stream = watches.open()

@@ -84,6 +84,7 @@ def test_filters_drop_events(flags: int, expected: list[int]) -> None:
         assert (found[0].first_revision, found[-1].last_revision) == (expected[0], expected[-1])
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(0, 40)), max_size=30))
 def test_batches_split_only_between_revisions(revisions: list[tuple[int, int]]) -> None:
     events = [
@@ -102,6 +103,7 @@ def test_batches_split_only_between_revisions(revisions: list[tuple[int, int]]) 
         assert before.last_revision < after.first_revision
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, 60), min_size=1, max_size=20))
 def test_fragments_fit_the_size_limit_or_hold_one_event(sizes: list[int]) -> None:
     events = [make_event(2, b"x" * size).encoded(0) for size in sizes]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -235,5 +236,5 @@ class WatchMachine(RuleBasedStateMachine):
         )
 
 
-TestWatches = WatchMachine.TestCase
+TestWatches = pytest.mark.slow(WatchMachine.TestCase)
 TestWatches.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)

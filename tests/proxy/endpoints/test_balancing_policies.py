@@ -31,6 +31,7 @@ def test_round_robin_selects_each_endpoint_equally_often() -> None:
     assert sorted(selected_indexes("round-robin", 3, 6)) == [0, 0, 1, 1, 2, 2]
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, 5), min_size=1, max_size=5))
 def test_least_in_flight_selects_an_endpoint_with_the_fewest_open_streams(open_streams: list[int]) -> None:
     endpoints = [Endpoint(number) for number in open_streams]

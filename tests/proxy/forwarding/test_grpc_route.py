@@ -90,6 +90,7 @@ async def test_streams_pass_both_ways_with_large_messages() -> None:
             assert await stream.receive() is None
 
 
+@pytest.mark.slow
 async def test_the_concurrent_streams_of_a_client_share_one_upstream_connection() -> None:
     async with proxied() as (channel, (member,), _, _):
         responses: list[bytes] = []
@@ -126,6 +127,7 @@ async def test_a_stream_reset_by_the_member_is_forwarded_to_the_client() -> None
             assert raised.value.code is Code.RESOURCE_EXHAUSTED
 
 
+@pytest.mark.slow
 async def test_a_slow_client_applies_backpressure_without_blocking_other_calls() -> None:
     async with proxied() as (channel, (member,), _, _):
         with await channel.stream("/any/Stream") as slow:
@@ -364,6 +366,7 @@ async def test_unread_responses_do_not_use_up_the_members_limit_for_other_client
         await until(lambda: first.reserved_for is None)
 
 
+@pytest.mark.slow
 @pytest.mark.plain
 async def test_a_bug_in_one_call_does_not_fail_the_others_on_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     member = Member(b"m")

@@ -169,6 +169,7 @@ async def test_methods_without_a_body(method: str) -> None:
         assert member.requests[0].method == method.encode()
 
 
+@pytest.mark.slow
 async def test_bodies_stream_both_ways() -> None:
     async with proxied() as (address, _, _):
         peer = H2Peer(await dial(address))

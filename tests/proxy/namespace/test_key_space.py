@@ -38,12 +38,14 @@ def test_the_end_of_a_prefix(prefix: bytes, end: bytes) -> None:
     assert prefix_end(prefix) == end
 
 
+@pytest.mark.slow
 @given(PREFIXES, BYTES)
 def test_a_prefix_range_contains_exactly_the_keys_with_the_prefix(prefix: bytes, key: bytes) -> None:
     assert contains(prefix, prefix_end(prefix), key) == key.startswith(prefix)
     assert contains(prefix, prefix_end(prefix), prefix + key)
 
 
+@pytest.mark.slow
 @given(PREFIXES, BYTES, BYTES, BYTES)
 @example(b"a\xff", b"\0", b"\0", b"b")
 def test_an_interval_holds_the_same_keys_inside_and_none_outside(
@@ -56,6 +58,7 @@ def test_an_interval_holds_the_same_keys_inside_and_none_outside(
         assert not contains(*at_member, candidate)
 
 
+@pytest.mark.slow
 @given(PREFIXES, BYTES, BYTES)
 def test_an_interval_round_trips(prefix: bytes, key: bytes, range_end: bytes) -> None:
     space = KeySpace(prefix)
@@ -64,6 +67,7 @@ def test_an_interval_round_trips(prefix: bytes, key: bytes, range_end: bytes) ->
     assert space.key_for_client(at_member[0]) == key
 
 
+@pytest.mark.slow
 @given(PREFIXES, BYTES, BYTES, BYTES)
 @example(b"n", b"n", b"n\0", b"a")
 @example(b"n", b"n", b"n", b"a")
@@ -78,6 +82,7 @@ def test_a_members_interval_is_shown_if_a_client_can_name_it(
     assert contains(*shown, candidate) == contains(key, range_end, prefix + candidate)
 
 
+@pytest.mark.slow
 @given(PREFIXES, BYTES)
 def test_a_key_outside_the_namespace_is_never_shown(prefix: bytes, key: bytes) -> None:
     space = KeySpace(prefix)

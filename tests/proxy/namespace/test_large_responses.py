@@ -74,6 +74,7 @@ def rewrite_incrementally(shape: Shape, data: bytes | bytearray) -> bytes:
     return found
 
 
+@pytest.mark.slow
 @given(RESPONSE_CASES)
 def test_incremental_rewriting_matches_rewriting_the_parsed_message(case: tuple[str, Shape, Any]) -> None:
     method, shape, message = case

@@ -204,6 +204,7 @@ def test_a_running_proxy_logs_calls_without_secrets(tmp_path: Path, etcd: Server
     assert "U0VDUkVU" not in log.read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.interop
 def test_calls_are_not_logged_without_the_access_log_option(tmp_path: Path, etcd: Server) -> None:
     log = tmp_path / "log"
@@ -212,6 +213,7 @@ def test_calls_are_not_logged_without_the_access_log_option(tmp_path: Path, etcd
     assert '"call"' not in log.read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.interop
 def test_calls_in_a_namespace_are_logged_with_their_endpoint(tmp_path: Path, etcd: Server) -> None:
     """In a namespace each call is reissued, so it has no sink that knows its endpoint."""

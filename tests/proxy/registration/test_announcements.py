@@ -83,6 +83,7 @@ def test_an_invalid_registration_is_ignored(value: bytes) -> None:
     assert announced(value) is None
 
 
+@pytest.mark.slow
 @given(st.binary() | st.text().map(lambda text: json.dumps({"Addr": text, "Metadata": text}).encode()))
 def test_any_value_is_parsed_or_ignored(value: bytes) -> None:
     member = announced(value)

@@ -198,6 +198,7 @@ def watch_response(**fields: Any) -> bytes:
     return bytes(pb.WatchResponse(header={"revision": 20}, **fields).SerializeToString())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_token_valid", [True, False])
 async def test_a_client_with_a_stalled_progress_request_gets_a_private_stream(
     is_token_valid: bool, autojump_clock: MockClock
@@ -449,6 +450,7 @@ async def test_a_watch_that_cannot_be_reopened_outlives_a_goaway(is_expired: boo
         assert not response.is_ended
 
 
+@pytest.mark.slow
 async def test_a_bug_in_one_stream_does_not_stop_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
     async with sharing_proxy() as proxy:
         responses = []

@@ -186,6 +186,7 @@ def create(key: bytes = b"a", **fields: Any) -> Any:
     return pb.WatchCreateRequest(key=key, **fields)
 
 
+@pytest.mark.slow
 def test_equal_watches_share_one_upstream_watch() -> None:
     sim = Simulation()
     for _ in range(1000):

@@ -239,6 +239,7 @@ async def test_a_local_resource_shortage_does_not_deactivate_a_remote(echoes: li
         assert await running.server_name() == "a"
 
 
+@pytest.mark.slow
 async def test_an_internal_error_closes_only_one_connection(echoes: list[Echo]) -> None:
     async def broken(remote: Remote, timeout_seconds: float) -> trio.SocketStream:
         raise ZeroDivisionError

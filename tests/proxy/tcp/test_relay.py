@@ -129,6 +129,7 @@ async def test_an_aborted_relay_resets_both_ends() -> None:
         await ends.done.wait()
 
 
+@pytest.mark.slow
 async def test_a_slow_reader_applies_backpressure_to_its_sender() -> None:
     """Data in flight is limited to the kernel's buffers, and all of it arrives once it is read."""
     async with relayed() as ends:
@@ -207,6 +208,7 @@ async def test_at_most_one_read_is_buffered() -> None:
 CHUNKS = st.lists(st.binary(min_size=1, max_size=300), max_size=8)
 
 
+@pytest.mark.slow
 @given(CHUNKS, CHUNKS, st.booleans())
 def test_arbitrary_traffic_arrives_unchanged(
     client_chunks: list[bytes], remote_chunks: list[bytes], client_first: bool

@@ -103,6 +103,7 @@ def test_a_higher_priority_number_waits_until_the_lower_ones_are_gone() -> None:
     assert picked_names(remotes, 2) == "aa"
 
 
+@pytest.mark.slow
 def test_picks_are_proportional_to_weights() -> None:
     """The seed makes it deterministic, and the bounds are wide enough for other seeds."""
     draw = random.Random(7).randrange
@@ -123,6 +124,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(REMOTES, STEPS, st.integers())
 def test_random_histories_match_the_model(
     given_remotes: list[Remote], steps: list[tuple[str, int, int]], seed: int

@@ -31,6 +31,7 @@ def random_txn_response(rng: Random) -> Any:
     return response
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [random_range_response, random_txn_response])
 def test_chunked_conversion_matches_converting_the_whole_message(make: Any) -> None:
     rng = Random(1)

@@ -50,6 +50,7 @@ def test_two_objects_are_split_correctly_at_every_chunk_boundary() -> None:
         assert splitter.buffered_bytes == 0
 
 
+@pytest.mark.slow
 def test_many_small_objects_take_linear_time() -> None:
     """Taking one object must not copy the rest, or a full window would block the event loop for minutes."""
     count = 300_000

@@ -114,6 +114,7 @@ def test_bad_json_reaches_no_handler() -> None:
     assert json.loads(response.body)["code"] == Code.INVALID_ARGUMENT
 
 
+@pytest.mark.slow
 def test_a_handler_exception_is_an_internal_error() -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         raise ZeroDivisionError

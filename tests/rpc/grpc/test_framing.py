@@ -65,6 +65,7 @@ def test_a_body_that_is_not_one_valid_message_is_refused(
     assert caught.value.code is code
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=LIMIT), max_size=8), st.data())
 def test_messages_are_unframed_for_any_chunking(messages: list[bytes], data: st.DataObject) -> None:
     wire = b"".join(frame(message) if len(message) % 2 else compressed(message) for message in messages)
@@ -95,6 +96,7 @@ def outcome(chunks: list[bytes]) -> list[bytes | str]:
     return received
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=8) | st.sampled_from([frame(b"ab"), b"\0\0\0\0"]), max_size=6), st.integers(0, 60))
 def test_the_result_for_arbitrary_bytes_does_not_depend_on_the_split(parts: list[bytes], split: int) -> None:
     wire = b"".join(parts)
@@ -154,6 +156,7 @@ def test_the_size_error_is_derived_from_the_start_of_a_dropped_body(start: bytes
     assert text in refusal_of_size(start, LIMIT).message
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=20), st.lists(st.binary(min_size=1, max_size=3), min_size=1, max_size=20), st.binary())
 def test_messages_that_differ_only_in_their_middle_are_framed_together(
     head: bytes, middles: list[bytes], tail: bytes
@@ -165,6 +168,7 @@ def test_messages_that_differ_only_in_their_middle_are_framed_together(
     assert sorted(expected) == sorted(head + middle + tail for middle in middles)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=20), st.lists(st.lists(st.binary(max_size=3), min_size=1, max_size=5)), st.binary(max_size=9))
 def test_a_shared_message_matches_individually_framed_ones(
     head: bytes, audiences: list[list[bytes]], tail: bytes

@@ -22,6 +22,7 @@ def protobuf(key: bytes, create: int, mod: int, version: int, value: bytes, leas
     return bytes(record.SerializeToString())
 
 
+@pytest.mark.slow
 @given(st.one_of(st.just(b""), KEYS), INT64, INT64, INT64, VALUES, INT64)
 def test_encode_matches_protobuf_and_fields_decodes_it(
     key: bytes, create: int, mod: int, version: int, value: bytes, lease: int
@@ -54,12 +55,14 @@ def test_key_revision_and_lease_agrees_with_a_full_decode(
         assert found == full_decode_or_error(record)
 
 
+@pytest.mark.slow
 @given(KEYS, REVISIONS, VALUES, INT64)
 def test_a_first_version_matches_protobuf(key: bytes, revision: int, value: bytes, lease: int) -> None:
     first = keyvalue.encode_first(key, varint(revision), value, lease)
     assert first == protobuf(key, revision, revision, 1, value, lease)
 
 
+@pytest.mark.slow
 @given(KEYS, REVISIONS, REVISIONS, st.integers(1, (1 << 63) - 2), VALUES, INT64, REVISIONS, VALUES, INT64)
 def test_a_next_version_keeps_the_create_revision_and_returns_the_old_lease(
     key: bytes,
@@ -78,6 +81,7 @@ def test_a_next_version_keeps_the_create_revision_and_returns_the_old_lease(
     assert lease_before == old_lease
 
 
+@pytest.mark.slow
 @given(KEYS, REVISIONS, REVISIONS, REVISIONS, VALUES, INT64)
 def test_single_fields_are_read_without_the_rest(
     key: bytes, create: int, mod: int, version: int, value: bytes, lease: int
@@ -91,6 +95,7 @@ def test_single_fields_are_read_without_the_rest(
     assert keyvalue.value_of(encoded) == value
 
 
+@pytest.mark.slow
 @given(KEYS, REVISIONS)
 def test_stored_and_published_deletions_match_protobuf(key: bytes, revision: int) -> None:
     stored = keyvalue.encode_tombstone(key)
@@ -99,6 +104,7 @@ def test_stored_and_published_deletions_match_protobuf(key: bytes, revision: int
     assert keyvalue.encode_deleted(key, varint(revision)) == protobuf(key, 0, revision, 0, b"", 0)
 
 
+@pytest.mark.slow
 @given(KEYS, REVISIONS, VALUES, st.data())
 def test_truncated_records_are_refused_or_end_at_a_field_boundary(
     key: bytes, revision: int, value: bytes, data: st.DataObject
@@ -128,6 +134,7 @@ def test_a_malformed_key_value_is_refused(record: bytes, message: str) -> None:
         keyvalue.fields(record)
 
 
+@pytest.mark.slow
 @given(KEYS, REVISIONS, REVISIONS, REVISIONS, VALUES, INT64)
 def test_without_value_removes_only_the_value(
     key: bytes, create: int, mod: int, version: int, value: bytes, lease: int

@@ -23,11 +23,13 @@ def test_history_rows_sort_by_key_then_newest_first(one: tuple[bytes, int, int],
     assert (rows.history_row(*one) < rows.history_row(*other)) == (order(one) < order(other))
 
 
+@pytest.mark.slow
 @given(VERSIONS)
 def test_history_rows_are_read_back(version: tuple[bytes, int, int]) -> None:
     assert rows.history_of(rows.history_row(*version)) == (rows.history_prefix(version[0]), *version[1:])
 
 
+@pytest.mark.slow
 @given(KEYS, VERSIONS)
 def test_a_history_prefix_holds_the_rows_of_its_key_and_no_others(key: bytes, version: tuple[bytes, int, int]) -> None:
     prefix = rows.history_prefix(key)

@@ -300,5 +300,5 @@ class StoreMachine(RuleBasedStateMachine):
                 assert self.store.leases.keys_of(lease) == [one.key for one in alive if one.lease == lease]
 
 
-TestStore: Any = StoreMachine.TestCase
+TestStore = pytest.mark.slow(StoreMachine.TestCase)
 TestStore.settings = settings(max_examples=40, stateful_step_count=30, deadline=None)

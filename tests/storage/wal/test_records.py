@@ -46,6 +46,7 @@ def test_entry_encoding_matches_gogoproto(entry: LogEntry) -> None:
     assert encode_entry(entry) == message.SerializeToString()
 
 
+@pytest.mark.slow
 @given(ENTRIES, NUMBERS, UINT64)
 def test_omitted_fields_decode_as_zero(entry: LogEntry, term: int, vote: int) -> None:
     """etcd omits zero fields from its log since 3.7."""
@@ -62,6 +63,7 @@ def test_omitted_fields_decode_as_zero(entry: LogEntry, term: int, vote: int) ->
     assert decode_snapshot(record(records.SNAPSHOT, walpb.Snapshot())) == (0, 0)
 
 
+@pytest.mark.slow
 @given(NUMBERS, UINT64, NUMBERS)
 def test_hard_state_encoding_matches_gogoproto(term: int, vote: int, commit: int) -> None:
     message = raftpb.HardState(term=term, vote=vote, commit=commit)
@@ -77,6 +79,7 @@ def test_snapshot_record_encoding_matches_gogoproto(index: int, term: int) -> No
     assert encode_snapshot(index, term, conf_state) == message.SerializeToString()
 
 
+@pytest.mark.slow
 @given(st.lists(ENTRIES, max_size=6), st.integers(0, (1 << 32) - 1))
 def test_the_fast_encoder_matches_the_plain_one(entries: list[LogEntry], crc: int) -> None:
     fast, plain = Encoder(crc), Encoder(crc)
@@ -85,6 +88,7 @@ def test_the_fast_encoder_matches_the_plain_one(entries: list[LogEntry], crc: in
     assert fast.crc == plain.crc
 
 
+@pytest.mark.slow
 @given(st.lists(ENTRIES, max_size=6), st.binary(max_size=20), st.integers(0, 3))
 def test_records_round_trip(entries: list[LogEntry], metadata: bytes, zeros: int) -> None:
     encoder = Encoder()

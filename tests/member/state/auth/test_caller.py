@@ -13,6 +13,7 @@ from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 names = st.text(st.characters(exclude_categories=["Cs"]), max_size=300)
 
 
+@pytest.mark.slow
 @given(names, st.integers(1, 2**64 - 1), st.integers(1 << 14, 2**64 - 1), st.sampled_from([requests.PUT, 1100]))
 def test_a_caller_is_encoded_as_by_protobuf_and_round_trips(
     name: str, revision: int, request_id: int, kind: int

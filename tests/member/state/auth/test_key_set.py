@@ -72,6 +72,7 @@ def test_coverage_by_two_ranges_and_an_open_ended_range(key: bytes, range_end: b
 pairs = st.tuples(st.sampled_from(KEYS), st.sampled_from([b"", *KEYS]))
 
 
+@pytest.mark.slow
 @given(st.lists(pairs, max_size=6), pairs)
 @example([(b"a", b"\x00")], (b"a", b"\x00"))
 @example([(b"\x00", b"a"), (b"a", b"\xff")], (b"\x00", b"\xff"))
@@ -87,6 +88,7 @@ def test_coverage_matches_a_per_key_check(granted: list[tuple[bytes, bytes]], re
     assert KeySet(granted_intervals).covers(low, high) is expected
 
 
+@pytest.mark.slow
 @given(st.lists(pairs, max_size=8))
 def test_intervals_are_disjoint_and_sorted(granted: list[tuple[bytes, bytes]]) -> None:
     merged = KeySet(interval(*pair) for pair in granted).intervals

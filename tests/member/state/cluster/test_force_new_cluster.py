@@ -1,5 +1,6 @@
 """The entries that --force-new-cluster appends."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -58,6 +59,7 @@ def test_membership_changes_after_the_snapshot_are_included() -> None:
 ids = st.lists(st.integers(1, 6), unique=True, max_size=4)
 
 
+@pytest.mark.slow
 @given(ids, ids, st.integers(1, 6))
 def test_any_membership_is_reduced_to_one_voter_and_never_to_none(
     voters: list[int], learners: list[int], own_id: int

@@ -31,6 +31,7 @@ def test_a_delta_equals_the_difference_of_two_counts(seed: int) -> None:
     assert deltas.start > 1
 
 
+@pytest.mark.slow
 def test_enough_history_is_retained() -> None:
     """A delta is available for a revision inside any block, long or short."""
     deltas = KeyCountDeltas(1, 10_000)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.kv import checks
@@ -14,6 +16,7 @@ from tests.differential.operations import KnownState, OperationGenerator
 from tests.member.state.harness import ApplierHarness
 
 
+@pytest.mark.slow
 def test_nesting_the_ranges_of_random_transactions_changes_no_result(
     harness: ApplierHarness, other_harness: ApplierHarness
 ) -> None:

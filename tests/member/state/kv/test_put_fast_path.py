@@ -21,6 +21,7 @@ def fields_of(request: Any) -> list[Any]:
     return [getattr(request, name) for name in FIELDS]
 
 
+@pytest.mark.slow
 @given(KEYS, VALUES)
 def test_a_put_of_key_and_value_is_parsed(key: bytes, value: bytes) -> None:
     request = pb.PutRequest(key=key, value=value)

@@ -34,6 +34,7 @@ TRANSACTIONS: Any = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(TRANSACTIONS)
 def test_parsing_preserves_all_fields(request_: Any) -> None:
     transaction = parse_transaction(request_)
