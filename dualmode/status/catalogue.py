@@ -165,7 +165,7 @@ _DEBUGGING: Final = (
     Family("etcd_debugging_mvcc_slow_watcher_total", GAUGE, "Number of watchers that are behind the current revision."),
     Family("etcd_debugging_mvcc_events_total", COUNTER, "Events sent to watchers."),
     Family(
-        "etcd_debugging_mvcc_pending_events_total", GAUGE, "Estimated number of events that watchers have yet to read."
+        "etcd_debugging_mvcc_pending_events_total", GAUGE, "Estimated number of events in watch streams' send buffers."
     ),
     Family("etcd_debugging_mvcc_total_put_size_in_bytes", GAUGE, "Bytes of all puts applied."),
     Family("etcd_debugging_mvcc_current_revision", GAUGE, "Current revision of the store."),
