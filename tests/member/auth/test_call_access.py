@@ -79,6 +79,7 @@ def test_a_certificate_identifies_the_caller_if_client_certificates_are_required
 
 
 def test_a_gateway_certificate_does_not_identify_the_caller(auth: AuthHarness) -> None:
+    """etcd's gateway adds `grpcgateway-accept` and presents its own certificate, not the client's."""
     assert make_access(auth).caller_of(make_call("root", grpcgateway_accept="*/*")) is ANONYMOUS
 
 
@@ -146,6 +147,7 @@ class FakeJwtTokens:
 
 @pytest.mark.parametrize(("token", "expected"), [("0", None), ("-1", True), ("1", True), ("-8", errors.USER_EMPTY)])
 def test_a_token_from_another_auth_revision_is_rejected(auth: AuthHarness, token: str, expected: Any) -> None:
+    """The fake token is an offset from the current auth revision. True stands for AUTH_OLD_REVISION."""
     assert auth.accounts.revision == 8
     claims: Any = FakeJwtTokens()
     access = Access(auth.accounts, claims, auth.harness.store.leases, trusts_certificates=False)
@@ -167,6 +169,7 @@ def test_read_only_transactions_require_read_permission(auth: AuthHarness) -> No
 
 
 def test_lease_requests_require_permission_on_attached_keys(auth: AuthHarness) -> None:
+    """alice may only read "r" and only write "w". Renewing needs write permission. Lease 9 does not exist."""
     access = make_access(auth)
     for lease_id, key in ((7, b"r"), (8, b"w")):
         auth.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease_id, TTL=9), "root")

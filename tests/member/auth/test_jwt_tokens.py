@@ -192,7 +192,7 @@ def test_the_token_cache_is_bounded(key_dir: Path) -> None:
     assert len(tokens._checked) == 2
 
 
-def test_applying_a_login_entry_issues_no_token(key_dir: Path) -> None:
+def test_log_entries_neither_issue_nor_revoke_a_jwt(key_dir: Path) -> None:
     tokens = make_tokens(token_options(key_dir, "HS256"))
     assert tokens.assign("alice", 7, "prefix", 5) == ""
     token = tokens.sign("alice", 7)

@@ -58,7 +58,9 @@ async def test_an_overlong_password_cannot_be_set_but_can_be_verified(passwords:
 
 
 @pytest.mark.parametrize("stored", [b"", b"hash", b"$2a$04$", b"$9z$04$" + b"a" * 53, b"\xff" * 60])
-async def test_a_row_without_a_hash_matches_nothing(passwords: Passwords, stored: bytes) -> None:
+async def test_a_stored_value_that_is_not_a_bcrypt_hash_matches_no_password(
+    passwords: Passwords, stored: bytes
+) -> None:
     for password in ("", "hash"):
         assert not await passwords.matches(password, stored)
 
@@ -162,7 +164,7 @@ async def running_logins(**limits: int) -> AsyncIterator[Logins]:
 
 
 @pytest.mark.parametrize(("limits", "client"), [({"per_client": 3}, "a"), ({"in_all": 3}, "b")])
-async def test_a_full_queue_refuses_right_and_wrong_passwords_alike(limits: dict[str, int], client: str) -> None:
+async def test_a_full_bcrypt_queue_refuses_right_and_wrong_passwords_alike(limits: dict[str, int], client: str) -> None:
     async with running_logins(**limits) as logins:
         await logins.start("early", BCRYPT_THREADS + 3)
         await logins.start("wrong", client=client)
@@ -170,7 +172,7 @@ async def test_a_full_queue_refuses_right_and_wrong_passwords_alike(limits: dict
         assert logins.results == [("wrong", errors.TOO_MANY_REQUESTS), ("right", errors.TOO_MANY_REQUESTS)]
 
 
-async def test_cancelling_wrong_guesses_does_not_free_their_threads() -> None:
+async def test_cancelled_logins_hold_their_bcrypt_threads_until_the_checks_finish() -> None:
     async with running_logins() as logins:
         (await logins.start("wrong", BCRYPT_THREADS)).cancel()
         await logins.start("right")
@@ -178,7 +180,7 @@ async def test_cancelling_wrong_guesses_does_not_free_their_threads() -> None:
     assert ("right", True) in logins.results
 
 
-async def test_a_client_that_fills_its_queue_delays_another_by_one_check() -> None:
+async def test_a_client_that_fills_its_queue_delays_another_client_by_one_bcrypt_check() -> None:
     async with running_logins(per_client=20) as logins:
         await logins.start("wrong", BCRYPT_THREADS + 20)
         await logins.start("right", client="b")
@@ -187,7 +189,7 @@ async def test_a_client_that_fills_its_queue_delays_another_by_one_check() -> No
         assert logins.results == [("wrong", False), ("right", True)]
 
 
-async def test_guesses_for_one_user_delay_another_at_the_same_address_by_one_check() -> None:
+async def test_guesses_for_one_user_delay_another_user_at_the_same_address_by_one_bcrypt_check() -> None:
     async with running_logins(per_client=32) as logins:
         await logins.start("wrong", BCRYPT_THREADS + 32, user="alice")
         await logins.start("right", user="alice")
@@ -199,6 +201,7 @@ async def test_guesses_for_one_user_delay_another_at_the_same_address_by_one_che
 
 
 async def test_many_user_names_do_not_let_one_address_fill_the_queue() -> None:
+    """One address may queue 48 logins: its limit of 32, plus a reserve of 16 for users with few logins queued."""
     async with running_logins(per_client=32, in_all=64) as logins:
         for number in range(70):
             await logins.start("wrong", user=str(number))

@@ -40,6 +40,7 @@ def call_with_token(token: str | None):
     ],
 )
 async def test_only_an_unknown_token_from_beyond_the_applied_index_waits(kind, token, user, expected_steps):
+    """A simple token ends with a log index, and 10 is applied. An empty `user` means that the token is unknown."""
     recorded = []
 
     def when_readable(respond, reply):
@@ -58,7 +59,7 @@ async def test_only_an_unknown_token_from_beyond_the_applied_index_waits(kind, t
     assert recorded == expected_steps
 
 
-def test_a_call_that_has_ended_while_it_waited_is_not_served():
+def test_a_call_abandoned_while_waiting_for_its_login_to_be_applied_is_not_served():
     served, waiting, call = [], [], call_with_token(PENDING_TOKEN)
     wrap_handler(Kind.UNARY, lambda *_: served.append(call), "", lambda respond, _: waiting.append(respond))(call, b"")
     call.is_awaited = False

@@ -99,7 +99,7 @@ async def root(tmp_path: Path) -> AsyncIterator[Client]:
 # --- Logging in --------------------------------------------------------------------------------------------------
 
 
-async def test_a_login_returns_a_valid_token(root: Client) -> None:
+async def test_a_login_returns_a_simple_token_with_the_users_permissions(root: Client) -> None:
     assert re.fullmatch(r"[a-zA-Z]{16}\.[0-9]+", root.token or "")
     assert root.token is not None
     assert int(root.token.split(".")[1]) == root.member.opened.store.applied_index - 1
@@ -122,7 +122,7 @@ async def test_failed_logins_are_logged_briefly_and_at_a_limited_rate(
     assert max(map(len, lines)) < 3000
 
 
-async def test_a_cached_response_requires_read_permission(root: Client) -> None:
+async def test_a_cached_range_response_requires_read_permission(root: Client) -> None:
     alice = await root.with_token(None).log_in("alice", "wonder")
     for low, high in ((b"r", b"s"), (b"w", b"x")):
         for _ in range(3):
@@ -212,7 +212,9 @@ async def test_the_plaintext_password_is_proposed_for_members_before_3_5(root: C
     assert bcrypt.checkpw(b"other", hashed)
 
 
-async def test_a_pre_3_5_member_is_detected_before_the_cluster_version_shows_it(root: Client) -> None:
+async def test_the_plaintext_password_is_proposed_for_an_old_member_that_the_cluster_version_does_not_show(
+    root: Client,
+) -> None:
     async def has_old_members() -> bool:
         return True
 
@@ -320,6 +322,7 @@ async def test_a_grant_without_a_permission_never_reaches_the_log(root: Client) 
 
 @pytest.mark.parametrize("method", ["Auth.UserAdd", "Auth.RoleAdd"])
 async def test_a_name_too_long_for_etcd_is_rejected(root: Client, method: str) -> None:
+    """The limit is 32,768 bytes, and each of these characters takes two."""
     applied = root.member.store.applied_index
     assert await root.error(method, name="\u00fc" * 16_384 + "n") == errors.REQUEST_TOO_LARGE
     assert root.member.store.applied_index == applied
@@ -481,7 +484,7 @@ async def test_non_root_users_can_call_only_permitted_methods(root: Client) -> N
     assert await alice.error("Maintenance.Alarm", action=0) is None
 
 
-async def test_every_method_is_in_the_access_table(root: Client) -> None:
+async def test_every_method_has_an_explicit_access_rule_and_compact_requires_root(root: Client) -> None:
     assert {f"{method.service}/{method.name}" for method in root._methods.values()} <= set(METHODS)
     root_only = {name for name, method in root._methods.items() if caller_of(method) is Caller.ROOT}
     assert "KV.Compact" in root_only
@@ -494,12 +497,13 @@ async def test_every_method_is_in_the_access_table(root: Client) -> None:
     }
 
 
-def test_an_unlisted_method_requires_root() -> None:
+def test_a_method_without_an_access_rule_requires_root() -> None:
     method = Method("etcdserverpb.Maintenance", "New", Kind.UNARY, None, None, lambda call, message: None)
     assert caller_of(method) is Caller.ROOT
 
 
 async def test_kv_methods_other_than_compact_skip_the_access_wrapper(root: Client) -> None:
+    """Their handlers check permissions themselves, so `guarded` must not add a check to the hot path."""
     kv = root.member.kv
     for method in kv.methods():
         is_wrapped = guarded(method, root.member.access).handler != method.handler
@@ -540,6 +544,7 @@ async def test_watches_require_read_permission(root: Client, key: bytes, range_e
 
 
 async def test_lease_responses_are_filtered_by_read_permission(root: Client) -> None:
+    """alice may read r1 (lease 8), write w1 (lease 9), and do neither with s1 (lease 7)."""
     for lease_id, key in ((7, b"s1"), (8, b"r1"), (9, b"w1")):
         await root("Lease.LeaseGrant", ID=lease_id, TTL=100)
         await root("KV.Put", key=key, lease=lease_id)

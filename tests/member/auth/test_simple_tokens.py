@@ -38,6 +38,7 @@ def test_a_token_identifies_its_user_at_the_current_auth_revision(tokens: Simple
 
 
 def test_a_token_uses_the_cluster_format_and_is_accepted_in_both_formats() -> None:
+    """A token ends with its entry's index if a member is older than etcd 3.5.3, and otherwise with the previous one."""
     tokens = SimpleTokens(TTL_SECONDS, FakeClock(), has_early_members=lambda: True)
     assert tokens.assign("alice", 4, "WdvSZveONXJmxpnI", 30) == "WdvSZveONXJmxpnI.30"
     for index in (29, 30):
@@ -73,7 +74,7 @@ def test_expired_tokens_are_evicted(tokens: SimpleTokens, clock: FakeClock) -> N
     assert tokens.caller_of(first, 4) is not None
 
 
-def test_reapplying_an_entry_returns_the_same_token(tokens: SimpleTokens) -> None:
+def test_reapplying_a_login_entry_returns_the_same_token(tokens: SimpleTokens) -> None:
     assert tokens.assign("alice", 4, "a", 1) == tokens.assign("alice", 4, "a", 1)
     assert len(tokens) == 1
 

@@ -46,7 +46,7 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 @pytest.mark.parametrize("options", RANGE_OPTIONS, ids=str)
 @pytest.mark.parametrize("kept_bytes", [0, 1 << 20])
 @pytest.mark.parametrize("age", [0, 2, 150])
-def test_an_incremental_read_equals_an_immediate_read(
+def test_an_incremental_read_equals_an_immediate_read_despite_writes_and_a_compaction(
     store: Store, options: dict[str, Any], kept_bytes: int, age: int
 ) -> None:
     for seed in range(3):  # move past the revision that the previous test compacted

@@ -11,11 +11,11 @@ from dualmode.storage.mvcc.store import Store
 from tests.member.state.kv.counting_store import CountingStore, write
 
 
-async def test_keys_are_counted_once_and_then_tracked(tmp_path: Path) -> None:
+async def test_the_key_count_metric_scans_the_store_once_and_then_tracks_changes(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     store = CountingStore(Store(backend))
     key_total = COUNT_STEP_KEYS * (COUNT_STEPS_AT_ONCE + 1)
-    write(store, *(b"%06d" % metric for metric in range(key_total)))
+    write(store, *(b"%06d" % number for number in range(key_total)))
     counts = store.counts()
     metric = KeyCount(store, counts)  # type: ignore[arg-type]
     assert metric.value() == {}, "the metric is empty until it is first updated"

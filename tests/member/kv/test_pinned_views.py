@@ -47,7 +47,7 @@ def test_later_pages_use_the_revision_of_the_first_page(store: Store) -> None:
     views.close()
 
 
-def test_a_small_lookup_pins_no_view(store: Store) -> None:
+def test_a_range_with_a_small_limit_pins_no_view(store: Store) -> None:
     views = PinnedViews(store)
     views.begin(PAGE_KEYS - 1)
     assert views.read(b"2", None, 101, store.revision) is None
@@ -62,6 +62,7 @@ def test_an_oversized_read_is_not_served_from_a_pinned_view(store: Store) -> Non
 
 
 def test_a_page_is_not_cut_short_by_references_that_are_longer_than_their_records(store: Store) -> None:
+    """A large record is stored through a reference. The byte limit must count the records, not the references."""
     write(store, *[(b"long%d" % number + bytes(LARGE_RECORD_BYTES), b"") for number in range(10)])
     records = store.select(b"long", b"m")
     views = PinnedViews(store, most_bytes=sum(map(len, records[:5])) + 1)

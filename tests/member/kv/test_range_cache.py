@@ -160,7 +160,7 @@ def test_a_write_updates_the_cache(store: FakeStore) -> None:
     assert store.keys_read == 1000
 
 
-def test_a_segment_that_is_only_written_is_evicted(store: FakeStore) -> None:
+def test_a_cached_segment_that_is_written_often_but_not_read_is_evicted(store: FakeStore) -> None:
     cache = store.new_cache()
     cache.read(b"\0", None)
     size, number = cache.size_bytes, len(cache._segments)
@@ -172,7 +172,7 @@ def test_a_segment_that_is_only_written_is_evicted(store: FakeStore) -> None:
     assert store.keys_read == 1000 + SEGMENT_KEYS
 
 
-def test_historical_reads_undo_recent_changes(store: FakeStore) -> None:
+def test_historical_reads_use_the_undo_log_and_read_history_only_for_older_revisions(store: FakeStore) -> None:
     cache = store.new_cache()
     cache.read(b"\0", None)
     first = store.revision
@@ -198,7 +198,7 @@ def test_a_historical_read_with_too_many_changes_is_abandoned(store: FakeStore) 
     check_read(store, cache, key(100), key(200), revision=3)
 
 
-def test_after_an_oversized_page_the_later_pages_of_that_list_are_not_read(store: FakeStore) -> None:
+def test_after_an_oversized_page_equally_long_pages_are_declined_without_reading_the_store(store: FakeStore) -> None:
     cache = store.new_cache(response_bytes=10_000, keys=20)
     revision = store.revision
     with pytest.raises(ranges.ReadTooLargeError):
@@ -233,7 +233,7 @@ def test_a_full_scan_does_not_evict_hot_segments(store: FakeStore) -> None:
     assert store.keys_read == read
 
 
-def test_changes_count_toward_the_memory_limit(store: FakeStore) -> None:
+def test_writes_to_cached_keys_count_toward_the_memory_limit(store: FakeStore) -> None:
     cache = store.new_cache(budget_bytes=500_000)
     cache.read(b"\0", None)
     for number in range(20):

@@ -96,7 +96,10 @@ def encoded_txn(*requests: pb.RangeRequest, write: bool = False) -> bytes:
 
 @pytest.mark.parametrize("write", [False, True])
 @pytest.mark.parametrize("fields", [{}, {"range_end": b"b"}, {"revision": 2}], ids=str)
-async def test_the_ranges_of_a_transaction_count_together(tmp_path: Path, fields: dict[str, Any], write: bool) -> None:
+async def test_the_byte_limit_applies_to_the_sum_of_a_transactions_ranges(
+    tmp_path: Path, fields: dict[str, Any], write: bool
+) -> None:
+    """A writing transaction is still applied when its response exceeds the limit, and the error reports that."""
     async with running_member(tmp_path, max_range_bytes=250) as member:
         await call_unary(member.kv.put, pb.PutRequest(key=b"a", value=bytes(100)).SerializeToString())
         request = pb.RangeRequest(key=b"a", **fields)
@@ -112,7 +115,9 @@ async def test_the_ranges_of_a_transaction_count_together(tmp_path: Path, fields
 
 
 @pytest.mark.parametrize("value_bytes", [1000, 1_200_000])
-async def test_pagination_passes_a_value_above_the_limit(tmp_path: Path, value_bytes: int) -> None:
+async def test_a_page_of_one_key_is_returned_even_if_it_exceeds_the_byte_limit(
+    tmp_path: Path, value_bytes: int
+) -> None:
     async with running_member(tmp_path, max_range_bytes=250) as member:
         for key in (b"a1", b"a2"):
             await call_unary(member.kv.put, pb.PutRequest(key=key, value=bytes(value_bytes)).SerializeToString())

@@ -41,6 +41,7 @@ def changes_kept_after_many_puts(store, caches):
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["records", "keys"])
 def test_the_undo_log_has_its_full_size_only_while_a_range_is_cached(store, caches, name):
+    """With an empty range cache, the log of recent changes shrinks to a quarter of its size."""
     cache = getattr(caches, name)
     assert FULL_CHANGES / 8 < changes_kept_after_many_puts(store, caches) <= FULL_CHANGES / 4
     read_mod_revisions(cache, 0)

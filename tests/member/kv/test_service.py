@@ -104,6 +104,7 @@ async def test_counting_many_keys_does_not_block_other_requests(
 async def test_keys_count_and_header_share_one_revision_during_a_long_count(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any]
 ) -> None:
+    """Each put creates one key and the store starts at revision 1, so the count is the revision minus 1."""
     async with running_member(tmp_path) as member:
         counts = member.kv.counts
         counts.bounds = CountBounds(step_seconds=0.0)

@@ -87,8 +87,8 @@ async def test_ranges_see_exactly_the_writes_before_them(
 
 
 @pytest.mark.slow
-async def test_only_the_responding_member_reads(tmp_path: Path) -> None:
-    """A member that builds the response needs its size in memory. Errors still stop the write on every member."""
+async def test_only_the_responding_member_reads_the_ranges_of_a_writing_transaction(tmp_path: Path) -> None:
+    """No member holds the 100 MB response in memory. A range's error still stops the write on every member."""
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a", value=bytes(1_000_000)))
     read = pb.RequestOp(request_range=pb.RangeRequest(key=b"a", range_end=b"b"))
     future = pb.RequestOp(request_range=pb.RangeRequest(key=b"a", revision=1000))

@@ -22,7 +22,9 @@ TRUE_COMPARE, FALSE_COMPARE = [pb.Compare(key=b"k", version=1)], [pb.Compare(key
 
 
 @pytest.mark.parametrize("unsafe", UNSAFE)
-async def test_an_unsafe_branch_fails_only_if_it_is_taken(tmp_path: Path, unsafe: list[pb.RequestOp]) -> None:
+async def test_a_branch_that_deletes_a_key_and_then_keeps_its_value_or_lease_fails_only_if_taken(
+    tmp_path: Path, unsafe: list[pb.RequestOp]
+) -> None:
     safe = [put(b"other")]
     async with running_member(tmp_path) as member:
         await submit(member, pb.PutRequest(key=b"k", value=b"v"))

@@ -46,7 +46,7 @@ async def test_a_call_to_a_frozen_leader_is_abandoned_when_another_is_elected(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_etcd_peers", [False, True])
-async def test_a_confirmation_is_reused_only_without_etcd_members(
+async def test_a_quorum_confirmation_of_leadership_is_reused_only_without_etcd_members(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_etcd_peers: bool
 ) -> None:
     monkeypatch.setattr(InMemoryPeers, "runs_dualmode", lambda port, member_id: not has_etcd_peers)
@@ -58,7 +58,7 @@ async def test_a_confirmation_is_reused_only_without_etcd_members(
 
 
 @pytest.mark.slow
-async def test_a_lease_that_a_new_leader_applies_late_is_extended_too(tmp_path: Path) -> None:
+async def test_a_lease_applied_after_an_election_gets_the_new_leaders_ttl_extension(tmp_path: Path) -> None:
     """The former leader may still renew it, although its successor learns of the grant only after the election."""
     async with running_group(tmp_path) as group:
         former, successor = await group.leader(), await group.follower()
@@ -91,7 +91,7 @@ async def renew_as(member: MemberServer, user: str) -> int | RpcError:
     return int(stream.responses[0].TTL)
 
 
-async def test_keep_alives_read_the_keys_only_when_keys_or_permissions_have_changed(
+async def test_keep_alive_authorization_is_cached_until_attached_keys_or_permissions_change(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running_member(tmp_path, auth=AuthSettings(trusts_certificates=True)) as member:

@@ -26,7 +26,7 @@ async def running_expiry(leases: LeaseHarness, **bounds: int) -> AsyncIterator[L
         nursery.cancel_scope.cancel()
 
 
-async def test_an_expired_lease_is_revoked_within_a_round(autojump_clock: Any) -> None:
+async def test_an_expired_lease_is_revoked_at_the_next_periodic_check(autojump_clock: Any) -> None:
     leases = LeaseHarness(is_primary=False)
     async with running_expiry(leases) as expiry:
         expiry.on_term_begun()
@@ -77,7 +77,7 @@ async def test_concurrent_revocations_are_bounded(autojump_clock: Any) -> None:
         )
 
 
-async def test_a_lost_proposal_is_retried(autojump_clock: Any) -> None:
+async def test_a_revocation_that_timed_out_is_proposed_again(autojump_clock: Any) -> None:
     leases = LeaseHarness(applies_immediately=False)
     leases.lessor.grant(1, 5, trio.current_time())
     leases.rows.save(1, 5)
@@ -89,7 +89,7 @@ async def test_a_lost_proposal_is_retried(autojump_clock: Any) -> None:
         assert (kind, request.ID) == (requests.LEASE_REVOKE, 1)
 
 
-async def test_a_rejected_proposal_is_retried(autojump_clock: Any) -> None:
+async def test_a_rejected_revocation_is_proposed_again(autojump_clock: Any) -> None:
     leases = LeaseHarness()
     leases.lessor.grant(1, 5, trio.current_time())
     leases.rows.save(1, 5)
@@ -118,7 +118,7 @@ async def test_an_unconfirmed_leader_confirms_leadership_before_revoking(autojum
         assert leases.lessor.has(1) is not is_leader
 
 
-async def test_checkpoints_are_proposed(autojump_clock: Any) -> None:
+async def test_the_remaining_ttl_is_checkpointed_after_the_checkpoint_interval(autojump_clock: Any) -> None:
     leases = LeaseHarness()
     leases.lessor._checkpoint_interval_seconds = 300.0
     leases.lessor.grant(1, 1000, trio.current_time())
@@ -142,10 +142,10 @@ async def test_many_leases_all_expire_after_an_election(autojump_clock: Any) -> 
 
 
 @pytest.mark.parametrize(("may_follow_etcd", "expiry_seconds"), [(False, 6.0), (True, 7.0)])
-async def test_a_new_leader_allows_for_its_predecessors_renewals(
+async def test_a_new_leader_extends_leases_that_its_predecessor_may_still_have_renewed(
     autojump_clock: Any, may_follow_etcd: bool, expiry_seconds: float
 ) -> None:
-    """A renewal here does not shorten the extension, and a TTL query promises only what the next leader will keep."""
+    """A renewal does not shorten the extension, and the reported TTL is only what the next leader would honour."""
     leases = LeaseHarness(is_primary=False)
     leases.leader.may_follow_etcd = may_follow_etcd
     lease = leases.lessor.grant(1, 5, 0.0)

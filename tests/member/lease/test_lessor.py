@@ -43,7 +43,7 @@ def test_the_minimum_ttl_outlasts_an_election(election_seconds: float, minimum: 
 @pytest.mark.parametrize(
     ("requested", "granted"), [(-5, 2), (0, 2), (1, 2), (2, 2), (3, 3), (9_000_000_000, 9_000_000_000)]
 )
-def test_a_ttl_below_the_minimum_is_raised(requested: int, granted: int) -> None:
+def test_a_ttl_below_the_minimum_is_increased_to_the_minimum(requested: int, granted: int) -> None:
     lease = primary_lessor().grant(1, requested, 0.0)
     assert lease.ttl_seconds == granted
 
@@ -124,7 +124,7 @@ def test_a_lease_that_expired_in_an_earlier_term_is_renewable() -> None:
     assert lessor.expired(14.0, 10) == []
 
 
-def test_an_election_with_many_leases_fills_the_heap_incrementally() -> None:
+def test_after_an_election_leases_are_added_to_the_expiry_heap_incrementally() -> None:
     lessor = Lessor(2)
     lessor.load(Row(number, 10) for number in range(1, 26))
     lessor.promote(0.0, 0.0)
@@ -133,7 +133,7 @@ def test_an_election_with_many_leases_fills_the_heap_incrementally() -> None:
     assert len(lessor.expired(10.0, 100)) == 24
 
 
-def test_expirations_per_round_are_bounded() -> None:
+def test_expired_leases_are_returned_in_bounded_batches() -> None:
     lessor = primary_lessor()
     for number in range(1, 1001):
         lessor.grant(number, 10, 0.0)
@@ -153,7 +153,7 @@ def test_leases_are_restored_after_a_restart() -> None:
     assert lessor.renew(2, 1.0) == 100
 
 
-def test_repeated_grants_and_revocations_do_not_grow_the_heap() -> None:
+def test_repeated_grants_and_revocations_do_not_grow_the_expiry_heap() -> None:
     lessor = primary_lessor()
     lessor.grant(1, 10, 0.0)
     for number in range(2, 10 * LEASE_DEAD_ENTRIES):
@@ -173,7 +173,7 @@ def test_a_reused_lease_id_gets_its_own_expiry() -> None:
     assert lessor.expired(21.0, 10) == [1]
 
 
-def test_a_lease_granted_again_right_after_an_election_is_queued_once() -> None:
+def test_a_lease_granted_again_right_after_an_election_enters_the_expiry_heap_once() -> None:
     lessor = Lessor(2)
     lessor.grant(1, 10, 0.0)
     lessor.promote(0.0, 0.0)
@@ -203,7 +203,7 @@ def test_a_checkpoint_records_the_remaining_ttl_for_the_next_leader() -> None:
     assert lessor.checkpoint(99, 5, 0.0) is None
 
 
-def test_renew_declines_while_a_checkpoint_is_in_flight() -> None:
+def test_renew_returns_0_until_an_in_flight_checkpoint_is_cleared() -> None:
     lessor = primary_lessor(300.0)
     lessor.grant(1, 1000, 0.0)
     assert lessor.renew(1, 1.0) == 1000

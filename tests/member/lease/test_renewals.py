@@ -40,7 +40,10 @@ async def test_a_burst_from_many_streams_is_forwarded_in_a_few_batches(autojump_
 
 
 @pytest.mark.parametrize(("limit", "streams"), [("max_member_renewals", 4), ("max_stream_renewals", 1)])
-async def test_requests_beyond_a_limit_wait(autojump_clock: Any, limit: str, streams: int) -> None:
+async def test_renewals_beyond_the_member_or_stream_limit_wait_instead_of_failing(
+    autojump_clock: Any, limit: str, streams: int
+) -> None:
+    """The fake leader takes 1 second per batch, so 100 renewals at 5 in flight take 20 seconds."""
     leases = follower_harness(**{limit: 5})
     clients = [FakeStream(*range(1, 100 // streams + 1)) for _ in range(streams)]
     await leases.serve(*clients)
@@ -102,7 +105,7 @@ async def test_timed_out_renewals_release_their_capacity(autojump_clock: Any) ->
     assert received_ttls(second) == [(3, 60), (4, 60)]
 
 
-async def test_the_leader_does_not_deny_a_lease_whose_grant_it_has_yet_to_apply(autojump_clock: Any) -> None:
+async def test_the_leader_applies_pending_grants_before_reporting_a_lease_as_not_found(autojump_clock: Any) -> None:
     leases = LeaseHarness()
 
     async def apply_grant() -> None:
@@ -137,8 +140,8 @@ async def test_a_leader_that_is_caught_up_needs_no_quorum_for_a_lease_that_it_kn
     assert leases.leader.confirmations == 0
 
 
-async def test_a_replaced_leader_does_not_deny_a_lease_that_its_successor_may_have_granted(autojump_clock: Any) -> None:
-    """An early election or a transfer replaces a leader while its last confirmation is still recent."""
+async def test_a_replaced_leader_does_not_report_an_unknown_lease_as_not_found(autojump_clock: Any) -> None:
+    """Its successor may have granted the lease: a transfer can replace a leader that was recently confirmed."""
     leases = LeaseHarness()
     leases.leader.is_caught_up, leases.leader.confirm_error = True, errors.LEADER_CHANGED
     assert await leases.service.renew_as_leader([10]) == [RETRY]
@@ -158,7 +161,8 @@ async def test_a_leader_that_is_slow_to_apply_keeps_leases_alive(autojump_clock:
     assert lease.expiry > trio.current_time()
 
 
-async def test_ttl_queries_are_limited(autojump_clock: Any) -> None:
+async def test_waiting_ttl_queries_are_limited_without_locking_out_other_clients(autojump_clock: Any) -> None:
+    """Of one client's 100 queries, 81 are admitted: the limit of 80, plus one from a per-client reserve."""
     leases, calls = LeaseHarness(is_primary=False, max_ttl_queries=80), [FakeCall() for _ in range(101)]
     for call in calls:
         call.peer = PeerIdentity("10.0.0.2:1" if call is calls[-1] else "10.0.0.1:1", is_tls=False)

@@ -154,7 +154,7 @@ async def test_keep_alive_of_an_expired_lease_succeeds_after_a_leader_change(aut
     assert responses == [(9, 5)]
 
 
-async def test_keep_alive_fails_after_the_request_timeout(autojump_clock: Any) -> None:
+async def test_keep_alive_of_an_expired_lease_times_out_if_it_is_never_revoked(autojump_clock: Any) -> None:
     leases = LeaseHarness()
     grant(leases, 9, 5)
     await trio.sleep(5)

@@ -145,7 +145,7 @@ async def test_a_lock_over_the_quota_is_resource_exhausted(tmp_path: Path) -> No
             await call_unary(member.election.campaign, v3electionpb.CampaignRequest(name=b"a/e").SerializeToString())
 
 
-async def test_the_log_names_a_full_prefix(tmp_path: Path) -> None:
+async def test_a_refused_write_is_logged_with_its_prefix_and_limit(tmp_path: Path) -> None:
     async with running_member(tmp_path, prefix_limits=LIMITS) as member:
         await wait_for_usage_count(member)
         with capture_logs() as lines:

@@ -51,7 +51,7 @@ def harness_with_lease(harness: ApplierHarness) -> ApplierHarness:
 
 
 @pytest.mark.parametrize(("kind", "request_", "response", "no_space", "corrupt"), REQUESTS)
-def test_each_alarm_rejects_the_expected_requests(
+def test_the_corrupt_alarm_rejects_all_changes_and_nospace_only_those_that_add_data(
     harness_with_lease: ApplierHarness, kind: int, request_: Any, response: Any, no_space: bool, corrupt: bool
 ) -> None:
     revision = harness_with_lease.store.revision

@@ -84,6 +84,7 @@ def test_operation_counts_match_etcd(servers: list[Server], name: str) -> None:
 
 @pytest.mark.interop
 def test_keys_deleted_with_their_lease_are_counted(servers: list[Server]) -> None:
+    """Revoking the lease counts as three deletions in one transaction."""
     increases = []
     for server in servers:
         with Client(server.target) as client:

@@ -48,7 +48,7 @@ def test_invalid_targets_are_rejected(
     assert caught.value == error
 
 
-def test_one_minor_version_down_is_allowed() -> None:
+def test_a_downgrade_by_one_minor_version_is_allowed() -> None:
     check_target((3, 5), "3.6.0", is_enabled=False)
 
 

@@ -17,7 +17,7 @@ def test_ids_match_etcd(url: str, member: int, cluster: int) -> None:
     assert cluster_id([member]) == cluster
 
 
-def test_a_member_added_later_gets_another_id_each_second() -> None:
+def test_the_id_of_a_member_added_at_runtime_depends_on_the_time() -> None:
     assert member_id(["http://a:1"], "", 100) != member_id(["http://a:1"], "", 101)
 
 

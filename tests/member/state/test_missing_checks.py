@@ -96,7 +96,9 @@ def test_other_entries_are_not_parsed_as_missing_checks(data: bytes) -> None:
         (PUT_PERMISSIONS, in_txn(request_put=pb.PutRequest(key=b"w", lease=7))),
     ],
 )
-def test_missing_permission_checks_are_skipped(auth: AuthHarness, check: int, request_: Any) -> None:
+def test_a_permission_check_is_skipped_only_if_it_is_marked_as_missing_from_an_etcd_member(
+    auth: AuthHarness, check: int, request_: Any
+) -> None:
     set_missing_checks(auth.harness, sum(ALL_CHECKS) - check)
     assert auth.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
     set_missing_checks(auth.harness, check)
@@ -120,7 +122,7 @@ def test_permission_checks_under_an_alarm_can_be_disabled(auth: AuthHarness) -> 
     assert auth.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
 
 
-def test_a_permission_for_an_empty_range_is_stored_but_grants_nothing(auth: AuthHarness) -> None:
+def test_a_permission_for_an_empty_range_is_stored_only_if_its_check_is_disabled(auth: AuthHarness) -> None:
     """This matches the etcd releases that do not reject such a permission."""
     grant, empty_range = requests.AUTH_ROLE_GRANT_PERMISSION, permission(READ, b"t", b"s")
     revision = auth.accounts.revision
@@ -144,6 +146,7 @@ def test_the_space_check_for_nested_puts_can_be_disabled(harness: ApplierHarness
 def test_missing_checks_persist_and_survive_a_snapshot_without_them(
     harness: ApplierHarness, other_harness: ApplierHarness
 ) -> None:
+    """A snapshot from etcd has no record of the disabled checks. `is_kept` is whether the store has one."""
     set_missing_checks(harness, NESTED_SPACE)
     reloaded = MissingChecks(harness.store)
     assert (reloaded.checks, reloaded.is_kept) == (NESTED_SPACE, True)

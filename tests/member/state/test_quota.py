@@ -10,7 +10,7 @@ from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.member.state.quota import UNLIMITED, Quota, cost_bytes
 
 PUT = pb.PutRequest(key=b"k" * 10, value=b"v" * 100)
-PUT_COST = 256 + 110
+PUT_COST = 256 + 110  # a fixed overhead, plus the key and the value
 
 
 def op(**fields: Any) -> Any:
@@ -37,14 +37,18 @@ COSTS = [
 
 
 @pytest.mark.parametrize(("kind", "request_", "cost"), COSTS)
-def test_request_costs(kind: int, request_: Any, cost: int) -> None:
+def test_a_request_costs_its_data_plus_overhead_and_a_transaction_its_larger_branch(
+    kind: int, request_: Any, cost: int
+) -> None:
     assert cost_bytes(parse_transaction(request_) if kind == requests.TXN else request_) == cost
 
 
 @pytest.mark.parametrize(
     ("size_bytes", "has_capacity"), [(0, True), (1000 - PUT_COST - 1, True), (1000 - PUT_COST, False), (5000, False)]
 )
-def test_a_request_fits_when_the_limit_is_not_reached(size_bytes: int, has_capacity: bool) -> None:
+def test_a_request_fits_only_if_the_store_size_plus_its_cost_stays_below_the_quota(
+    size_bytes: int, has_capacity: bool
+) -> None:
     assert Quota(1000).has_capacity(size_bytes, PUT) is has_capacity
 
 
@@ -57,6 +61,6 @@ def test_without_a_quota_everything_fits() -> None:
     assert not UNLIMITED.is_to_warn(1 << 60)
 
 
-def test_a_warning_is_due_once_each_time_the_store_nears_the_quota() -> None:
+def test_a_warning_is_due_once_each_time_the_store_reaches_80_percent_of_the_quota() -> None:
     quota = Quota(1000)
     assert [quota.is_to_warn(size) for size in (799, 800, 950, 799, 801)] == [False, True, False, False, True]

@@ -54,7 +54,7 @@ def test_a_txn_round_trips(request_: Any, request_id: int) -> None:
         st.tuples(st.sampled_from([0, 1, 2**14, 2**40, 2**63, 2**64 - 2**14]), st.integers(0, 2**14 - 1)), max_size=8
     ),
 )
-def test_ids_with_the_same_high_bytes_are_decoded_independently(parts: list[tuple[int, int]]) -> None:
+def test_request_ids_with_the_same_high_bytes_are_decoded_independently(parts: list[tuple[int, int]]) -> None:
     """Earlier IDs must not affect the result, and bits above the 64th are ignored."""
     for high, low in parts:
         request_id = high + low
@@ -76,7 +76,9 @@ def test_ids_with_the_same_high_bytes_are_decoded_independently(parts: list[tupl
         (requests.LEASE_GRANT, etcdserverpb.LeaseGrantRequest(ID=7), False),
     ],
 )
-def test_potentially_large_deletions_are_detected(kind: int, request_: Any, expected: bool) -> None:
+def test_range_deletions_and_lease_revocations_are_detected_as_potentially_large(
+    kind: int, request_: Any, expected: bool
+) -> None:
     assert requests.may_delete_many(requests.encode(kind, request_.SerializeToString(), 1)) is expected
 
 
@@ -94,13 +96,13 @@ def test_an_authenticated_put_keeps_its_caller() -> None:
         max_size=12,
     )
 )
-def test_cached_headers_never_confuse_callers(headers: list[tuple[int, str, int]]) -> None:
+def test_each_entry_decodes_to_its_own_caller_despite_the_header_cache(headers: list[tuple[int, str, int]]) -> None:
     for request_id, name, revision in headers:
         decoded = requests.decode(requests.encode(requests.PUT, PUT, request_id, Caller(name, revision)))
         assert (decoded.request_id, decoded.caller) == (request_id, Caller(name, revision))
 
 
-def test_entries_of_a_user_take_the_fast_path() -> None:
+def test_an_authenticated_put_is_decoded_by_the_fast_path() -> None:
     message = etcdserverpb.PutRequest(key=b"key", value=b"value").SerializeToString()
     assert type(requests.decode(requests.encode(requests.PUT, message, 2**62, Caller("alice", 5))).request) is SimplePut
 

@@ -114,7 +114,7 @@ def test_history_is_read_at_most_twice_for_any_number_of_start_revisions() -> No
 
 
 @pytest.mark.parametrize("watchers", [1, 1000])
-def test_a_slice_is_bounded(watchers: int) -> None:
+def test_one_catch_up_step_handles_a_bounded_number_of_revisions_and_watchers(watchers: int) -> None:
     watches = with_history(4_000)
     _client, stream = watches.open()
     for number in range(watchers):
@@ -127,7 +127,7 @@ def test_a_slice_is_bounded(watchers: int) -> None:
     assert stream.lagging == 0
 
 
-def test_a_slice_respects_its_byte_limit() -> None:
+def test_one_catch_up_step_stops_reading_history_at_its_byte_limit() -> None:
     watches = WatchHarness()
     for _ in range(8):
         watches.history.write((b"a", b"v" * (WATCH_SLICE_BYTES // 2)))
@@ -189,7 +189,7 @@ def test_watchers_catching_up_are_canceled_when_a_compaction_overtakes_them() ->
     assert watches.hub.slow_watchers == 0
 
 
-def test_a_grouped_watcher_that_starts_after_a_compaction_continues() -> None:
+def test_a_compaction_during_a_shared_catch_up_cancels_only_the_watcher_that_it_overtakes() -> None:
     watches = with_history(1_000)
     behind, behind_stream = watches.open()
     watches.create(behind_stream, key=b"a", start_revision=2)

@@ -47,7 +47,7 @@ def test_event_encoding_matches_protobuf(change: FakeChange, flags: int, expecte
     assert encoding.Event(3, change).encoded(flags) == message.SerializeToString()
 
 
-def test_an_event_is_encoded_once() -> None:
+def test_the_encoding_of_an_event_is_cached_with_and_without_prev_kv() -> None:
     event = encoding.Event(3, FakeChange(b"k", PUT, False, BEFORE))
     assert event.encoded(0) is event.encoded(0)
     assert event.encoded(1) is event.encoded(1)

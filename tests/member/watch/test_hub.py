@@ -58,7 +58,7 @@ def test_the_created_response_comes_first_with_the_current_revision() -> None:
     assert not response.created
 
 
-def test_ids_are_counted_from_zero_and_skip_those_in_use() -> None:
+def test_automatic_watch_ids_count_from_zero_and_skip_those_in_use() -> None:
     watches = WatchHarness()
     client, stream = watches.open()
     for requested_id in (0, 1, 0, 0, -7, 0):
@@ -140,7 +140,7 @@ def test_a_large_batch_is_split_between_revisions_with_matching_headers() -> Non
     assert [response.header.revision for response in client.take_responses()] == [2, 3, 4]
 
 
-def test_deletions_have_key_and_revision() -> None:
+def test_a_delete_event_has_only_the_key_and_the_mod_revision() -> None:
     watches = WatchHarness()
     client, stream = watches.open()
     watches.create(stream, key=b"a")
@@ -232,7 +232,7 @@ def test_a_canceled_watch_receives_no_events() -> None:
     assert watches.hub.watchers == 0
 
 
-def test_a_closed_stream_leaves_nothing_behind() -> None:
+def test_closing_a_stream_removes_all_its_watchers() -> None:
     watches = WatchHarness()
     watches.put(b"a")
     client, stream = watches.open()
@@ -288,7 +288,7 @@ def test_changes_made_while_catching_up_come_once_and_in_order() -> None:
 
 
 @pytest.mark.parametrize("start_revision", [1, 2, 3])
-def test_a_compacted_start_is_created_then_canceled(start_revision: int) -> None:
+def test_a_watch_from_a_compacted_revision_is_created_and_then_canceled(start_revision: int) -> None:
     watches = WatchHarness()
     for _ in range(5):
         watches.put(b"a")
@@ -378,7 +378,7 @@ def test_a_stalled_stream_is_bounded_and_gets_everything_when_it_drains() -> Non
     assert watches.hub.slow_watchers == 0
 
 
-def test_excess_output_is_deferred_to_the_next_iteration() -> None:
+def test_excess_output_is_deferred_to_the_next_event_loop_iteration() -> None:
     """Data sent in the current iteration does not count as unsent yet, so it needs a limit of its own."""
     watches = WatchHarness(bounds=WatchBounds(turn_bytes=4 * limits.WATCH_STREAM_UNSENT_BYTES))
     client, stream = watches.open()
@@ -395,7 +395,7 @@ def test_excess_output_is_deferred_to_the_next_iteration() -> None:
     assert sorted(watch_id for watch_id, *_ in events_of(client.take_responses())) == list(range(20))
 
 
-def test_a_stream_that_drains_without_notification_resumes() -> None:
+def test_a_stream_that_drains_without_notification_resumes_on_the_next_tick() -> None:
     watches = WatchHarness()
     client, _ = open_stalled_stream(watches)
     for _ in range(100):
@@ -471,6 +471,7 @@ def test_a_progress_request_without_watchers_gets_no_response() -> None:
 
 @pytest.mark.parametrize(("start_revision", "is_reported"), [(2, True), (3, False)])
 def test_progress_never_resumes_a_client_before_its_start_revision(start_revision: int, is_reported: bool) -> None:
+    """A client resumes after the reported revision, so progress is withheld while that is before its start."""
     watches = WatchHarness()
     client, stream = watches.open()
     watches.create(stream, key=b"a", start_revision=start_revision, progress_notify=True)

@@ -171,9 +171,9 @@ class WatchMachine(RuleBasedStateMachine):
     def check_responses(self) -> None:
         if hasattr(self, "streams"):
             for (client, stream), models in zip(self.streams, self.models, strict=True):
-                revisions_open: dict[int, int] = {}
+                fragmented: dict[int, int] = {}
                 for response in client.take_responses():
-                    self.check(response, models, revisions_open)
+                    self.check(response, models, fragmented)
                 assert stream.lagging == sum(
                     not watcher.is_ended and watcher.index is not self.watches.hub.synced
                     for watcher in stream.watchers.values()

@@ -45,7 +45,7 @@ def test_a_watcher_is_found_by_the_keys_of_its_interval(
         assert not watchers_for(index, key)
 
 
-def test_watchers_of_one_interval_share_a_group() -> None:
+def test_watchers_of_the_same_interval_share_one_index_entry() -> None:
     index = WatchIndex()
     watchers = [make_watcher(b"a", b"b") for _ in range(3)]
     for watcher in watchers:

@@ -78,7 +78,7 @@ async def watch_call(**options: Any) -> AsyncIterator[WatchCall]:
         nursery.cancel_scope.cancel()
 
 
-async def test_create_receive_and_cancel(autojump_clock: Any) -> None:
+async def test_a_watch_is_created_receives_events_and_progress_and_is_canceled(autojump_clock: Any) -> None:
     async with watch_call() as call:
         call.stream.request(create_request={"key": b"a"})
         (created,) = await call.wait_for_responses()
@@ -154,7 +154,9 @@ async def test_progress_notifications_are_sent_periodically(autojump_clock: Any)
 
 
 @pytest.mark.parametrize(("interval_seconds", "expected"), [(0.001, 100), (0.1, 100), (0.7, 14)])
-async def test_a_short_progress_interval_is_kept(autojump_clock: Any, interval_seconds: float, expected: int) -> None:
+async def test_a_short_progress_interval_is_honoured_down_to_100_ms(
+    autojump_clock: Any, interval_seconds: float, expected: int
+) -> None:
     async with watch_call() as call:
         call.watches.progress_seconds = interval_seconds
         call.stream.request(create_request={"key": b"a", "progress_notify": True})
@@ -205,7 +207,7 @@ async def test_the_service_exposes_the_watch_method(autojump_clock: Any) -> None
 
 
 @pytest.mark.slow
-async def test_ten_thousand_watches_on_one_stream(autojump_clock: Any) -> None:
+async def test_an_event_reaches_only_its_watch_among_ten_thousand_on_one_stream(autojump_clock: Any) -> None:
     async with watch_call() as call:
         for number in range(10_000):
             call.stream.request(create_request={"key": b"k%d" % number})

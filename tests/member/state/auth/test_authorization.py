@@ -71,7 +71,7 @@ def kind_of(request: Any) -> int:
     return requests.PUT if isinstance(request, pb.PutRequest) else requests.DELETE_RANGE
 
 
-def test_single_operations_require_the_expected_permissions(auth: AuthHarness) -> None:
+def test_puts_and_deletions_require_write_permission_and_prev_kv_requires_read_permission(auth: AuthHarness) -> None:
     for request in FORBIDDEN:
         assert auth.apply(kind_of(request), request, "alice") == DENIED, request
         assert not isinstance(auth.apply(kind_of(request), request, "root"), RpcError)
@@ -134,6 +134,7 @@ def auth_with_leases(auth: AuthHarness) -> AuthHarness:
 
 
 def test_attaching_a_key_requires_permission_to_revoke_the_lease(auth_with_leases: AuthHarness) -> None:
+    """Lease 7 has a key that alice may not write, lease 8 one that she may, and lease 9 no key."""
     for request in (pb.TxnRequest(success=[operation(put(b"w2", lease=7))]), *nestings(put(b"w2", lease=7))):
         assert auth_with_leases.apply(requests.TXN, request, "alice") == DENIED
     assert auth_with_leases.apply(requests.PUT, put(b"w2", lease=7), "alice") == DENIED
@@ -164,7 +165,7 @@ def test_anonymous_writes_are_rejected(auth: AuthHarness) -> None:
     assert auth.apply(requests.TXN, pb.TxnRequest(success=[operation(put(b"w1"))])) == errors.USER_EMPTY
 
 
-def test_a_deleted_user_cannot_write(auth: AuthHarness) -> None:
+def test_an_unknown_user_cannot_write(auth: AuthHarness) -> None:
     assert auth.apply(requests.PUT, put(b"w1"), "eve") == DENIED
 
 
@@ -197,5 +198,5 @@ def test_auth_management_requires_root(auth: AuthHarness, kind: int) -> None:
     assert (auth.accounts.revision, auth.accounts.is_enabled) == before
 
 
-def test_every_kind_of_management_is_in_the_table() -> None:
+def test_exactly_the_entries_that_manage_users_roles_and_authentication_require_root() -> None:
     assert set(MESSAGE_NAMES) == ROOT_KINDS

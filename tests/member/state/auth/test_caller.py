@@ -31,7 +31,7 @@ def test_a_caller_is_encoded_as_by_protobuf_and_round_trips(
 
 
 @pytest.mark.parametrize("kind", [requests.PUT, requests.AUTH_ENABLE])
-def test_an_anonymous_caller_is_omitted(kind: int) -> None:
+def test_an_anonymous_caller_is_omitted_from_the_entry_header(kind: int) -> None:
     data = requests.encode(kind, b"", 1 << 20)
     assert pb.InternalRaftRequest.FromString(data).header == pb.RequestHeader(ID=1 << 20)
     assert requests.decode(data).caller is ANONYMOUS

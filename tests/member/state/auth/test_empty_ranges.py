@@ -23,6 +23,7 @@ SINGLE_KEYS = [(bytes((letter,)), bytes((letter, 0))) for letter in b"mgtcpwek"]
 def test_allowed_ends_of_an_empty_range_match_etcd(
     intervals: list[tuple[bytes, bytes | None]], low: bytes, highs: bytes
 ) -> None:
+    """`highs` lists the one-letter range ends, none after `low`, that etcd allows with the permitted `intervals`."""
     tree = PermissionTree(intervals)
     assert bytes(high for high in range(ord("a"), low[0] + 1) if tree.allows(low, bytes((high,)))) == highs
 

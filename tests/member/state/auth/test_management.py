@@ -197,7 +197,7 @@ def test_auth_state_survives_a_restart(auth: AuthHarness) -> None:
     assert permissions.readable.intervals == [(b"a", b"c")]
 
 
-def test_a_store_without_rows_begins_at_revision_one(auth: AuthHarness) -> None:
+def test_a_new_store_has_auth_revision_1_and_authentication_disabled(auth: AuthHarness) -> None:
     assert (auth.accounts.revision, auth.accounts.is_enabled) == (1, False)
 
 

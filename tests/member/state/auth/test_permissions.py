@@ -30,7 +30,7 @@ def test_a_from_key_permission_is_open_ended() -> None:
     assert permissions.readable.intervals == [(b"m", None)]
 
 
-def test_root_needs_no_record_of_its_role() -> None:
+def test_the_root_role_takes_effect_without_a_stored_role() -> None:
     assert permissions_of(authpb.User(roles=["a", "root"]), []).is_root
 
 

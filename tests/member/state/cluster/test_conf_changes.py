@@ -149,7 +149,7 @@ def test_a_learner_stored_as_a_voter_cannot_be_promoted_with_newer_etcd(cluster:
     assert cluster.apply(promote_change(4, 3)) == (errors.MEMBER_NOT_LEARNER, ((1, 2), (3,)))
 
 
-def test_an_id_is_never_used_again(cluster: MembershipHarness) -> None:
+def test_the_id_of_a_removed_member_cannot_be_added_again(cluster: MembershipHarness) -> None:
     cluster.apply(remove_change(1, 2))
     assert cluster.apply(add_change(2, TWO)) == (errors.MEMBER_NOT_FOUND, ((1,), ()))
 

@@ -27,13 +27,13 @@ def test_all_other_members_are_removed() -> None:
     assert [(entry.term, entry.index) for entry in entries] == [(7, 21), (7, 22), (7, 23)]
 
 
-def test_a_learner_becomes_a_voter_first() -> None:
+def test_a_surviving_learner_is_promoted_before_the_others_are_removed() -> None:
     entries = single_member_entries(4, URLS, ConfState((1, 2), (4,)), [], 7, 20)
     assert decoded_changes(entries)[0] == (ConfChangeType.ADD_NODE, 4)
     assert b'"isPromote":true' in entries[0].data
 
 
-def test_a_removed_member_is_added_again() -> None:
+def test_a_surviving_member_that_was_removed_is_added_again() -> None:
     entries = single_member_entries(9, URLS, ConfState((1, 2)), [], 7, 20)
     assert decoded_changes(entries)[0] == (ConfChangeType.ADD_NODE, 9)
     assert b"http://one:2380" in entries[0].data

@@ -8,7 +8,7 @@ from dualmode.member.state.kv.counts import LONG_BLOCK_PARTS, SHORT_BLOCK_DELTAS
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_a_delta_equals_the_difference_of_two_counts(seed: int) -> None:
+def test_the_delta_since_a_revision_equals_the_current_key_count_minus_the_count_then(seed: int) -> None:
     rng = random.Random(seed)
     deltas = KeyCountDeltas(1, rng.choice((1, 10, 100)))
     keys: set[bytes] = set()
@@ -32,7 +32,7 @@ def test_a_delta_equals_the_difference_of_two_counts(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_enough_history_is_retained() -> None:
+def test_about_the_configured_number_of_deltas_is_retained() -> None:
     """A delta is available for a revision inside any block, long or short."""
     deltas = KeyCountDeltas(1, 10_000)
     for revision in range(2, 30_000):

@@ -30,7 +30,7 @@ def store(tmp_path: Path) -> Iterator[CountingStore]:
     backend.close()
 
 
-def test_cached_counts_are_summed(store: CountingStore) -> None:
+def test_subranges_of_a_counted_range_are_counted_with_little_scanning(store: CountingStore) -> None:
     counts = store.counts(step_keys=10)
     count(counts, store, *ALL)
     store.scanned_keys = 0
@@ -95,7 +95,9 @@ def test_counting_an_unreadable_revision_fails(store: CountingStore, revision: i
 
 
 @pytest.mark.parametrize("reset", [lambda store: write(store, b"k" * 2000), lambda store: store.on_change(None)])
-def test_counts_stay_exact_when_the_deltas_are_reset(store: CountingStore, reset: Any) -> None:
+def test_counts_stay_exact_after_a_very_long_key_or_a_store_replacement_resets_the_deltas(
+    store: CountingStore, reset: Any
+) -> None:
     counts = store.counts()
     counts.total(store, *ALL, 0)
     reset(store)
@@ -139,7 +141,7 @@ def test_page_counts_are_cached_only_for_their_revision(store: CountingStore) ->
     assert counts.total(store, b"050", b"\0", 100) == 49
 
 
-def test_a_compacted_page_is_refused(store: CountingStore) -> None:
+def test_a_cached_page_count_is_refused_after_its_revision_is_compacted(store: CountingStore) -> None:
     counts = store.counts()
     counts.note_page(b"050", b"\0", 101, 50)
     write(store, b"new")
@@ -184,7 +186,7 @@ def test_counts_stay_exact_under_random_operations(store: CountingStore, seed: i
         assert counts.total(store, *interval, past) == store.wrapped.count(*interval, past)
 
 
-def test_paging_the_current_revision_counts_once_despite_writes(store: CountingStore) -> None:
+def test_paging_the_current_revision_needs_no_full_count_despite_writes(store: CountingStore) -> None:
     counts, key, view = store.counts(), b"0", cast(Any, store)
     for remaining in range(100, 0, -10):
         request = pb.RangeRequest(key=key, range_end=b"\0", limit=10)

@@ -39,7 +39,7 @@ def key_of(number: int) -> bytes:
 
 @pytest.mark.parametrize("max_blocks", [1000, 20])
 @pytest.mark.parametrize("seed", range(30))
-def test_a_count_matches_the_store(seed: int, max_blocks: int) -> None:
+def test_counts_match_the_store_under_random_creations_and_deletions(seed: int, max_blocks: int) -> None:
     rng, store = Random(seed), FakeKeyScanner()
     blocks = KeyBlocks(store, BLOCK_KEYS, max_blocks)
     for _ in range(600):

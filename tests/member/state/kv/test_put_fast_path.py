@@ -31,12 +31,12 @@ def test_a_put_of_key_and_value_is_parsed(key: bytes, value: bytes) -> None:
 
 
 @pytest.mark.parametrize("fields", [{"lease": 7}, {"prev_kv": True}, {"ignore_value": True}, {"ignore_lease": True}])
-def test_any_other_put_is_left_to_protobuf(fields: dict[str, Any]) -> None:
+def test_a_put_with_more_than_key_and_value_is_left_to_protobuf(fields: dict[str, Any]) -> None:
     assert fast_path.parse_put(pb.PutRequest(key=b"a", value=b"b", **fields).SerializeToString()) is None
 
 
 @given(st.binary(max_size=12))
-@example(b"\x0a\x01a\x12\x01b\x0a\x01c")  # the key comes twice: the last one counts
+@example(b"\x0a\x01a\x12\x01b\x0a\x01c")  # the key appears twice, and the last one wins
 @example(b"\x0a\x81\x00a\x12\x01b")  # a length that no serialiser writes
 @example(b"\x0a\x01a\x12" + b"\xff" * 11)
 def test_accepted_bytes_are_parsed_as_by_protobuf(data: bytes) -> None:
@@ -45,10 +45,10 @@ def test_accepted_bytes_are_parsed_as_by_protobuf(data: bytes) -> None:
         assert fields_of(parsed) == fields_of(pb.PutRequest.FromString(data))
 
 
-def test_malformed_bytes_are_left_to_protobuf() -> None:
+def test_a_truncated_put_is_left_to_protobuf() -> None:
     message = pb.PutRequest(key=b"key", value=b"value").SerializeToString()
     for end in range(len(message)):
         if fast_path.parse_put(message[:end]) is not None:
-            pytest.fail(f"{end} bytes were taken")
+            pytest.fail(f"the first {end} bytes were accepted")
     with pytest.raises(DecodeError):
         pb.PutRequest.FromString(message[:-1])

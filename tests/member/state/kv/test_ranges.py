@@ -62,7 +62,9 @@ def test_pages_cover_the_range_and_report_the_remaining_count(store: Store, limi
         {"min_mod_revision": 7, "limit": 2},
     ],
 )
-def test_keys_only_is_the_same_without_values(store: Store, chunk_keys: int, fields: dict[str, Any]) -> None:
+def test_a_keys_only_response_equals_the_full_response_without_its_values(
+    store: Store, chunk_keys: int, fields: dict[str, Any]
+) -> None:
     counts = Counts(store)
     expected = read_range(store, counts, key=b"0", range_end=b"\0", **fields)
     for kv in expected.kvs:

@@ -40,7 +40,7 @@ OTHER_REQUESTS = [
 
 
 @pytest.mark.parametrize("message", OTHER_REQUESTS)
-def test_the_fast_path_declines_other_requests(message: bytes) -> None:
+def test_the_fast_path_declines_all_but_short_lists_of_plain_single_key_reads(message: bytes) -> None:
     assert fast_path.parse_gets(message, 3) is None
 
 

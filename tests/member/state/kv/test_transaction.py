@@ -40,7 +40,7 @@ def test_parsing_preserves_all_fields(request_: Any) -> None:
     transaction = parse_transaction(request_)
     assert to_request(transaction) == request_
     for compare in transaction.compares:
-        assert compare.wanted == (b"v" if compare.target == 3 else 0)
+        assert compare.wanted == (b"v" if compare.target == 3 else 0)  # 3 is Compare.VALUE
 
 
 def count_operations(transaction: Transaction) -> int:
@@ -50,7 +50,7 @@ def count_operations(transaction: Transaction) -> int:
     )
 
 
-def test_an_oversized_transaction_is_not_parsed() -> None:
+def test_a_transaction_with_too_many_operations_is_marked_and_not_parsed() -> None:
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
     assert count_operations(parse_transaction(pb.TxnRequest(success=[put] * 3), 3)) == 3
     too_long = parse_transaction(pb.TxnRequest(success=[put] * 4), 3)

@@ -77,13 +77,15 @@ def validation_error(transaction: Transaction) -> RpcError | None:
 @pytest.mark.slow
 @given(TRANSACTIONS)
 @example(pb.TxnRequest(success=[put(b"a"), put(b"a")], failure=[put(b"")]))
-def test_both_paths_reject_the_same_requests(request_: Any) -> None:
+def test_the_fast_path_and_protobuf_lead_to_the_same_validation_errors(request_: Any) -> None:
     parsed = fast_path.parse_txn(request_.SerializeToString(), 128)
     if parsed is not None:
         assert validation_error(parsed) == validation_error(parse_transaction(request_, 128))
 
 
-def test_both_paths_have_the_same_effects(harness: ApplierHarness, other_harness: ApplierHarness) -> None:
+def test_transactions_parsed_by_the_fast_path_and_by_protobuf_have_the_same_effects(
+    harness: ApplierHarness, other_harness: ApplierHarness
+) -> None:
     """The responses, the store and the watch events are compared."""
     keys = [b"%d" % number for number in range(5)]
     for step in range(40):
@@ -112,4 +114,4 @@ def test_both_paths_have_the_same_effects(harness: ApplierHarness, other_harness
 def test_a_field_with_the_wrong_wire_type_is_declined() -> None:
     put, get = "1207 1205 0a0161 1200", "1a05 0a03 0a0161"
     assert fast_path.parse_txn(bytes.fromhex(put + get)) is not None
-    assert fast_path.parse_txn(bytes.fromhex(put + "1a07 0a05 0a0161 1000")) is None
+    assert fast_path.parse_txn(bytes.fromhex(put + "1a07 0a05 0a0161 1000")) is None  # range_end as a varint

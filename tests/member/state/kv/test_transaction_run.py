@@ -143,7 +143,9 @@ def test_error_precedence_depends_on_the_etcd_version(
     assert apply_txn(harness_with_keys, *reversed(operations)) == errors.LEASE_NOT_FOUND
 
 
-def test_ignore_value_after_a_delete_in_the_same_transaction_is_empty(harness_with_keys: ApplierHarness) -> None:
+def test_ignore_value_after_a_delete_in_the_same_transaction_stores_an_empty_value(
+    harness_with_keys: ApplierHarness,
+) -> None:
     response = apply_txn(harness_with_keys, delete(b"a", range_end=b"\0"), put(b"b", ignore_value=True))
     assert response.responses[0].response_delete_range.deleted == 2
     assert apply_txn(harness_with_keys, get(b"b")).responses[0].response_range.kvs[0].value == b""

@@ -79,7 +79,7 @@ def test_revoking_a_lease_deletes_its_keys_at_one_revision(harness: ApplierHarne
 
 
 def test_alarms_are_deduplicated_and_persisted(harness: ApplierHarness) -> None:
-    activate = pb.AlarmRequest(action=1, memberID=5, alarm=1)
+    activate = pb.AlarmRequest(action=1, memberID=5, alarm=1)  # ACTIVATE, NOSPACE
     for _ in range(2):
         assert len(harness.apply(requests.ALARM, activate, pb.AlarmResponse).alarms) == 1
     reread = type(harness.applier.alarms)(harness.store)
