@@ -57,7 +57,7 @@ def test_the_corrupt_alarm_rejects_all_changes_and_nospace_only_those_that_add_d
     revision = harness_with_lease.store.revision
     apply_alarm(harness_with_lease, ACTIVATE, CORRUPT)
     apply_alarm(harness_with_lease, ACTIVATE, NOSPACE)
-    assert harness_with_lease.apply(kind, request_, response) == errors.CORRUPT
+    assert (harness_with_lease.apply(kind, request_, response) == errors.CORRUPT) is corrupt
     apply_alarm(harness_with_lease, DEACTIVATE, CORRUPT)
     result = harness_with_lease.apply(kind, request_, response)
     assert (result == errors.NO_SPACE) is no_space

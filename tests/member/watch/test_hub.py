@@ -400,9 +400,11 @@ def test_a_stream_that_drains_without_notification_resumes_on_the_next_tick() ->
     client, _ = open_stalled_stream(watches)
     for _ in range(100):
         watches.put(b"a", b"v" * 10_000)
+    sent = len(client.sent)
     client.unsent_bytes = 0
     watches.hub.tick(1.0)
     watches.catch_up()
+    assert len(client.sent) > sent
     client.drain()
     watches.catch_up()
     assert [revision for *_, revision in events_of(client.take_responses())] == list(range(2, 102))
