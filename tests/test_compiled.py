@@ -23,13 +23,13 @@ def listed_modules() -> list[str]:
     return [".".join(name.parts).removesuffix(".__init__") for name in names]
 
 
-def test_the_list_names_modules() -> None:
+def test_the_compile_list_in_pyproject_includes_and_excludes_modules() -> None:
     assert "dualmode.http.native.server" in listed_modules()
     assert "dualmode.raft.errors" not in listed_modules()
 
 
 @pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled modules; run `make test-compiled`")
-def test_listed_modules_are_compiled() -> None:
+def test_modules_listed_for_compilation_load_as_extension_modules() -> None:
     for name in listed_modules():
         spec = find_spec(name)
         assert spec is not None

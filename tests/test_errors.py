@@ -44,7 +44,7 @@ def raised(error: RpcError | type[RpcError]) -> RpcError:
     return caught.value
 
 
-def test_each_raise_of_a_canonical_error_creates_a_new_object() -> None:
+def test_each_raise_of_a_predefined_rpc_error_creates_a_new_equal_object() -> None:
     first, second = raised(errors.STOPPED), raised(errors.STOPPED)
     assert first is not second
     assert first == second == errors.STOPPED == RpcError(errors.Code.UNAVAILABLE, "etcdserver: server stopped")

@@ -12,11 +12,11 @@ from tests.interop.processes import free_port, is_listening
 
 
 @pytest.mark.slow
-def test_the_printed_commands_work_on_every_run(tmp_path):
+def test_the_commands_that_local_cluster_prints_work_on_a_first_run_and_after_a_restart(tmp_path):
     ports = [free_port() for _ in range(6)]
     command = [sys.executable, "-m", "tools.local_cluster", "--dir", tmp_path / "a cluster"]
     command += ["--client-ports", *map(str, ports[:3]), "--peer-ports", *map(str, ports[3:])]
-    for version in (1, 2):
+    for version in (1, 2):  # each run puts "hello" once, and the data is kept
         with subprocess.Popen(command, cwd=Path(__file__).parents[1], stdout=subprocess.PIPE, text=True) as cluster:
             try:
                 printed = takewhile(lambda line: "Ctrl-C" not in line, cluster.stdout)

@@ -40,6 +40,7 @@ async def statuses(directory: Path, *urls: str) -> dict[str, tuple[int, int]]:
 
 
 async def test_plain_http_is_served_separately_when_it_has_its_own_urls(tmp_path: Path) -> None:
+    """Each address maps to the HTTP statuses of (a gRPC call, a plain HTTP request)."""
     own, http, both = (f"127.0.0.1:{free_port()}" for _ in range(3))
     assert await statuses(tmp_path, f"--listen-client-urls=http://{own}") == {own: (200, 200)}
     separate = f"--listen-client-urls=http://{own}", f"--listen-client-http-urls=http://{http}"

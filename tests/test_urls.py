@@ -72,7 +72,7 @@ def test_tls_and_the_address_follow_from_the_scheme() -> None:
     assert Url("http", "::1", 1).address == "[::1]:1"
 
 
-def test_an_address_has_a_host() -> None:
+def test_an_address_may_be_a_bare_host_and_port_or_a_unix_url() -> None:
     assert parse_address("localhost:2379") == Url("http", "localhost", 2379)
     assert parse_address("unix:///run/etcd.sock") == Url("unix", path="/run/etcd.sock")
 
@@ -105,7 +105,7 @@ def test_a_formatted_url_parses_to_the_same_url(url: Url) -> None:
 
 @pytest.mark.slow
 @given(st.text(max_size=30))
-def test_any_text_is_a_url_or_a_value_error(text: str) -> None:
+def test_any_text_parses_to_a_url_that_round_trips_or_raises_value_error(text: str) -> None:
     for scheme in ("", "http://", "unix://"):
         try:
             url = parse_url(scheme + text)

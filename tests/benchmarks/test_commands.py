@@ -28,7 +28,7 @@ def row_names(output: str) -> list[str]:
 
 
 @pytest.mark.parametrize("name", BENCHMARKS)
-def test_a_benchmark_that_can_be_saved_has_a_section_on_the_page(name: str) -> None:
+def test_exactly_the_benchmarks_with_a_save_option_have_a_section_in_the_docs(name: str) -> None:
     can_be_saved = "--save" in run(name, "--help")
     assert can_be_saved == (f"<!-- {name}: begin -->" in publishing.PAGE.read_text(encoding="utf-8"))
 
@@ -73,13 +73,13 @@ def test_a_cpu_benchmark_measures_every_row(arguments: list[str], rows: dict[str
 
 
 @pytest.mark.slow
-def test_interference_measures_every_phase() -> None:
+def test_the_interference_benchmark_prints_a_row_for_every_phase() -> None:
     output = run("interference", "--program=plain", "--members=1", "--keys=100", "--seconds=0")
     assert row_names(output) == list(interference.PHASES)
 
 
 @pytest.mark.slow
-def test_scale_measures_connections_and_leases() -> None:
+def test_the_scale_benchmark_prints_its_six_rows_for_connections_and_leases() -> None:
     assert len(row_names(run("scale", "--program=plain", "--connections=20", "--leases=300", "--seconds=0"))) == 6
 
 

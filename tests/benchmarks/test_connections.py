@@ -12,7 +12,7 @@ from dualmode.api import etcdserverpb as pb
 DATA, HEADERS, RST_STREAM, SETTINGS, WINDOW_UPDATE = 0, 1, 3, 4, 8
 
 
-def test_the_client_reads_frames_in_every_chunking() -> None:
+def test_the_client_parses_http2_frames_from_reads_of_any_size() -> None:
     wire = b"".join(
         (
             frame(SETTINGS, 0, 0),
@@ -27,7 +27,7 @@ def test_the_client_reads_frames_in_every_chunking() -> None:
         events = [
             event for start in range(0, len(wire), size) for event in connection.receive(wire[start : start + size])
         ]
-        assert events == [(1, b"abc"), (1, b"d"), (1, None)]
+        assert events == [(1, b"abc"), (1, b"d"), (1, None)]  # (stream ID, data); None ends the stream
 
 
 def test_the_client_waits_for_the_connection_window() -> None:
@@ -76,12 +76,12 @@ def test_the_client_applies_a_larger_window_from_settings() -> None:
     assert len(connection.output) - before > 6 * 16_000
 
 
-def test_the_client_reports_a_reset() -> None:
+def test_the_client_raises_on_rst_stream() -> None:
     with pytest.raises(StreamEndedError):
         Connection().receive(frame(RST_STREAM, 0, 1, bytes(4)))
 
 
-def test_header_blocks_stay_valid_while_the_table_evicts() -> None:
+def test_header_blocks_stay_decodable_while_the_hpack_table_evicts_entries() -> None:
     connection, decoder = GoLikeConnection("localhost:1"), hpack.Decoder()
     for number in range(500):
         method = "KV/Put" if number % 7 else "KV/Range"

@@ -12,7 +12,7 @@ from benchmarks import guard
 
 
 @pytest.mark.parametrize(("factor", "code"), [(1.0, 0), (1.5, 0), (2.0, 1)])
-def test_a_twofold_slowdown_is_reported(
+def test_the_performance_guard_fails_on_a_twofold_slowdown_but_not_a_smaller_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor: float, code: int
 ) -> None:
     recorded = dict.fromkeys([*guard.GUARDED, *guard.CLUSTER_GUARDED], 3.0)

@@ -22,7 +22,7 @@ def test_a_response_completes_with_its_last_byte() -> None:
     connection = JsonConnection("127.0.0.1:1")
     for split in range(len(RESPONSE)):
         assert connection.messages(RESPONSE[:split]) == []
-        assert connection.messages(RESPONSE[split:]) == [(1, b"{}"), (1, None)]
+        assert connection.messages(RESPONSE[split:]) == [(1, b"{}"), (1, None)]  # the body, then the end of stream 1
 
 
 @pytest.mark.parametrize(

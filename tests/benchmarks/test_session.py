@@ -30,7 +30,7 @@ def puts(key: bytes) -> Script:
 
 def test_a_run_counts_exactly_the_operations_that_were_applied(member: Server) -> None:
     with Session([member.target], lambda: puts(b"counted"), connections=3, streams=2) as session:
-        assert session.run(lambda: True).operations == 6
+        assert session.run(lambda: True).operations == 6  # one for each stream of each connection
         result = session.run(lambda: session.started >= 100)
     with connect(member) as client:
         assert client.Range(key=b"counted").kvs[0].version == 6 + result.operations >= 106
@@ -39,6 +39,7 @@ def test_a_run_counts_exactly_the_operations_that_were_applied(member: Server) -
 
 
 def test_a_failed_call_is_raised_or_counted(member: Server) -> None:
+    """Every put fails, because its key is empty."""
     with Session([member.target], lambda: puts(b"")) as session, pytest.raises(LoadFailedError, match="KV/Put failed"):
         session.run(lambda: True)
     with Session([member.target], lambda: puts(b""), streams=4, counts_failures=True) as session:

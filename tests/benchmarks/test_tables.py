@@ -39,7 +39,7 @@ def test_a_ratio_above_1_is_better_for_both_costs_and_rates() -> None:
     ]
 
 
-def test_the_median_of_all_network_rows_ignores_counts() -> None:
+def test_the_latency_summary_takes_median_ratios_without_election_and_failure_counts() -> None:
     counts = {name: {"etcd": 100, "Plain": 1} for name in (latency.ELECTIONS, latency.FAILED)}
     figures = {
         "fast": {"Put, ms": {"etcd": 1.0, "Plain": 1.0}, "Get, ms": {"etcd": 2.0, "Plain": 1.0}} | counts,
@@ -71,7 +71,7 @@ def test_only_lasting_growth_is_reported(name: str, figure_at: Callable[[int], f
     assert sustained_writes.growing(intervals) == [name] * is_growing
 
 
-def test_the_page_has_every_reference_load() -> None:
+def test_the_benchmarks_page_has_a_row_for_every_reference_load() -> None:
     page = publishing.PAGE.read_text(encoding="utf-8")
     assert [name for name in LOADS if f"| {name} |" not in page] == []
 

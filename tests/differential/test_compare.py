@@ -31,7 +31,8 @@ RANGE = etcdserverpb.RangeRequest(key=b"a", range_end=b"z")
 BY_VERSION = etcdserverpb.RangeRequest(key=b"a", range_end=b"z", sort_target=1, sort_order=2)
 
 
-def test_server_identity_is_ignored() -> None:
+def test_responses_that_differ_only_in_cluster_id_are_equal() -> None:
+    """`range_response` picks a random cluster ID each time."""
     assert range_differences(RANGE, range_response(kv(b"a")), range_response(kv(b"a"))) == []
 
 
@@ -57,7 +58,7 @@ def test_errors_are_compared_by_code_and_text() -> None:
     assert range_differences(RANGE, refused, range_response()) != []
 
 
-def test_chosen_lease_ids_are_mapped() -> None:
+def test_server_chosen_lease_ids_are_compared_through_a_mapping() -> None:
     a, b = range_response(kv(b"a", lease=77)), range_response(kv(b"a", lease=88))
     assert range_differences(RANGE, a, b, {77: 88}) == []
     assert range_differences(RANGE, a, b, {77: 89}) == ["kvs[0].lease: 89 != 88"]
@@ -76,7 +77,7 @@ def test_a_limit_may_keep_any_of_the_tied_keys() -> None:
     assert range_differences(BY_VERSION, a, range_response(kv(b"d", 2), kv(b"a"), more=True)) != []
 
 
-def test_transaction_responses_are_compared_by_their_own_requests() -> None:
+def test_sort_ties_may_appear_in_any_order_in_a_range_inside_a_transaction() -> None:
     request = etcdserverpb.TxnRequest(success=[etcdserverpb.RequestOp(request_range=BY_VERSION)])
 
     def txn_response(*kvs: Any) -> Outcome:
@@ -88,7 +89,7 @@ def test_transaction_responses_are_compared_by_their_own_requests() -> None:
     assert differences(operation, txn_response(kv(b"a"), kv(b"b")), txn_response(kv(b"a"), kv(b"b", 2)), {}) != []
 
 
-def test_histories_round_trip() -> None:
+def test_generated_operations_round_trip_through_history_lines() -> None:
     generator = OperationGenerator(Random(5), KnownState(revision=50, compacted=7))
     for _ in range(500):
         for operation in generator.operations():

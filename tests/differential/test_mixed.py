@@ -111,6 +111,7 @@ def test_a_transaction_that_reads_an_unavailable_revision_writes_nothing(
 
 
 def test_members_agree_on_a_nested_put_during_a_nospace_alarm(mixed: MixedCluster) -> None:
+    """d1 is a dualmode member and e1 is etcd 3.5.1. Alarm action 1 activates, and 2 deactivates."""
     client = mixed.clients["d1"]
     call_method(client, "Alarm", action=1, memberID=7, alarm=1)
     try:
@@ -124,12 +125,13 @@ def test_members_agree_on_a_nested_put_during_a_nospace_alarm(mixed: MixedCluste
 
 @pytest.mark.parametrize("kinds", [(1, 2), (2, 1)])
 def test_members_agree_after_one_of_two_alarm_types_is_disarmed(mixed: MixedCluster, kinds: tuple[int, int]) -> None:
-    """This etcd release then accepts all writes again, although the other alarm is still raised."""
+    """etcd 3.5.1 (member e1) then accepts all writes again, although the other alarm is still raised."""
     client = mixed.clients["d1"]
+    # Alarm 1 is NOSPACE and 2 is CORRUPT. Action 1 activates, and 2 deactivates.
     for kind in kinds:
         call_method(client, "Alarm", action=1, memberID=7, alarm=kind)
     key = b"alarmed%d" % kinds[0]
-    assert mixed.txn("e1", in_txn(put(key)))
+    assert mixed.txn("e1", in_txn(put(key)))  # returns an error message
     call_method(client, "Alarm", action=2, memberID=7, alarm=kinds[0])
     try:
         assert not mixed.txn("e1", in_txn(put(key)))
@@ -139,7 +141,7 @@ def test_members_agree_after_one_of_two_alarm_types_is_disarmed(mixed: MixedClus
 
 
 def test_members_agree_on_a_permission_with_an_empty_range(mixed: MixedCluster) -> None:
-    """This etcd release accepts what later ones refuse, and the auth revision must match on all members."""
+    """etcd 3.5.1 (e1) accepts it and dualmode (d1) refuses it, but the auth revision must match on all members."""
     call_method(mixed.clients["d1"], "RoleAdd", name="r")
     reversed_range = authpb.Permission(key=b"b", range_end=b"a")
     with pytest.raises(grpc.RpcError, match="invalid auth management"):
@@ -149,6 +151,7 @@ def test_members_agree_on_a_permission_with_an_empty_range(mixed: MixedCluster) 
 
 
 def test_members_agree_on_a_nested_put_without_permission(mixed: MixedCluster) -> None:
+    """d1 is a dualmode member and e1 is etcd 3.5.1. `txn` returns the error message, or "" on success."""
     client = mixed.clients["d1"]
     for name in ("root", "guest"):
         call_method(client, "UserAdd", name=name, password="pw")

@@ -6,7 +6,7 @@ from tests.differential.odd_bytes import UnusualEncoder
 from tests.differential.operations import KnownState, OperationGenerator
 
 
-def test_unusual_encodings_decode_to_the_original_message() -> None:
+def test_non_canonical_protobuf_encodings_decode_to_the_original_message() -> None:
     generator, encoder = OperationGenerator(Random(1), KnownState()), UnusualEncoder(Random(2), 20)
     changed = 0
     for _ in range(300):

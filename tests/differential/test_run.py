@@ -31,24 +31,24 @@ def assert_no_difference(
     assert len(report.history) >= operations
 
 
-def test_etcd_matches_itself(etcd: Server, other_etcd: Server) -> None:
+def test_two_etcd_servers_respond_alike_to_random_requests(etcd: Server, other_etcd: Server) -> None:
     assert_no_difference(etcd, other_etcd, seed=1)
 
 
-def test_etcd_3_4_matches_3_5(etcd: Server, debian_etcd: Server) -> None:
+def test_etcd_3_4_and_3_5_respond_alike_to_random_requests(etcd: Server, debian_etcd: Server) -> None:
     assert_no_difference(debian_etcd, etcd, seed=2)
 
 
 # Odd seeds compare hashes of the whole store. Even seeds attach leases whose IDs the servers chose.
 @pytest.mark.parametrize("seed", [11, 12, 13, 14])
-def test_dualmode_matches_etcd(etcd: Server, dualmode: Server, seed: int) -> None:
+def test_dualmode_and_etcd_respond_alike_to_random_requests(etcd: Server, dualmode: Server, seed: int) -> None:
     assert_no_difference(etcd, dualmode, seed)
 
 
-def test_etcd_matches_itself_over_json(etcd: Server, other_etcd: Server) -> None:
+def test_two_etcd_servers_respond_alike_to_random_json_requests(etcd: Server, other_etcd: Server) -> None:
     assert_no_difference(etcd, other_etcd, 3, JsonTransport)
 
 
 @pytest.mark.parametrize("seed", [21, 22])
-def test_dualmode_matches_etcd_over_json(etcd: Server, dualmode: Server, seed: int) -> None:
+def test_dualmode_and_etcd_respond_alike_to_random_json_requests(etcd: Server, dualmode: Server, seed: int) -> None:
     assert_no_difference(etcd, dualmode, seed, JsonTransport)

@@ -14,13 +14,13 @@ from tests.week.page import FAILURES, FUNCTIONS, blocks, moved, operators_enviro
 
 
 @pytest.mark.parametrize("heading", runbooks())
-def test_a_runbook_contains_only_its_procedure(heading: str) -> None:
+def test_a_runbook_in_the_manual_uses_neither_kill_nor_rm_nor_test_helper_functions(heading: str) -> None:
     functions = "|".join(re.findall(r"^(\w+)\(\)", FUNCTIONS, re.MULTILINE))
     assert not re.search(rf"\b(kill|rm|{functions})\b", runbooks()[heading])
 
 
 @pytest.mark.slow
-def test_a_cluster_is_lost_and_restored(tmp_path: Path) -> None:
+def test_the_manuals_runbooks_run_in_order_and_recover_from_each_injected_failure(tmp_path: Path) -> None:
     environment = operators_environment(tmp_path)
     steps = [commands + "dualmode ctl get hello\n" * (heading in FAILURES) for heading, commands in blocks().items()]
     transcript = tmp_path / "transcript"

@@ -18,7 +18,7 @@ from tools import metrics_page
 CONF = Path(__file__).parents[2] / "conf"
 
 
-OF_BACKUPS = re.findall(r"^(\w+) ", metrics_text(BackupResult("", 1, 1, 1), 1), re.MULTILINE)
+BACKUP_METRICS = re.findall(r"^(\w+) ", metrics_text(BackupResult("", 1, 1, 1), 1), re.MULTILINE)
 
 
 def test_the_metrics_page_is_up_to_date() -> None:
@@ -28,13 +28,13 @@ def test_the_metrics_page_is_up_to_date() -> None:
 
 def test_alerts_use_existing_metrics() -> None:
     rules = yaml.safe_load((CONF / "alerts.yml").read_text())["groups"][0]["rules"]
-    asked = {name for rule in rules for name in re.findall(r"\b(?:dualmode|etcd)_\w+", rule["expr"])}
-    assert asked
-    assert {name.removesuffix("_bucket") for name in asked} <= {*FAMILIES, *OF_BACKUPS}
+    used = {name for rule in rules for name in re.findall(r"\b(?:dualmode|etcd)_\w+", rule["expr"])}
+    assert used
+    assert {name.removesuffix("_bucket") for name in used} <= {*FAMILIES, *BACKUP_METRICS}
 
 
 @pytest.mark.slow
-def test_each_catalogued_metric_is_bound() -> None:
+def test_each_metric_in_the_catalogue_is_named_elsewhere_in_the_source() -> None:
     sources = [file for file in (CONF.parent / "dualmode").rglob("*.py") if file.name != "catalogue.py"]
     text = "".join(file.read_text() for file in sources)
     named = set(re.findall(r"\w+", text))
@@ -43,7 +43,7 @@ def test_each_catalogued_metric_is_bound() -> None:
 
 
 def test_the_dashboard_uses_existing_metrics() -> None:
-    known = {*FAMILIES, *OF_BACKUPS}
+    known = {*FAMILIES, *BACKUP_METRICS}
     dashboard = json.loads((CONF / "grafana-dashboard.json").read_text())
     shown = {
         name
@@ -63,7 +63,7 @@ def test_systemd_units_are_valid_and_hardened(unit: Path, tmp_path: Path) -> Non
     copy.write_text(unit.read_text().replace("/usr/local/bin/dualmode", "/bin/true"))
     checked = subprocess.run(["systemd-analyze", "verify", copy], capture_output=True, text=True)
     assert (checked.returncode, checked.stderr) == (0, "")
-    told = subprocess.run(["systemd-analyze", "security", "--offline=true", copy], capture_output=True, text=True)
-    exposure = re.search(r"exposure level for \S+: ([0-9.]+)", told.stdout)
-    assert exposure is not None, told
+    security = subprocess.run(["systemd-analyze", "security", "--offline=true", copy], capture_output=True, text=True)
+    exposure = re.search(r"exposure level for \S+: ([0-9.]+)", security.stdout)
+    assert exposure is not None, security
     assert float(exposure[1]) < 2

@@ -93,7 +93,7 @@ def elects_itself(name: str, work: Path) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SINGLE_MEMBER)
-def test_a_single_member_keeps_all_its_data(name: str, tmp_path: Path) -> None:
+def test_a_single_member_data_dir_of_each_released_format_keeps_all_its_data(name: str, tmp_path: Path) -> None:
     expected = recorded_facts(name)
     with running_member(name, tmp_path) as connection:
         if expected["users"]:
@@ -108,7 +108,9 @@ def test_a_single_member_keeps_all_its_data(name: str, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["format1/of-three", "format2/of-three", "format3/of-three"])
-def test_one_of_three_members_keeps_all_its_data(name: str, tmp_path: Path) -> None:
+def test_an_archived_data_dir_of_a_three_member_cluster_keeps_its_data_and_needs_a_quorum(
+    name: str, tmp_path: Path
+) -> None:
     expected = recorded_facts(name)
     assert not elects_itself(name, tmp_path / "alone")
     with running_member(name, tmp_path / "forced", "--force-new-cluster") as connection:

@@ -31,5 +31,5 @@ FINDINGS = {
     ("harness", "data"),
     [pytest.param(harness, data, id=name) for harness, found in FINDINGS.items() for name, data in found.items()],
 )
-def test_a_finding_stays_fixed(harness: str, data: bytes) -> None:
+def test_an_input_that_once_exposed_a_bug_passes_its_fuzz_harness(harness: str, data: bytes) -> None:
     importlib.import_module(f"tests.fuzz.{harness}").check(data)

@@ -10,8 +10,8 @@ from tests.interop.namespaces import run_in_namespaces
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
 
-def test_every_form_behaves_as_in_etcd(tmp_path):
+def test_dualmode_dials_and_listens_on_the_same_host_forms_as_etcd(tmp_path):
     observed = json.loads(run_in_namespaces("tests.interop.address_forms", directory=tmp_path, timeout_seconds=300))
-    assert len(observed["dialling"]) == 9
+    assert len(observed["dialling"]) == 9  # peer, proxy and ctl of both programs, and 3 Python clients
     assert observed["dialling"] == dict.fromkeys(observed["dialling"], HOSTS)
     assert observed["listening"] == {"dualmode": LISTEN_HOSTS, "etcd": LISTEN_HOSTS}

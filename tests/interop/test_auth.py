@@ -339,7 +339,7 @@ def test_authorization_gaps_of_etcd_3_5_1_are_closed(clients: ClientPair) -> Non
 
 
 @needs_newer_than_3_5_1
-def test_meaningless_permissions_are_refused(clients: ClientPair) -> None:
+def test_a_permission_with_an_empty_key_or_a_reversed_range_is_refused(clients: ClientPair) -> None:
     for invalid in (permission(READ, b""), permission(READ, b"", b"\0"), permission(READ, b"b", b"a")):
         outcome = clients.tested.outcome("", "RoleGrantPermission", name="r", perm=invalid)
         assert outcome == "INVALID_ARGUMENT etcdserver: invalid auth management"

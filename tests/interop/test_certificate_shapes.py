@@ -12,7 +12,9 @@ pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
 
 @pytest.mark.parametrize("program", ["etcd", "dualmode"])
-def test_the_programs_differ_only_in_the_listed_shapes(program: str, tmp_path: Path) -> None:
+def test_dualmode_accepts_the_same_client_certificates_as_etcd_except_for_known_differences(
+    program: str, tmp_path: Path
+) -> None:
     tls = make_certificates(tmp_path / "certs")
     with tls.authority.open("ab") as bundle:
         bundle.writelines(ca.pem for shape in shapes().values() for ca in shape.trusted)

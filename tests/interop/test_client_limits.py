@@ -96,7 +96,7 @@ def count_outcomes(send: SendRequest, codes: Counter[int], pause_seconds: float 
 
 @pytest.mark.parametrize("transport", [over_grpc, over_json], ids=["grpc", "json"])
 @pytest.mark.parametrize("through", ["member", "proxy"])
-def test_each_client_gets_its_own_allowance(
+def test_a_greedy_client_is_rate_limited_and_a_modest_one_is_not(
     request: pytest.FixtureRequest, transport: Callable[..., SendRequest], through: str
 ) -> None:
     server: Server = request.getfixturevalue(through)
@@ -108,7 +108,7 @@ def test_each_client_gets_its_own_allowance(
     for thread in threads:
         thread.join()
     print(f"greedy {greedy[0]} of {greedy.total()}, modest {modest[0]} of {modest.total()}")
-    assert modest.keys() == {0}
+    assert modest.keys() == {0}  # the keys are gRPC status codes, and 0 is OK
     assert greedy.keys() == {0, 8}, "8 is RESOURCE_EXHAUSTED"
     assert greedy[0] <= PER_SECOND * (SECONDS + 2), "the allowance for the duration, plus the initial burst"
     assert greedy[0] >= PER_SECOND
@@ -139,6 +139,7 @@ def test_a_proxy_limits_each_client_separately_and_members_trust_it(tmp_path: Pa
             assert count_statuses(server, "127.0.0.3", 5) == {200: 5}
         connection = http.client.HTTPConnection(proxy.target, timeout=10)
         connection.request("GET", "/proxy/metrics")
+        # The prefix "9" matches the roughly 95 of 100 requests that were refused.
         assert b'dualmode_requests_refused_total{limit="max-requests-per-second"} 9' in connection.getresponse().read()
         connection.close()
 
@@ -159,4 +160,4 @@ def test_cross_origin_and_websocket_clients_see_rate_limit_errors(tmp_path: Path
 @pytest.mark.parametrize("limit", ["--max-requests-per-second=500", "--max-bytes-per-second=1000000"])
 def test_a_proxy_with_a_limit_forwards_grpc_calls(member: Server, tmp_path: Path, limit: str) -> None:
     with start_proxy(tmp_path, member.url, flags=(limit,)) as limited:
-        assert over_grpc(limited, "root")() == (0, 0.0)
+        assert over_grpc(limited, "root")() == (0, 0.0)  # status OK, and no retry delay

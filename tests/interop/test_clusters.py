@@ -13,12 +13,12 @@ SCALE = 0.3
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_scenario(name: str, tmp_path: Path) -> None:
+def test_a_cluster_scenario_passes_at_a_small_scale(name: str, tmp_path: Path) -> None:
     SCENARIOS[name](tmp_path, SCALE, print)
 
 
 @pytest.mark.parametrize("name", ["leases", "mixed", "rolling", "tokens"])
 @pytest.mark.skipif(not DEBIAN_ETCD.exists(), reason="needs Debian's etcd-server (3.4)")
 @pytest.mark.slow
-def test_scenario_with_an_older_etcd(name: str, tmp_path: Path) -> None:
+def test_a_cluster_scenario_passes_with_etcd_3_4(name: str, tmp_path: Path) -> None:
     SCENARIOS[name](tmp_path, SCALE / 3, print, etcd="etcd-3.4")

@@ -27,7 +27,7 @@ def is_closed(host: str, port: int, sock: socket.socket) -> bool:
 
 
 @pytest.mark.parametrize("mode", ["member", "proxy"])
-def test_further_connections_are_closed_and_counted(tmp_path: Path, mode: str) -> None:
+def test_connections_beyond_max_connections_are_closed_and_counted(tmp_path: Path, mode: str) -> None:
     metrics_url = f"http://127.0.0.1:{free_port()}"
     log = tmp_path / "log"
     flags = ("--max-connections=3", f"--listen-metrics-urls={metrics_url}", f"--log-outputs={log}")

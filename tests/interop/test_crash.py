@@ -26,7 +26,9 @@ def test_nothing_acknowledged_is_lost_in_a_crash(server: Server) -> None:
     assert crash_rounds(server, rounds=4, seed=1) > 50
 
 
-def test_a_server_that_restarts_with_older_data_is_caught(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_crash_test_detects_a_server_that_restarts_with_older_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with start_dualmode(tmp_path) as server:
         server.stop()
         shutil.copytree(server.data_directory, tmp_path / "older")

@@ -140,7 +140,7 @@ def test_a_compacted_watch_prints_the_compact_revision(member: dualmode.Member, 
     assert output.endswith("}\n5\n")
 
 
-def test_unsupported_settings_are_refused(member: dualmode.Member, shell: Shell) -> None:
+def test_missing_tls_files_and_the_v2_api_are_refused(member: dualmode.Member, shell: Shell) -> None:
     for command in ("etcdctl --cacert /none get a", "etcdctl --cert /none get a", "ETCDCTL_KEY=/none etcdctl get a"):
         assert shell.run(f"{command} 2>/dev/null || echo $?") == "128\n", command
     assert shell.run("ETCDCTL_API=2 etcdctl get a 2>&1 || echo $?").startswith("Error: unsupported API version: 2")
@@ -236,7 +236,7 @@ def read_until(terminal: int, wanted: str) -> str:
     return text
 
 
-def test_top_in_a_narrow_terminal(member: dualmode.Member, shell: Shell) -> None:
+def test_top_fits_its_table_into_80_columns(member: dualmode.Member, shell: Shell) -> None:
     """`top` names the unreachable member and exits on `q`."""
     unreachable = f"http://127.0.0.1:{free_port()}"
     command = ["etcdctl", "--endpoints", f"{member.url},{unreachable}", "top", "--interval=0.1"]
@@ -260,7 +260,7 @@ def test_top_in_a_narrow_terminal(member: dualmode.Member, shell: Shell) -> None
         ("--cacert back", ["file"]),
     ],
 )
-def test_bash_completion(shell: Shell, typed: str, offered: list[str]) -> None:
+def test_bash_completes_commands_flags_values_and_file_names(shell: Shell, typed: str, offered: list[str]) -> None:
     """bash treats `:` and `=` as separate words. The test calls the script as bash does."""
     words = re.sub("([=:])", r" \1 ", typed)
     script = f"""

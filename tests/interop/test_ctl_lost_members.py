@@ -112,7 +112,7 @@ def accepts_writes(etcd: dualmode.Client) -> bool:
 
 
 @pytest.mark.parametrize("others", [(), ("b", "c")], ids=["restart", "failover"])
-def test_commands_survive_a_killed_member(others: tuple[str, ...], tmp_path: Path) -> None:
+def test_long_running_commands_survive_a_killed_member(others: tuple[str, ...], tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new(dict.fromkeys(("a", *others), "dualmode"))
         targets = [member.target for member in cluster.members.values()]

@@ -78,7 +78,9 @@ def test_a_backup_script_with_an_environment_file(member: dualmode.Member, run: 
     assert output.splitlines()[-1].strip() == "1"
 
 
-def test_commands_added_in_etcdctl_3_6(member: dualmode.Member, capsys: pytest.CaptureFixture[str]) -> None:
+def test_downgrade_and_the_revision_filters_of_etcdctl_3_6_work(
+    member: dualmode.Member, capsys: pytest.CaptureFixture[str]
+) -> None:
     def ctl(*words: str) -> tuple[int, str]:
         code = main(["ctl", "--endpoints", member.url, *words], {})
         output = capsys.readouterr()
@@ -95,8 +97,8 @@ def test_commands_added_in_etcdctl_3_6(member: dualmode.Member, capsys: pytest.C
     assert ctl("get", "revisions/", "--prefix", f"--max-create-rev={later - 1}") == (0, "revisions/a\n1\n")
 
 
-def test_commands_added_in_etcdutl_3_6(member: dualmode.Member, run: Callable[[str], str]) -> None:
-    """A backup has the same hash as its member, and a dualmode data directory suits every target release."""
+def test_hashkv_and_migrate_of_etcdutl_3_6_work(member: dualmode.Member, run: Callable[[str], str]) -> None:
+    """A backup has the same hash as its member, and `migrate` accepts the target 3.5 but not 3.4."""
     output = run(
         """
         etcdctl put a 1 >/dev/null; etcdctl put b 2 >/dev/null; etcdctl del a >/dev/null

@@ -109,7 +109,7 @@ def test_url_safe_base64_is_accepted(servers: tuple[Server, Server], protocol: s
     assert curl(tested, protocol, "/v3/kv/range", {"key": KEY}).json()["kvs"][0]["value"] == "/+8="
 
 
-def test_watch_streams_lines(servers: tuple[Server, Server], protocol: str) -> None:
+def test_a_watch_streams_the_same_json_lines_as_etcd(servers: tuple[Server, Server], protocol: str) -> None:
     etcd, tested = servers
     create = {"create_request": {"key": KEY, "range_end": END, "start_revision": "1", "prev_kv": True}}
     for server, server_protocol in ((etcd, "http/1.1"), (tested, protocol)):

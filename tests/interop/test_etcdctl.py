@@ -12,7 +12,7 @@ pytestmark = pytest.mark.interop
 
 
 @pytest.mark.parametrize("scenario", load(), ids=lambda scenario: scenario.name)
-def test_commands_print_the_same(server_group: ServerGroup, scenario: Scenario) -> None:
+def test_commands_print_the_same_as_against_etcd(server_group: ServerGroup, scenario: Scenario) -> None:
     if scenario.needs_3_5 and server_group.is_etcdctl_3_4:
         pytest.skip("these flags need etcdctl 3.5")
     if IS_MULTI_MEMBER and scenario.name in ("health", "members", "status of the cluster"):
@@ -51,7 +51,7 @@ def is_same(output: Output, expected: Output, is_dualmode_ctl: bool) -> bool:
         ("lease keep-alive {lease0}", ("put a 1",), 1),
     ],
 )
-def test_streaming_commands_print_the_same(
+def test_streaming_commands_print_the_same_as_against_etcd(
     server_group: ServerGroup, command: str, steps: tuple[str, ...], lines: int
 ) -> None:
     if "progress-notify" in command and server_group.is_etcdctl_3_4:
@@ -63,7 +63,7 @@ def test_streaming_commands_print_the_same(
     assert outputs == [expected] * len(outputs)
 
 
-def test_an_interactive_watch_prints_the_same(server_group: ServerGroup) -> None:
+def test_an_interactive_watch_prints_the_same_as_against_etcd(server_group: ServerGroup) -> None:
     lines = "watch a --rev={r1}\nwatch --prefix b --rev={r1} --prev-kv\n"
     # The order of events from two watches on one stream is unspecified.
     expected, *outputs = (

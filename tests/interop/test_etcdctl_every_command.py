@@ -60,7 +60,7 @@ def commands_of(program: Path) -> list[str]:
 
 
 @pytest.mark.parametrize("program", [ETCDCTL, DEBIAN_ETCDCTL], ids=["3.5.1", "3.4"])
-def test_every_command_is_covered(program: Path) -> None:
+def test_every_online_etcdctl_command_appears_in_some_interop_test(program: Path) -> None:
     if not program.exists():
         pytest.skip(f"no {program}: Debian's etcd-client is not installed")
     here = Path(__file__).parent

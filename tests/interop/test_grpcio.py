@@ -53,7 +53,7 @@ def test_the_health_service_matches_etcd(clients: tuple[Client, Client]) -> None
         return healthpb.HealthCheckResponse.FromString(call_raw(client, "/grpc.health.v1.Health/Check", request)).status
 
     etcd, tested = clients
-    assert check(tested, "") == check(etcd, "") == 1
+    assert check(tested, "") == check(etcd, "") == 1  # SERVING
     expected = expect_error(lambda: check(etcd, "nothing"))
     assert expect_error(lambda: check(tested, "nothing")) == expected
 
@@ -62,7 +62,7 @@ def test_health_watch_sends_the_state_immediately(clients: tuple[Client, Client]
     _, tested = clients
     watch = tested.channel.unary_stream("/grpc.health.v1.Health/Watch")
     call = watch(healthpb.HealthCheckRequest().SerializeToString(), timeout=20.0)
-    assert healthpb.HealthCheckResponse.FromString(next(call)).status == 1
+    assert healthpb.HealthCheckResponse.FromString(next(call)).status == 1  # SERVING
     call.cancel()
 
 
@@ -209,7 +209,7 @@ def test_keep_alive_responds_to_every_request_in_order(clients: tuple[Client, Cl
         assert responses == [(5, 500), (6, 0), (5, 500)]
 
 
-def test_many_short_lived_connections(server_pool: ServerPool) -> None:
+def test_many_short_lived_connections_are_all_served(server_pool: ServerPool) -> None:
     """Open more connections than any pool holds, sequentially and concurrently."""
     server = server_pool.tested()
     request = etcdserverpb.RangeRequest(key=b"a").SerializeToString()

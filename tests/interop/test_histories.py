@@ -191,7 +191,7 @@ def test_a_removed_member_cannot_rejoin(cluster: Cluster) -> None:
         removed.running.kill()
 
 
-def test_an_old_member_returns_to_a_cluster_restored_by_etcd(cluster: Cluster) -> None:
+def test_an_old_member_exits_when_it_returns_to_a_cluster_restored_by_etcd(cluster: Cluster) -> None:
     """The restored etcd members do not report a data directory identity, unlike the peers that the member knew."""
     backup = save_snapshot(cluster)
     cluster.ctl("put", "lost", "1")

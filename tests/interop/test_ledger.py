@@ -33,7 +33,8 @@ def ledger_of(*writes: tuple[bytes, bytes | None, int | None]) -> Ledger:
         pytest.param([(b"a", b"1", 2), (b"a", None, None)], [stored(b"a", b"1", 2)], id="delete not applied"),
     ],
 )
-def test_a_legal_outcome_is_accepted(writes, keys) -> None:
+def test_stored_keys_that_agree_with_the_recorded_writes_are_accepted(writes, keys) -> None:
+    """A write is (key, value, revision). The value None is a delete; the revision None means no response."""
     ledger_of(*writes).check(keys, revision=9)
 
 
@@ -55,7 +56,8 @@ def test_a_legal_outcome_is_accepted(writes, keys) -> None:
         pytest.param([(b"a", b"1", 2), (b"a", None, 10)], [], "decreased from 10 to 9", id="old store revision"),
     ],
 )
-def test_a_violation_is_caught(writes, keys, error: str) -> None:
+def test_stored_keys_that_contradict_the_recorded_writes_are_caught(writes, keys, error: str) -> None:
+    """A write is (key, value, revision). The value None is a delete; the revision None means no response."""
     with pytest.raises(AssertionError, match=error):
         ledger_of(*writes).check(keys, revision=9)
 
@@ -109,7 +111,7 @@ def test_a_transaction_whose_comparison_failed_must_not_be_applied() -> None:
         ledger.check([stored(b"a", b"1", 2)])
 
 
-def test_a_settled_outcome_must_not_change() -> None:
+def test_the_outcome_of_an_unacknowledged_write_must_not_change_once_settled() -> None:
     ledger, applied = ledger_of((b"a", b"1", None), (b"b", b"1", None)), stored(b"a", b"1", 2)
     ledger.settle([applied])
     ledger.check([applied])
@@ -121,26 +123,26 @@ def test_a_settled_outcome_must_not_change() -> None:
 
 def test_a_lease_and_its_keys_exist_until_it_is_revoked() -> None:
     ledger, leased = Ledger(), stored(b"a", b"1", 2)
-    ledger.record_lease(7, True)
+    ledger.record_lease(7, True)  # granted
     ledger.acknowledge(ledger.begin({b"a": b"1"}, lease=7), 2)
     with pytest.raises(AssertionError, match="lease 7 is lost"):
         ledger.check_leases([])
     with pytest.raises(AssertionError, match="has lost the write"):
         ledger.check([])
 
-    ledger.record_lease(7, None)
+    ledger.record_lease(7, None)  # the revocation is in flight, so either state is legal
     for leases, keys in (([7], [leased]), ([], [])):
         ledger.check_leases(leases)
         ledger.check(keys)
 
-    ledger.record_lease(7, False)
+    ledger.record_lease(7, False)  # revoked
     with pytest.raises(AssertionError, match="lease 7 is resurrected"):
         ledger.check_leases([7])
     with pytest.raises(AssertionError, match="b'a' is resurrected"):
         ledger.check([leased])
 
 
-def test_a_new_history_may_lose_only_the_latest_writes() -> None:
+def test_a_restore_or_quorum_recovery_may_lose_only_the_latest_writes() -> None:
     a, b, c = stored(b"a", b"1", 2), stored(b"b", b"1", 3), stored(b"c", b"1", 4)
     ledger = ledger_of((b"a", b"1", 2), (b"b", b"1", 3), (b"c", b"1", 4), (b"d", b"1", 5))
     assert ledger.check_new_history([a, b], ledger.now()) == ledger.lost == 2

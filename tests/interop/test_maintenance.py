@@ -159,7 +159,7 @@ def test_defragment_returns_no_header_and_the_hash_is_stable(clients: tuple[Clie
         assert client.Hash().hash == client.Hash().hash
 
 
-def test_hashes_by_revision_agree(clients: tuple[Client, Client]) -> None:
+def test_hashkv_matches_etcd_at_current_and_past_revisions(clients: tuple[Client, Client]) -> None:
     first_revision = clients[0].Range(key=b"a").header.revision
     for client in clients:
         for number in range(60):

@@ -49,7 +49,7 @@ def test_a_data_dir_of_the_newest_etcd_is_imported_joined_and_downgraded(tmp_pat
     with Cluster(tmp_path) as cluster:
         old = cluster.prepare("old", "dualmode", NEWEST)
         etcd = EtcdDir(tmp_path / "etcd")
-        etcd.write(10, 11, 10, 8)
+        etcd.write(10, 11, 10, 8)  # the applied, last logged, committed and snapshot indexes
         etcd.write_database(10, version=b"3.7.0", peerURLs=[old.peer_url])
         import_data_dir(etcd.path, old.directory)
         cluster.launch(old)
@@ -63,7 +63,7 @@ def test_a_data_dir_of_the_newest_etcd_is_imported_joined_and_downgraded(tmp_pat
         # Although configured as 3.6, the member runs as 3.7 while its cluster does.
         assert versions(new, new.listen_port)["etcdserver"].startswith("3.7.")
 
-        first_member(cluster).Downgrade(action=1, version="3.6")
+        first_member(cluster).Downgrade(action=1, version="3.6")  # 1 is ENABLE
         eventually(lambda: cluster_versions(cluster) == {"3.6.0"}, "the cluster version is 3.6")
         assert versions(new, new.listen_port)["etcdserver"].startswith("3.6.")
         assert first_member(cluster).Status().downgradeInfo.enabled, "one member is still configured as 3.7"

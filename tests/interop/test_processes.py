@@ -9,7 +9,7 @@ from tests.interop.processes import free_port
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="ports are held on Linux only")
-def test_a_port_stays_reserved_for_its_server() -> None:
+def test_free_port_reserves_a_port_against_plain_binds_but_lets_a_server_listen() -> None:
     port = free_port()
     with socket.socket() as other, pytest.raises(OSError, match="in use"):
         other.bind(("127.0.0.1", port))

@@ -9,7 +9,7 @@ from tests.interop.clusters.cluster import Cluster
 pytestmark = pytest.mark.interop
 
 
-def test_promotion_through_dualmode_with_an_etcd_leader_and_authentication(tmp_path: Path) -> None:
+def test_only_root_can_promote_a_learner_through_a_dualmode_follower_of_an_etcd_leader(tmp_path: Path) -> None:
     """etcd 3.5.1 does not read the caller's identity on its peer port."""
     with Cluster(tmp_path, ("--bcrypt-cost=4",)) as cluster:
         cluster.start_new({"e1": "etcd", "d1": "dualmode"})

@@ -158,7 +158,7 @@ def test_an_unlisted_certificate_user_is_refused_or_anonymous(
         assert error_of(client.Range, key=b"a1") == (grpc.StatusCode.INVALID_ARGUMENT, "etcdserver: user name is empty")
 
 
-def test_a_wrong_password_is_reported_and_the_file_is_reloaded(
+def test_a_wrong_password_in_the_proxys_credentials_file_is_reported_until_it_is_corrected(
     tmp_path: Path, member: Server, tls: Certificates
 ) -> None:
     with (

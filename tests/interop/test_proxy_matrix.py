@@ -315,7 +315,7 @@ def cells(tokens: str, event: str) -> Iterator[tuple[str, str, str]]:
         yield proxy, user, TRANSPORTS[rotation % len(TRANSPORTS)]
 
 
-def test_the_matrix_covers_every_pair() -> None:
+def test_the_test_matrix_covers_every_compatible_pair_of_option_user_transport_and_event() -> None:
     rows = [
         {*PROXIES[proxy], f"{tokens}-{user}", transport, event}
         for tokens, event in itertools.product(USERS, EVENTS)

@@ -46,7 +46,7 @@ def test_an_advertised_address_of_another_cluster_is_not_used(tmp_path: Path) ->
             client.close()
 
 
-def test_a_cluster_that_replaces_another_is_served_only_after_a_restart(tmp_path: Path) -> None:
+def test_a_different_cluster_at_the_same_address_is_served_only_after_a_proxy_restart(tmp_path: Path) -> None:
     with start_etcd(tmp_path) as configured, start_proxy(tmp_path, configured.url) as proxy:
         client = Client(proxy.target)
         assert try_put(client, "mine")

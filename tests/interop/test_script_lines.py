@@ -74,7 +74,9 @@ def run_script(runner: CtlRunner, shell: Shell, lines: list[str]) -> list[str]:
 
 
 @pytest.mark.parametrize("scenario", scenarios())
-def test_shell_commands_behave_the_same(pair: ServerGroup, tmp_path: Path, scenario: str) -> None:
+def test_shell_commands_behave_the_same_with_etcds_tools_and_dualmodes(
+    pair: ServerGroup, tmp_path: Path, scenario: str
+) -> None:
     pair.reset()
     lines = scenarios()[scenario]
     expected, actual = (

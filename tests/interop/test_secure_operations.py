@@ -92,7 +92,7 @@ def test_a_deleted_user_loses_watches_and_election_observers(cluster: Cluster, n
 
 
 @pytest.mark.parametrize("cause", ["revoked", "expired"])
-def test_an_invalid_certificate_loses_its_connections(cluster: Cluster, cause: str) -> None:
+def test_connections_are_closed_when_their_certificate_is_revoked_or_expires(cluster: Cluster, cause: str) -> None:
     key = f"{cause}/a".encode()
     cluster.add_user(cause, key)
     nodes = [cluster.server("follower"), cluster.server("proxy")]
@@ -234,6 +234,7 @@ def test_a_draining_node_fails_readiness_and_keeps_serving(cluster: Cluster, nod
     def status(path: str) -> int:
         return cluster.http.get(f"https://127.0.0.1:{node.port}{path}").status_code
 
+    # The gRPC health status 1 is SERVING, and 2 is NOT_SERVING.
     assert (status("/readyz"), status("/health"), client("grpc.health.v1.Health/Check").status) == (200, 200, 1)
     os.kill(node.process.pid, signal.SIGTERM)
     try:

@@ -132,7 +132,7 @@ def test_users_and_the_authentication_setting_are_preserved(tmp_path: Path, stac
     assert run(ETCDCTL, f"--endpoints={restored_etcd.url}", *root, "get", "k") == "k\nv\n"
 
 
-def test_a_bumped_revision_is_the_same_for_etcd(tmp_path: Path, stack: ExitStack) -> None:
+def test_a_restore_with_bump_revision_keeps_the_data_and_carries_over_to_etcd(tmp_path: Path, stack: ExitStack) -> None:
     etcd = stack.enter_context(start_etcd(tmp_path, name=NAME))
     with connect(etcd) as client:
         write_history(client)
@@ -215,7 +215,7 @@ def test_the_data_dir_of_a_running_etcd_is_not_imported(tmp_path: Path, stack: E
     assert not (tmp_path / "new").exists()
 
 
-def test_both_tools_refuse_the_same_input(tmp_path: Path) -> None:
+def test_etcdutl_and_dualmode_refuse_the_same_invalid_snapshot_commands(tmp_path: Path) -> None:
     """The error messages match wherever both tools report the same cause."""
     no_file = tmp_path / "nothing.db"
     text = tmp_path / "text.db"

@@ -91,7 +91,9 @@ def snapshots(tmp_path_factory: pytest.TempPathFactory) -> dict[tuple[str, str],
 
 
 @pytest.mark.parametrize("state", ["empty", "no users", "populated"])
-def test_snapshots_are_equal_bucket_by_bucket(snapshots: dict[tuple[str, str], Path], state: str) -> None:
+def test_snapshots_of_etcd_and_dualmode_are_equal_bucket_by_bucket(
+    snapshots: dict[tuple[str, str], Path], state: str
+) -> None:
     expected, actual = buckets(snapshots["etcd", state]), buckets(snapshots["dualmode", state])
     assert list(actual) == list(expected)
     for name in expected:

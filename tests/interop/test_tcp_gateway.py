@@ -148,7 +148,7 @@ def test_invalid_options_prevent_startup(tmp_path: Path, flags: list[str], code:
     assert message in result.stderr
 
 
-def test_stopping_the_gateway_disconnects_a_watch(tmp_path: Path) -> None:
+def test_the_gateway_exits_cleanly_while_a_watch_is_open(tmp_path: Path) -> None:
     with start_etcd(tmp_path) as server, Gateway("dualmode", tmp_path, f"--endpoints={server.url}") as gateway:
         ctl_output(gateway.target, "put", "a", "1")
         watcher = subprocess.Popen(

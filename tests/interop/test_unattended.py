@@ -130,7 +130,7 @@ def replaced(before: dict[str, int], after: dict[str, int]) -> list[str]:
     return sorted(name for name in before if before[name] != after[name])
 
 
-def test_the_founder_renews_and_expires_leases(site: Site) -> None:
+def test_a_newly_bootstrapped_cluster_renews_and_expires_leases(site: Site) -> None:
     site.bootstrap()
     with site.root(1) as etcd:
         assert etcd.refresh_lease(etcd.get("leased").lease) == 3600
@@ -227,7 +227,7 @@ def test_the_cluster_grows_shrinks_and_follows_new_addresses(site: Site) -> None
         until(lambda: {member.name: list(member.peer_urls) for member in etcd.members()} == expected)
 
 
-def test_lost_quorums_wait_for_the_operator_or_a_backup(site: Site) -> None:
+def test_after_quorum_loss_members_wait_for_force_new_cluster_or_an_intact_backup(site: Site) -> None:
     backups = site.directory / "backups"
     backups.mkdir()
     restore = (f"--restore-from={backups}",)
@@ -266,7 +266,8 @@ def test_lost_quorums_wait_for_the_operator_or_a_backup(site: Site) -> None:
         etcd.get("leased", revision=revision)
 
 
-def test_a_listed_cluster_replaces_a_lost_member_and_becomes_unattended(site: Site) -> None:
+def test_a_static_cluster_replaces_a_lost_member_and_switches_to_cluster_hosts(site: Site) -> None:
+    """`listed=True` starts a member with --initial-cluster; otherwise it finds its peers with --cluster-hosts."""
     initial_ids = site.bootstrap(listed=True)
     site.stop(2)
     shutil.rmtree(site.data_dir(2))

@@ -65,7 +65,7 @@ def contents(client, key=b"app/", range_end=b"app0"):
 
 
 @pytest.mark.parametrize("source", ["history", "backup"])
-def test_ten_thousand_keys_deleted_under_concurrent_writes_come_back(client, ctl, tmp_path, source):
+def test_undo_restores_ten_thousand_deleted_keys_under_concurrent_writes(client, ctl, tmp_path, source):
     rng = random.Random(1)
     original = {b"app/%d/%b" % (n, rng.randbytes(3)): rng.randbytes(rng.randrange(200)) for n in range(10_000)}
     put_all(client, original.items())
@@ -149,7 +149,7 @@ def test_an_interrupted_undo_resumes_and_never_overwrites_a_concurrent_change(cl
     assert contents(client) == before | concurrent
 
 
-def test_a_later_deletion_is_kept_and_the_preview_shows_what_is_skipped(client, ctl):
+def test_undo_skips_keys_changed_after_until_rev_and_previews_them_as_skipped(client, ctl):
     revision = put_all(client, [(b"app/a", b"old"), (b"app/b", b"old"), (b"app/c", b"old")])
     until = client.DeleteRange(key=b"app/", range_end=b"app0").header.revision
     put_all(client, [(b"app/a", b"new"), (b"app/b", b"new")])
@@ -176,7 +176,7 @@ def test_the_printed_flags_apply_the_preview_although_a_newer_backup_exists(clie
     assert contents(client) == {b"app/a": b"old"}
 
 
-def test_a_key_keeps_its_lease_and_becomes_permanent_only_on_request(client, ctl, monkeypatch):
+def test_undo_keeps_live_leases_and_restores_keys_of_expired_ones_only_on_request(client, ctl, monkeypatch):
     leases = {key: client.LeaseGrant(TTL=600).ID for key in (b"app/alive", b"app/expired", b"app/expiring")}
     for key, lease in leases.items():
         revision = client.Put(key=key, lease=lease).header.revision
@@ -282,7 +282,7 @@ def test_du_agrees_with_an_independent_count(client, ctl, tmp_path):
         assert "/registry/pods/a/" in ctl("du", "--live-only", "-w", output_format)[0]
 
 
-def test_small_transaction_limits_split_the_batches():
+def test_undo_splits_its_transactions_to_fit_small_server_limits():
     with dualmode.Member(max_txn_ops=8, max_request_bytes=3000) as member, member.client() as etcd:
         for number in range(30):
             revision = etcd.put(f"app/{number}", "x" * 600).revision
@@ -292,7 +292,7 @@ def test_small_transaction_limits_split_the_batches():
         assert len(etcd.get_prefix("app/")) == 30
 
 
-def test_a_missing_permission_or_wrong_password_gets_one_line(tmp_path, capsys):
+def test_a_missing_permission_or_wrong_password_prints_a_one_line_error(tmp_path, capsys):
     with dualmode.Member(bcrypt_cost=4) as member, member.client() as etcd:
         etcd.put("app/a", "1")
         etcd.delete("app/a")

@@ -91,7 +91,7 @@ def test_the_handshake_accepts_any_origin_and_gateway_path(servers: tuple[Server
                 assert socket.next_text() is None
 
 
-def test_other_endpoints_are_not_upgraded(servers: tuple[Server, Server]) -> None:
+def test_a_websocket_handshake_on_health_gets_a_plain_http_response(servers: tuple[Server, Server]) -> None:
     for server in servers:
         with WebSocketClient(server.target, "/health") as socket:
             assert socket.status == 200

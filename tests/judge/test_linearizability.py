@@ -103,7 +103,7 @@ def test_a_linearizable_history_is_accepted() -> None:
     assert history.checker.counts == {"calls done": 8, "calls unknown": 3}
 
 
-def test_a_write_may_take_effect_after_it_was_abandoned() -> None:
+def test_a_write_may_take_effect_after_it_timed_out() -> None:
     history = History()
     late = history.time_out(put(), has_effect=False)
     history.complete(put())
@@ -334,7 +334,7 @@ def test_the_end_time_of_a_lease_is_recorded() -> None:
     assert history.checker.attribution.lease_ends == {7: 12.5}
 
 
-def test_old_revisions_are_forgotten() -> None:
+def test_the_checker_drops_revisions_beyond_kept_revisions_and_skips_reads_of_them() -> None:
     history = History()
     history.checker = Checker(lambda: 0.0, kept_revisions=3)
     history.complete(put(b"gone"))

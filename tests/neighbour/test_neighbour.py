@@ -11,7 +11,7 @@ from tests.neighbour.run import Plan, run
 
 
 @pytest.mark.slow
-def test_other_clients_do_not_notice_a_bad_neighbour(tmp_path: Path) -> None:
+def test_a_misbehaving_client_does_not_disturb_other_clients(tmp_path: Path) -> None:
     # These keep an overloaded machine or disk from causing an election.
     flags = ("--election-timeout=5000", "--unsafe-no-fsync")
     plan = Plan(0, seed=1, cores=math.inf, targets=("leader", "proxy"), flags=flags)

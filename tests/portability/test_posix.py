@@ -18,12 +18,12 @@ def run_without_linux(*arguments):
     return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=600)
 
 
-def test_the_linux_calls_are_really_hidden():
+def test_without_linux_calls_the_runtime_uses_selectors_and_no_parent_death_signal():
     assert run_without_linux("-c", PROBE).stdout.endswith("_SelectorPollSet'> None\n")
 
 
 @pytest.mark.slow
-def test_the_end_to_end_tests_pass(tmp_path):
+def test_the_end_to_end_tests_pass_without_linux_only_system_calls(tmp_path):
     tests = ["tests/test_end_to_end.py", "tests/runtime/test_platform.py"]
     result = run_without_linux("-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path}/run", *tests)
     assert result.returncode == 0, result.stdout + result.stderr

@@ -51,7 +51,7 @@ def releases_early(kind: MessageType, is_to_itself: bool = False) -> Callable[[M
         pytest.param(releases_early(MessageType.VOTE), "casts its vote", id="candidate"),
     ],
 )
-def test_a_message_that_precedes_its_sync_is_detected(
+def test_a_raft_message_released_before_its_disk_sync_is_detected(
     inject_bug: Callable[[MemberProcess], None], violation: str
 ) -> None:
     assert violation in (

@@ -149,7 +149,7 @@ def open_log(disk: Disk) -> Any:
     return open_member(member_dir, member_dir / "wal", BOOTSTRAP, segment_bytes=100_000)
 
 
-async def test_nothing_is_durable_until_a_sync_completes(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_sync_on_a_stalled_disk_waits_until_the_stall_ends(autojump_clock: trio.testing.MockClock) -> None:
     disk = Disk("machine", random.Random(1), 1.0, 0.5)
     disk.stalled_until = 3.0
     assert not disk.is_quick

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.plain
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
-def test_a_sample_seed_passes(seed: int) -> None:
+def test_a_seeded_simulation_violates_no_invariant(seed: int) -> None:
     outcome = run_seed(seed)
     assert outcome.violation is None, describe_failure(outcome)
 
@@ -190,7 +190,7 @@ def stores_do_not_wait_for_the_log(process: MemberProcess) -> None:
 
 
 @pytest.mark.slow
-def test_a_store_ahead_of_its_log_is_detected() -> None:
+def test_a_store_that_persists_entries_before_the_wal_is_detected() -> None:
     plan = frequent_faults_plan(0, members=1, writers=1, slow_syncs=0.0, faults={"crash during a file operation": 1})
     outcome = run_plan(plan)
     assert outcome.violation is None, describe_failure(outcome)

@@ -37,6 +37,7 @@ K4 = ((b"k1", 4), (b"k2", 4))
 
 
 def test_valid_responses_are_accepted(check: WatchCheck) -> None:
+    """The watch starts at revision 2. Each `K<n>` is the event, or events, of revision n."""
     check.take(response(9, created=True))
     check.take(response(3, K2, K3))
     check.take(response(3))
@@ -72,6 +73,7 @@ def test_invalid_responses_are_violations(check: WatchCheck, responses: list[Any
 
 
 def test_a_filter_excuses_only_the_events_that_it_excludes(check: WatchCheck) -> None:
+    """Revisions 2 to 6 put k1, so a response at revision 6 without events is valid only under NOPUT."""
     WatchCheck(check._ledger, b"k1", b"", 2, (pb.WatchCreateRequest.NOPUT,)).take(response(6))
     no_deletions = WatchCheck(check._ledger, b"k1", b"", 2, (pb.WatchCreateRequest.NODELETE,))
     with pytest.raises(Violation):

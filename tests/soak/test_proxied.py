@@ -9,7 +9,7 @@ import pytest
 from tests.soak.proxied import SAMPLES, Usage, excessive_growth, run
 
 
-def test_clients_survive_a_frozen_member(tmp_path: Path) -> None:
+def test_clients_of_a_proxy_survive_a_frozen_member(tmp_path: Path) -> None:
     """Memory is still warming up in so short a run, so it is only sampled."""
     result = run(tmp_path, 6, print, fills_caches=False)
     assert result.problems == []

@@ -32,5 +32,5 @@ def test_leases_and_watches_do_not_leak(tmp_path: Path) -> None:
     ("values", "expected"),
     [([1, 9, 9, 9, 9, 9, 9, 9], 0.0), ([1, 10, 10, 10, 10, 10, 11, 11], 0.1), ([5, 10, 10, 5], -0.5)],
 )
-def test_growth_excludes_the_warm_up(values: list[float], expected: float) -> None:
+def test_relative_growth_of_a_series_ignores_its_warm_up_samples(values: list[float], expected: float) -> None:
     assert growth(values) == pytest.approx(expected)

@@ -25,5 +25,5 @@ def test_only_undeclared_packages_keep_their_locked_versions() -> None:
     assert locked.isdisjoint({"protobuf", "prometheus_client", "pyrage", "pytest"})
 
 
-def test_the_client_package_declares_the_tested_bounds() -> None:
+def test_the_client_package_declares_the_same_version_bounds_as_the_main_package() -> None:
     assert set(declared(ROOT / "packages" / "client" / "pyproject.toml")) <= set(declared())

@@ -18,5 +18,5 @@ def test_public_imports_are_left_alone() -> None:
     assert tolerate_private_imports("from dualmode import Gone\n") == "from dualmode import Gone\n"
 
 
-def test_all_commits_are_missing_without_a_history(tmp_path: Path) -> None:
+def test_every_commit_is_reported_missing_outside_a_git_repository(tmp_path: Path) -> None:
     assert missing_commits(["b7e8cec"], tmp_path) == ["b7e8cec"]

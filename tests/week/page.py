@@ -66,9 +66,9 @@ def moved(commands: str, address: str) -> str:
     return re.sub(r"^dualmode certs create", rf"\g<0> --hosts {address},127.0.0.1", commands, flags=re.MULTILINE)
 
 
-def operators_environment(folder: Path) -> dict[str, str]:
+def operators_environment(directory: Path) -> dict[str, str]:
     """Return an environment with `dualmode` on the path and without the user's etcd or dualmode variables."""
-    program = folder / "bin" / "dualmode"
+    program = directory / "bin" / "dualmode"
     program.parent.mkdir()
     program.write_text(f"#!{sys.executable}\nfrom dualmode.main import console\nconsole()\n")
     program.chmod(0o755)

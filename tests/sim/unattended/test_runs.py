@@ -60,7 +60,7 @@ def votes_without_a_floor(own: Report, survey: Survey) -> Decision:
         (votes_without_a_floor, "lost write"),
     ],
 )
-def test_a_broken_decision_is_caught(broken: Decide, violation: str) -> None:
+def test_a_bug_injected_into_the_start_up_decision_violates_an_invariant(broken: Decide, violation: str) -> None:
     def run_until_caught() -> None:
         for seed in range(1000):
             run(seed, broken)
