@@ -71,7 +71,9 @@ def test_errors_distinguish_no_backups_damage_and_an_unreachable_server(s3, memb
         ("s3://backups", {"AWS_ALLOW_HTTP": "false"}, "set AWS_ALLOW_HTTP=true"),
     ],
 )
-def test_a_misconfiguration_gets_one_line(s3, member, monkeypatch, capsys, url, variables, expected):
+def test_every_command_reports_a_misconfigured_bucket_in_one_line(
+    s3, member, monkeypatch, capsys, url, variables, expected
+):
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
     for arguments in (["take", url, "--endpoints", member.url], ["list", url], ["check", url], ["restore", url]):
@@ -90,14 +92,14 @@ def test_a_misconfiguration_gets_one_line(s3, member, monkeypatch, capsys, url, 
         ("AWS_ENDPOINT_URL", lambda value: f"{value}/<bucket>", "a setting has an invalid character"),
     ],
 )
-def test_a_malformed_variable_gets_one_line(s3, monkeypatch, capsys, name, malformed, expected):
+def test_a_malformed_aws_variable_is_reported_in_one_line(s3, monkeypatch, capsys, name, malformed, expected):
     monkeypatch.setenv(name, malformed(s3.environment[name]))
     assert run_backup("list", s3.url) != 0
     (line,) = capsys.readouterr().err.splitlines()
     assert expected in line
 
 
-def test_a_file_of_several_parts_survives_under_an_unusual_prefix(s3, tmp_path):
+def test_a_multipart_upload_round_trips_under_a_prefix_with_special_characters(s3, tmp_path):
     data = random.Random(1).randbytes((17 << 20) + 1)
     (tmp_path / "source").write_bytes(data)
     location, name, reports = open_location(f"{s3.url}/a b#c?é"), backup_name(0, 1, False), []

@@ -160,7 +160,7 @@ def test_a_backup_is_kept_even_if_pruning_fails(member, tmp_path, capsys, monkey
     [(("b", "c"), ["b"], False), (("a", "b"), ["a"], False), ((), ["a"], True)],
     ids=["a partitioned member is skipped", "the first has a leader", "none has a leader"],
 )
-def test_an_endpoint_without_a_leader_is_tried_last(
+def test_a_backup_uses_the_first_endpoint_with_a_leader_or_warns_if_there_is_none(
     member, tmp_path, capsys, monkeypatch, with_leader, expected, warns
 ):
     tried = []
@@ -195,7 +195,7 @@ def test_a_command_that_reads_only_part_of_the_backup_is_a_failure(member, tmp_p
 
 
 @pytest.mark.parametrize("command", ["sh -c 'gzip", " "])
-def test_an_unparsable_command_is_refused_immediately(tmp_path, capsys, command):
+def test_an_unparsable_to_command_flag_is_refused_before_the_first_backup(tmp_path, capsys, command):
     assert run_backup("take", tmp_path / "b", "--every", "1h", "--to-command", command) != 0
     assert '"--to-command"' in capsys.readouterr().err
 
@@ -227,7 +227,7 @@ def test_check_fails_when_the_newest_backup_is_too_old(tmp_path, capsys):
 
 
 @pytest.mark.slow
-def test_a_backup_is_kept_even_if_its_result_cannot_be_written(member, tmp_path, capsys, monkeypatch):
+def test_a_backup_is_kept_even_if_its_metrics_file_cannot_be_written(member, tmp_path, capsys, monkeypatch):
     """A periodic run takes the next backup on schedule and does not report this one as failed."""
     (tmp_path / "backup.tmp").mkdir()
     assert run_backup("take", tmp_path, "--endpoints", member.url) == 6
@@ -253,7 +253,7 @@ def test_a_file_name_with_an_invalid_date_does_not_prevent_a_backup(member, tmp_
 
 
 @pytest.mark.slow
-def test_backups_with_swapped_names_are_detected(member, tmp_path, capsys):
+def test_a_backup_whose_file_name_has_the_wrong_revision_is_detected(member, tmp_path, capsys):
     assert run_backup("take", tmp_path / "b", "--endpoints", member.url) == 0
     (taken,) = backups_in(tmp_path / "b")
     path_of(taken).rename(tmp_path / "b" / backup_name(taken.taken_at, taken.revision + 7, False))

@@ -29,7 +29,7 @@ def test_an_unusable_url_is_refused(monkeypatch, text, expected):
     assert "hunter2" not in str(raised.value)
 
 
-def test_a_missing_directory_is_not_an_empty_one(tmp_path):
+def test_listing_a_missing_directory_fails_instead_of_finding_no_backups(tmp_path):
     assert list_backups(open_location(str(tmp_path))) == []
     with pytest.raises(LocationError, match="No such file or directory"):
         list_backups(open_location(str(tmp_path / "unmounted")))

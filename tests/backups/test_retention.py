@@ -18,7 +18,7 @@ def test_the_newest_backup_of_each_hour_day_and_week_is_kept():
     assert kept == {newest, newest - HOUR, newest - 2 * HOUR, newest - DAY}
 
 
-def test_hours_without_a_backup_do_not_count():
+def test_hours_without_a_backup_do_not_count_toward_the_hourly_limit():
     assert KeepRule(hours=2).kept([0, 100 * HOUR, 200 * HOUR]) == {100 * HOUR, 200 * HOUR}
 
 

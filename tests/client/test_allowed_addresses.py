@@ -56,7 +56,7 @@ def test_an_endpoint_without_a_cluster_id_is_accepted_only_if_configured() -> No
     assert rule.refuses(SECURE, EndpointInfo()) == "it does not report its cluster ID"
 
 
-def test_a_loop_is_refused_even_for_a_configured_endpoint() -> None:
+def test_an_endpoint_that_leads_back_to_the_proxy_is_refused_even_if_configured() -> None:
     assert EndpointRule([PLAIN]).refuses(PLAIN, EndpointInfo(5, is_loop=True)) == "it leads back to this proxy"
 
 

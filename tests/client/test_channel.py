@@ -247,7 +247,7 @@ async def test_an_unread_stream_applies_backpressure_to_the_server() -> None:
                 assert await stream.receive() == b"y" * 100_000
 
 
-async def test_cancelling_a_stream_notifies_both_ends() -> None:
+async def test_a_cancelled_stream_fails_both_receive_and_send() -> None:
     async with channel_to() as (channel, _):
         stream = await channel.stream("/s/stream")
         await stream.send(b"a")
@@ -279,7 +279,7 @@ async def test_a_lost_connection_is_reopened() -> None:
 
 
 @pytest.mark.slow
-async def test_an_exception_in_one_sink_does_not_leave_other_calls_hanging() -> None:
+async def test_an_exception_in_one_calls_reset_handler_does_not_leave_other_calls_hanging() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         pass
 
@@ -306,7 +306,7 @@ async def test_an_exception_in_one_sink_does_not_leave_other_calls_hanging() -> 
         assert await channel.unary("/s/echo", b"next") == b"next"
 
 
-async def test_an_unsent_call_is_reported_as_unsent() -> None:
+async def test_a_call_still_buffered_when_the_connection_aborts_is_reported_as_unsent() -> None:
     async with channel_to() as (channel, server):
         await channel.unary("/s/echo", b"a")
         connection = await channel.connection()

@@ -43,7 +43,9 @@ async def look_up(size: bytes, members: bytes, status: int = 200) -> list[str] |
         (b"3", NO_MEMBERS, []),
     ],
 )
-async def test_the_first_members_are_the_cluster(size: bytes, members: bytes, expected: list[str]) -> None:
+async def test_only_the_earliest_registered_members_up_to_the_cluster_size_are_returned(
+    size: bytes, members: bytes, expected: list[str]
+) -> None:
     assert await look_up(SIZE % size, members) == expected
 
 

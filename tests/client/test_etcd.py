@@ -58,7 +58,9 @@ async def test_a_response_of_several_megabytes_is_received(etcd: Server) -> None
         assert [len(kv.value) for kv in found.kvs] == [1_000_000] * 8
 
 
-async def test_tls_with_a_client_certificate(tls_etcd: Server, certificates: Certificates) -> None:
+async def test_a_mutual_tls_server_is_reachable_only_with_a_client_certificate(
+    tls_etcd: Server, certificates: Certificates
+) -> None:
     client_tls = ClientTlsOptions(
         str(certificates.authority), str(certificates.client_certificate), str(certificates.client_key)
     )

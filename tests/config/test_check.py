@@ -191,7 +191,7 @@ def test_member_only_checks_do_not_apply_to_a_proxy() -> None:
     assert check(_values(line, "proxy"), Mode.PROXY) == []
 
 
-def test_an_invalid_value_is_not_checked_against_others() -> None:
+def test_an_unparsable_value_causes_no_further_errors_in_cross_option_checks() -> None:
     values = _values("--heartbeat-interval=x --election-timeout=1")
     assert len(values.errors) == 1
     assert check(values, Mode.MEMBER) == []

@@ -93,7 +93,7 @@ def test_a_flag_overrides_its_variable() -> None:
     assert settings_and_notices("--name=m2", {"ETCD_NAME": "m1"})[0].name == "m2"
 
 
-def test_a_compose_list_with_colons_produces_a_notice() -> None:
+def test_mapping_syntax_in_a_docker_compose_environment_list_produces_a_notice() -> None:
     settings, notices = settings_and_notices(environ={"ETCD_NAME: node0": ""})
     assert settings.name == "default"
     assert notices == ["ETCD_NAME: node0: invalid variable name; in a Compose list, write ETCD_NAME=node0"]

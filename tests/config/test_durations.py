@@ -72,7 +72,7 @@ def test_a_duration_beyond_the_go_maximum_is_refused(text: str) -> None:
         (-SECOND, "-1s"),
     ],
 )
-def test_formats_as_go(nanoseconds: int, text: str) -> None:
+def test_a_duration_is_formatted_as_in_go(nanoseconds: int, text: str) -> None:
     assert format_duration(nanoseconds) == text
 
 

@@ -17,7 +17,7 @@ def test_dualmode_variables_override_etcd_variables() -> None:
     assert _effective_texts({"ETCD_NAME": "a"}) == {"name": "a"}
 
 
-def test_the_newer_spelling_overrides_the_older() -> None:
+def test_a_variable_overrides_its_experimental_spelling() -> None:
     environ = {"ETCD_CORRUPT_CHECK_TIME": "2s", "ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME": "1s"}
     assert _effective_texts(environ) == {"corrupt-check-time": "2s"}
 
@@ -45,7 +45,7 @@ def test_unknown_variables_only_produce_notices() -> None:
     ]
 
 
-def test_variables_that_etcd_reads_elsewhere_are_known() -> None:
+def test_an_etcd_variable_that_has_no_flag_produces_no_notice() -> None:
     assert read_environment({"ETCD_UNSUPPORTED_ARCH": "arm64"}).notices == []
 
 

@@ -82,6 +82,6 @@ def test_bare_durations_in_the_file_are_nanoseconds() -> None:
 
 @pytest.mark.slow
 @given(st.dictionaries(st.text("abyz", min_size=1, max_size=5), st.sets(st.integers(1, 9), min_size=1), max_size=4))
-def test_cluster_round_trip(ports_by_name: dict[str, set[int]]) -> None:
+def test_an_initial_cluster_round_trips_through_its_text(ports_by_name: dict[str, set[int]]) -> None:
     members = {name: tuple(Url("http", "h", port) for port in sorted(ports)) for name, ports in ports_by_name.items()}
     assert kinds.CLUSTER.parse(kinds.CLUSTER.show(members)) == members

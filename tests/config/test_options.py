@@ -77,7 +77,7 @@ def test_no_two_options_share_a_variable() -> None:
     assert len(variables) == len(set(variables))
 
 
-def test_every_yaml_group_maps_its_keys_to_options() -> None:
+def test_nested_yaml_sections_are_those_of_etcd_and_map_their_keys_to_options() -> None:
     assert {group[0] for group in YAML_GROUPS} == {
         "client-transport-security",
         "peer-transport-security",
@@ -94,5 +94,5 @@ def test_no_two_options_share_a_yaml_path() -> None:
         assert all(BY_YAML_PATH[(name,)] is option for name in option.names)
 
 
-def test_group_titles_are_unique() -> None:
+def test_the_titles_of_option_groups_are_unique() -> None:
     assert len({group.title for group in GROUPS}) == len(GROUPS)

@@ -38,7 +38,7 @@ def add_data(directory: str) -> None:
     (wal / "0.wal").touch()
 
 
-def test_each_override_is_named() -> None:
+def test_each_etcd_variable_that_overrides_the_file_produces_a_notice() -> None:
     choice = choose_with_file(
         "name: one\nsnapshot-count: 5\nmax-wals: 3\nmax-txn-ops: 9\n",
         "--max-txn-ops=11",
@@ -62,7 +62,9 @@ def test_variables_override_nothing_without_a_file() -> None:
     ("file", "directory", "variable"),
     [("data-dir: data", "data", "ETCD_DATA_DIR"), ("name: one", "one.etcd", "ETCD_NAME")],
 )
-def test_bypassing_existing_data_is_refused(file: str, directory: str, variable: str) -> None:
+def test_an_etcd_variable_may_not_replace_a_used_data_dir_with_an_empty_one(
+    file: str, directory: str, variable: str
+) -> None:
     selected = choose_with_file(file, **{variable: "other"}).settings.data_dir
     add_data(directory)
     with pytest.raises(StartError, match=f"{variable} selects the empty data dir {selected}, .* {directory}"):
@@ -81,7 +83,7 @@ def test_bypassing_existing_data_is_refused(file: str, directory: str, variable:
         ("ETCD_CLIENT_CERT_AUTH", "false"),
     ],
 )
-def test_turning_off_tls_is_refused(variable: str, value: str) -> None:
+def test_only_a_dualmode_variable_may_turn_off_the_tls_of_the_file(variable: str, value: str) -> None:
     with pytest.raises(ConfigError, match=f"{variable} turns off the TLS setting of member.yml"):
         choose_with_file(TLS, **{variable: value})
     choose_with_file(TLS, **{variable.replace("ETCD", "DUALMODE"): value})
@@ -92,12 +94,12 @@ def test_turning_off_a_proxys_upstream_tls_is_refused() -> None:
         choose_with_file("endpoints: https://127.0.0.1:2379", command="proxy", ETCD_ENDPOINTS="http://127.0.0.1:2379")
 
 
-def test_moving_a_tls_listener_is_allowed() -> None:
+def test_an_etcd_variable_may_move_a_tls_listener_to_another_port() -> None:
     choice = choose_with_file(TLS, ETCD_LISTEN_CLIENT_URLS="https://127.0.0.1:12379")
     assert any(notice.startswith("ETCD_LISTEN_CLIENT_URLS overrides member.yml") for notice in choice.notices)
 
 
-def test_bypassing_existing_data_is_refused_with_a_separate_wal_dir() -> None:
+def test_an_etcd_variable_may_not_select_an_empty_data_dir_if_the_file_sets_wal_dir() -> None:
     add_data("data")
     with pytest.raises(StartError, match="ETCD_DATA_DIR selects the empty data dir"):
         choose_with_file("data-dir: data\nwal-dir: data/member/wal", ETCD_DATA_DIR="other")

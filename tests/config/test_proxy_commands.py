@@ -57,7 +57,7 @@ def test_listen_addr_becomes_the_client_url(line: str, urls: set[str]) -> None:
     assert str(url) in urls
 
 
-def test_a_members_environment_is_ignored_with_a_warning() -> None:
+def test_grpc_proxy_ignores_a_members_etcd_variables_with_a_warning() -> None:
     environ = {"ETCD_DATA_DIR": "member", "ETCD_LISTEN_METRICS_URLS": "http://127.0.0.1:1", "DUALMODE_NAMESPACE": "a/"}
     settings = settings_of("grpc-proxy", "", **environ)
     assert (settings.keeps_cluster_file, settings.serving.metrics_urls, settings.namespace) == (False, (), b"a/")
@@ -65,7 +65,7 @@ def test_a_members_environment_is_ignored_with_a_warning() -> None:
     assert settings_of("proxy", "", **environ).serving.metrics_urls
 
 
-def test_an_environment_written_for_the_proxy_still_applies() -> None:
+def test_grpc_proxy_applies_etcd_variables_that_are_meant_for_a_proxy() -> None:
     settings = settings_of("grpc-proxy", "", ETCD_CERT_FILE="c.pem", ETCD_KEY_FILE="k.pem", ETCD_ENDPOINTS="a:1")
     assert (settings.serving.tls.cert_file, str(settings.endpoints[0])) == ("c.pem", "http://a:1")
 

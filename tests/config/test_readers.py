@@ -24,7 +24,7 @@ UNREAD_BY_PROXIES = {
 
 
 @pytest.mark.parametrize("mode", Mode)
-def test_every_option_becomes_a_setting(mode: Mode) -> None:
+def test_every_accepted_option_is_used_to_build_the_settings(mode: Mode) -> None:
     values, names = recorded(load(mode, [], {}).values)
     (member_settings if mode is Mode.MEMBER else proxy_settings)(values)
     accepted = {option.name for option in OPTIONS if mode in option.modes and not option.ignored}
@@ -36,5 +36,8 @@ def test_every_option_becomes_a_setting(mode: Mode) -> None:
     ("mode", "settings", "unread"),
     [(Mode.MEMBER, "MemberSettings", set()), (Mode.PROXY, "ProxySettings", UNREAD_BY_PROXIES.keys())],
 )
-def test_every_setting_is_read(mode: Mode, settings: str, unread: set[tuple[str, str]]) -> None:
+def test_every_settings_field_is_read_by_the_code_of_its_mode(
+    mode: Mode, settings: str, unread: set[tuple[str, str]]
+) -> None:
+    """Scans the source for attribute reads, to find options that are accepted but have no effect."""
     assert set(fields_of(settings)) - fields_read(mode, *SHARED) == unread

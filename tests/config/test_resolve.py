@@ -134,7 +134,7 @@ def test_the_retention_flag_reaches_the_settings() -> None:
     assert (settings.core.auto_compaction_mode, settings.core.auto_compaction_revisions) == ("revision", 7)
 
 
-def test_tls_groups_do_not_mix() -> None:
+def test_client_and_peer_tls_flags_reach_separate_settings() -> None:
     line = (
         "--cert-file=a --key-file=b --trusted-ca-file=c --client-cert-auth --client-crl-file=d"
         " --client-cert-allowed-hostname=e --peer-cert-file=f --peer-key-file=g --peer-trusted-ca-file=h"
@@ -179,7 +179,7 @@ def test_feature_gates_and_flags_select_the_corruption_check_and_lease_checkpoin
         ("--experimental-stop-grpc-service-on-defrag", True),
     ],
 )
-def test_defragmentation_may_stop_the_health_service(line: str, stops: bool) -> None:
+def test_stop_grpc_service_on_defrag_is_set_by_its_feature_gate_or_flag(line: str, stops: bool) -> None:
     assert _member(line).stop_serving_on_defragmentation is stops
 
 

@@ -78,7 +78,7 @@ def test_supported_options_are_accepted_without_notices(flag: str) -> None:
     assert loaded.notices_for(Mode.PROXY) == []
 
 
-def test_endpoints_are_required_without_the_subcommand() -> None:
+def test_tcp_mode_with_proxy_on_requires_explicit_endpoints() -> None:
     (error,) = tcp_mode_errors("--proxy=on", command="")
     assert "--mode tcp needs --endpoints or --discovery-srv" in error
     assert tcp_mode_errors("--proxy=on", "--endpoints=a:1", command="") == []
@@ -94,7 +94,7 @@ def test_endpoints_are_required_without_the_subcommand() -> None:
         ([], []),
     ],
 )  # fmt: skip
-def test_other_options_produce_notices(flags: list[str], notices: list[str]) -> None:
+def test_options_without_effect_in_the_selected_mode_produce_notices(flags: list[str], notices: list[str]) -> None:
     assert load("proxy", flags, {}).notices_for(Mode.PROXY) == notices
 
 

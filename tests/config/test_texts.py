@@ -83,12 +83,12 @@ def test_the_options_page_is_up_to_date() -> None:
     )
 
 
-def test_the_page_has_every_option() -> None:
+def test_the_generated_configuration_page_lists_every_option() -> None:
     text = document()
     assert [option.name for option in OPTIONS if f"`--{option.name}" not in text] == []
 
 
-def test_the_samples_exist() -> None:
+def test_the_sample_configuration_files_exist() -> None:
     assert {"member.yml", "member-tls.yml", "proxy.yml"} <= {path.name for path in SAMPLES}
 
 

@@ -81,7 +81,7 @@ def test_legacy_keys_within_groups_are_accepted() -> None:
     }
 
 
-def test_file_only_keys_are_accepted() -> None:
+def test_keys_that_etcd_names_differently_from_their_flags_are_accepted() -> None:
     text = """
         experimental-snapshot-catch-up-entries: 100
         discovery-config:

@@ -19,7 +19,9 @@ from dualmode.ctl.batching import batches
     ],
     ids=["none", "by number", "by size", "an oversized operation is sent separately", "one oversized operation"],
 )
-def test_no_transaction_exceeds_the_member_limits(value_sizes: list[int], expected: list[int]) -> None:
+def test_operations_are_split_in_order_into_batches_of_at_most_3_operations_and_1000_bytes(
+    value_sizes: list[int], expected: list[int]
+) -> None:
     operations = [
         pb.RequestOp(request_put=pb.PutRequest(key=b"%d" % number, value=bytes(size)))
         for number, size in enumerate(value_sizes)

@@ -79,7 +79,7 @@ def test_certificates_without_their_ca_are_not_overwritten(directory: Path, caps
     assert "server.pem exists but the CA is missing" in capsys.readouterr().err
 
 
-def test_an_existing_certificate_and_key_must_match(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unparsable_existing_ca_certificate_is_reported(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _create(directory)
     (directory / "ca.pem").write_text("nonsense")
     assert _create(directory, "--client-cn", "bob") == 1

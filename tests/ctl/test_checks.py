@@ -8,7 +8,7 @@ from dualmode.ctl.commands.checks import DATASCALE, PERF, Load, evaluate, load_o
 from dualmode.ctl.errors import CommandError
 
 
-def test_a_healthy_cluster_passes():
+def test_check_perf_passes_with_enough_throughput_and_low_latency():
     results = list(evaluate([0.01] * 990, Load(100, 1), 10))
     assert results == [
         (True, "Throughput is 100 writes/s"),

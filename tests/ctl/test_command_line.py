@@ -74,7 +74,9 @@ def test_commands_can_be_abbreviated() -> None:
 @pytest.mark.parametrize(
     ("line", "takes_value"), [("--limit", True), ("--prefix", False), ("--limit=1", False), ("--new", True)]
 )
-def test_a_flag_can_take_its_value_from_the_next_argument(line: str, takes_value: bool) -> None:
+def test_only_non_boolean_or_unknown_flags_without_a_value_consume_the_next_argument(
+    line: str, takes_value: bool
+) -> None:
     assert Flags(GET.flags).takes_next_word(line) is takes_value
 
 
@@ -104,6 +106,6 @@ def test_a_line_is_split_into_words(line: str, words: list[str]) -> None:
 
 
 @pytest.mark.parametrize("line", ['put k "never ends', "put k 'never ends", r'put k "\q"'])
-def test_an_unclosed_quote_is_refused(line: str) -> None:
+def test_an_unclosed_quote_or_invalid_escape_is_refused(line: str) -> None:
     with pytest.raises(ValueError):
         split(line)

@@ -34,7 +34,7 @@ def names_in(directory):
         ("etcdutl version", "etcdutl version"),
     ],
 )
-def test_each_link_behaves_as_its_namesake(directory, command, start):
+def test_each_link_prints_the_version_of_the_etcd_program_that_it_is_named_after(directory, command, start):
     assert link(directory) == 0
     assert subprocess.check_output(command.split(), text=True).startswith(start)
 
@@ -53,13 +53,13 @@ def test_a_real_program_is_shadowed_only_on_request(directory, capsys):
 
 
 @pytest.mark.parametrize(("flag", "code"), [("--shadow", 1), ("--remove", 0)])
-def test_another_file_is_never_replaced_or_removed(directory, flag, code):
+def test_an_existing_file_with_the_name_of_a_link_is_never_replaced_or_removed(directory, flag, code):
     (directory / "etcdctl").write_text("real")
     assert (link(directory, flag), names_in(directory)) == (code, ["etcdctl"])
     assert (directory / "etcdctl").read_text() == "real"
 
 
 @pytest.mark.parametrize(("flag", "code"), [("--shadow", 1), ("--remove", 0)])
-def test_a_link_to_itself_counts_as_another_file(directory, flag, code):
+def test_a_symlink_that_points_to_itself_is_never_replaced_or_removed(directory, flag, code):
     (directory / "etcd").symlink_to("etcd")
     assert (link(directory, flag), names_in(directory)) == (code, ["etcd"])

@@ -28,7 +28,9 @@ def etcd_commands(directory: Path, size: int) -> dict[str, list[str]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 3])
-def test_a_tool_starts_checks_and_stops_etcd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int) -> None:
+def test_the_linked_etcd_commands_can_be_started_checked_and_stopped_as_pifpaf_does(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
     monkeypatch.setenv("PATH", str(tmp_path / "bin"))
     assert main(["link-etcd", f"--dir={tmp_path / 'bin'}"], {}) == 0
     commands = etcd_commands(tmp_path, size)

@@ -32,6 +32,6 @@ def test_a_password_for_a_passwordless_user_exits_with_status_2(url: str, capfd:
     assert "password was given for no password user" in capfd.readouterr().err
 
 
-def test_permission_denied_is_not_a_login_failure(url: str) -> None:
+def test_an_error_after_a_successful_login_exits_with_status_1(url: str) -> None:
     words = ["user", "get", "nobody", f"--endpoints={url}", "--user=root:secret"]
     assert main(words, lambda: None, "dualmode ctl") == 1

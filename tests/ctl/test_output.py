@@ -15,7 +15,7 @@ from dualmode.ctl.output.go_strings import format_size
 from dualmode.storage.bbolt.summary import Summary
 
 
-def test_a_hash_has_no_leading_zeros_and_columns_grow() -> None:
+def test_the_snapshot_status_table_does_not_pad_the_hash_and_widens_columns_to_fit() -> None:
     lines = (
         format_summary(Summary(0x1F, 12_345_678_901, 1, 0), with_new_columns=False)
         .render("table")
@@ -95,7 +95,7 @@ def test_the_new_hash_columns_include_the_revision() -> None:
     assert hashes(responses, with_new_columns=True).render("simple") == b"a:1, 5, 9\n"
 
 
-def test_hexadecimal_ids() -> None:
+def test_hex_output_prints_cluster_member_and_lease_ids_in_hexadecimal() -> None:
     """A lease ID has 16 digits; JSON uses hexadecimal IDs in member responses."""
     grant = leases.format_granted(pb.LeaseGrantResponse(header=HEADER, ID=0x1234, TTL=5)).render("fields", in_hex=True)
     assert grant.startswith(b'"ClusterID" : 1f\n"MemberID" : ab\n"Revision" : 9\n')

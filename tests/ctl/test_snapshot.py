@@ -84,7 +84,7 @@ def test_restore_passes_on_its_flags(capsys: pytest.CaptureFixture[str]) -> None
     )
 
 
-def test_defaults_match_etcdutl() -> None:
+def test_restore_defaults_match_etcdutl() -> None:
     tools = FakeOfflineTools()
     assert tools.run("restore", "s.db", "--data-dir", "d") == 0
     assert tools.plan == {
@@ -128,7 +128,7 @@ def test_invalid_arguments_are_usage_errors(
     assert message in capsys.readouterr().err
 
 
-def test_an_error_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_failed_restore_is_reported_in_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     assert FakeOfflineTools(StartError('data-dir "d" not empty or could not be read')).run("restore", "s.db") == 1
     assert capsys.readouterr().err == 'Error: data-dir "d" not empty or could not be read\n'
 

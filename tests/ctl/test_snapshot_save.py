@@ -87,7 +87,7 @@ def test_the_file_contains_the_streamed_bytes(server: Server, save: Callable[...
     assert [path.name for path in tmp_path.iterdir()] == ["s.db"]
 
 
-def test_a_user_logs_in_first(server: Server, save: Callable[..., int]) -> None:
+def test_save_authenticates_with_a_password_or_a_token(server: Server, save: Callable[..., int]) -> None:
     server.token = "root:a:b"
     server.responses = [*blob_responses(DATA), pb.SnapshotResponse(blob=hashlib.sha256(DATA).digest())]
     assert save(user="root:a:b") == len(DATA) + 32

@@ -23,6 +23,7 @@ from dualmode.ctl.errors import CommandError
     ],
 )
 def test_a_comparison_is_parsed_into_its_target_operator_and_operand(text, target, result, operand):
+    """`target` and `result` are values of etcd's `Compare.CompareTarget` and `Compare.CompareResult` enums."""
     compare = comparison(text)
     field = ("version", "create_revision", "mod_revision", "value", "lease")[target]
     assert (compare.key, compare.target, compare.result, getattr(compare, field)) == (b"k", target, result, operand)
@@ -73,7 +74,7 @@ def test_an_invalid_operation_is_refused(text):
         operation(text)
 
 
-def test_a_section_ends_with_an_empty_line():
+def test_a_section_of_txn_input_must_end_with_an_empty_line():
     lines = iter(["a\n", " b \n", "\n", "c\n"])
     assert list(read_section(lines)) == ["a", "b"]
     with pytest.raises(CommandError, match="nothing was sent"):

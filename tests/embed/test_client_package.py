@@ -65,7 +65,7 @@ def test_the_client_package_works_standalone(installed: Path) -> None:
 
 
 @pytest.mark.slow
-def test_it_shares_no_file_with_the_full_package(installed):
+def test_the_client_wheel_shares_no_file_with_the_full_package(installed):
     assert not (installed / "dualmode").exists()
 
 

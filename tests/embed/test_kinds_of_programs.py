@@ -40,7 +40,7 @@ held = [open("/dev/null") for _ in range(1100)]
 
 
 @pytest.mark.parametrize("prelude", [WITHOUT_PIDFD, MANY_OPEN_FILES], ids=["without pidfd", "a thousand files"])
-def test_embedding_works_without_optional_python_features(prelude: str, tmp_path: Path) -> None:
+def test_embedding_works_without_pidfd_and_with_over_1024_open_files(prelude: str, tmp_path: Path) -> None:
     assert run_program(prelude + PROGRAM, tmp_path) == ["used"]
 
 
@@ -103,12 +103,12 @@ with dualmode.Member() as member:
             os._exit(7 if "forked" in str(error) else 1)
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
     assert member.is_running
-    print("run() has started")
+    print("still running")
 """
-    assert run_program(program, tmp_path) == ["run() has started"]
+    assert run_program(program, tmp_path) == ["still running"]
 
 
-def test_pool_workers_share_the_resources_of_the_program(tmp_path: Path) -> None:
+def test_forked_pool_workers_can_use_the_parents_client_and_start_their_own_members(tmp_path: Path) -> None:
     program = """
 import multiprocessing
 import dualmode
@@ -128,7 +128,7 @@ with dualmode.Member() as member, member.client() as etcd:
     assert run_program(program, tmp_path) == ["done"]
 
 
-def test_a_read_only_system_with_a_tiny_temporary_directory(tmp_path: Path) -> None:
+def test_embedding_works_on_a_read_only_system_with_a_tiny_temporary_directory(tmp_path: Path) -> None:
     """The file system is read-only, except for 8 MiB of temporary files."""
     (tmp_path / "program.py").write_text(PROGRAM)
     (tmp_path / "disk").mkdir()

@@ -67,7 +67,7 @@ def test_a_temporary_member_leaves_no_files() -> None:
     assert not Path(directory).exists()
 
 
-def test_a_closed_member_stays_closed_and_leaves_other_files_alone(tmp_path: Path) -> None:
+def test_a_closed_member_cannot_restart_and_does_not_touch_reused_file_descriptors(tmp_path: Path) -> None:
     member = dualmode.Member()
     with member:
         pass
@@ -82,7 +82,7 @@ def test_a_closed_member_stays_closed_and_leaves_other_files_alone(tmp_path: Pat
     assert {file.read_text() for file in tmp_path.iterdir()} == {"ours"}
 
 
-def test_options_match_the_options_table() -> None:
+def test_keyword_options_are_generated_from_the_flags_and_convert_back_to_them() -> None:
     assert Path(sys.modules[dualmode.Member.__module__].__file__ or "").with_name("options.py").read_text() == source()
     options = {"pre_vote": False, "raft_read_timeout": 1.5, "cors": ["a", "b"], "initial_cluster": {"m": "http://h:1"}}
     assert flags_of(options) == [
@@ -102,7 +102,8 @@ def test_a_failed_start_reports_the_cause() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("signal_before", [signal.SIGCONT, signal.SIGSTOP, signal.SIGKILL])
-def test_a_killed_program_leaves_nothing_behind(signal_before: int, tmp_path: Path) -> None:
+def test_killing_the_host_program_removes_the_members_process_and_directory(signal_before: int, tmp_path: Path) -> None:
+    """The member is running, frozen or already dead when its host is killed."""
     (tmp_path / "trio.py").write_text("raise ImportError('members must not import from the working directory')")
     program = subprocess.Popen(
         [sys.executable, "-P", "-c", PROGRAM], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -125,7 +126,7 @@ def _is_running(pid: int) -> bool:
         return False
 
 
-def test_a_forked_child_leaves_the_member_alone() -> None:
+def test_cleanup_in_a_forked_child_does_not_stop_the_member() -> None:
     with dualmode.Member() as member, member.client() as etcd:
         etcd.put("a", "1")
         child = os.fork()
@@ -191,7 +192,7 @@ def test_an_interrupted_start_does_not_affect_the_next_one() -> None:
 
 
 @pytest.mark.slow
-def test_an_unsupported_python_reports_the_cause(tmp_path: Path) -> None:
+def test_a_dependency_that_fails_to_import_is_named_in_the_start_error(tmp_path: Path) -> None:
     (tmp_path / "structlog.py").write_text("raise ImportError('not for this Python')")
     environment = {**os.environ, "PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}"}
     command = [sys.executable, "-c", "import dualmode; dualmode.Member().start()"]

@@ -75,7 +75,7 @@ def http_request(url: str, method: str = "GET", data: bytes | None = None) -> tu
 
 
 @pytest.mark.slow
-def test_a_service_on_fastapi_uvicorn_and_uvloop(python: str) -> None:
+def test_the_fastapi_example_serves_requests_on_uvicorn_and_uvloop(python: str) -> None:
     port = free_port()
     command = [
         python,
@@ -103,7 +103,7 @@ def test_a_service_on_fastapi_uvicorn_and_uvloop(python: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_project_on_flask_and_gunicorn(python: str) -> None:
+def test_the_flask_example_keeps_its_data_across_gunicorn_worker_restarts(python: str) -> None:
     port = free_port()
     command = [
         python,
@@ -126,7 +126,7 @@ def test_a_project_on_flask_and_gunicorn(python: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_suite_with_xdist_and_async_tests(python: str, tmp_path: Path) -> None:
+def test_the_pytest_example_passes_under_xdist(python: str, tmp_path: Path) -> None:
     command = [python, "-m", "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", "-c", str(tmp_path / "none.ini"), "."]
     (tmp_path / "none.ini").write_text("[pytest]\n")
     result = subprocess.run(command, cwd=EXAMPLES / "pytest_suite", capture_output=True, text=True, timeout=300)

@@ -33,7 +33,7 @@ def test_a_member_with_tls_files_requires_a_client_certificate(certificates: Cer
 
 
 @pytest.mark.slow
-def test_a_cluster_with_self_signed_certificates() -> None:
+def test_a_cluster_with_auto_tls_uses_https_and_writes_its_ca_file_once() -> None:
     cluster = dualmode.Cluster(2, auto_tls=True, peer_auto_tls=True)
     with pytest.raises(RuntimeError, match="start the cluster first"):
         cluster.client()

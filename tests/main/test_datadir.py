@@ -88,7 +88,7 @@ def test_a_missing_directory_has_an_empty_listing(tmp_path: Path) -> None:
     assert read_listing(tmp_path / "new") == Listing(str(tmp_path / "new"))
 
 
-def test_claiming_a_directory_for_a_member(tmp_path: Path) -> None:
+def test_claiming_for_a_member_creates_a_private_directory_and_writes_the_marker_once(tmp_path: Path) -> None:
     directory = claim(tmp_path / "new", Mode.MEMBER)
     assert directory == tmp_path / "new" / "member"
     assert directory.stat().st_mode & 0o777 == directory.parent.stat().st_mode & 0o777 == 0o700
@@ -101,7 +101,7 @@ def test_claiming_a_directory_for_a_member(tmp_path: Path) -> None:
     assert identify(read_listing(tmp_path / "new")) is Mode.MEMBER
 
 
-def test_claiming_a_directory_for_a_proxy(tmp_path: Path) -> None:
+def test_claiming_for_a_proxy_creates_an_empty_directory_that_identifies_the_mode(tmp_path: Path) -> None:
     assert os.listdir(claim(tmp_path, Mode.PROXY)) == []
     assert identify(read_listing(tmp_path)) is Mode.PROXY
 
@@ -185,6 +185,7 @@ def test_an_unwritable_data_dir_is_refused(tmp_path: Path, monkeypatch: pytest.M
 
 
 def test_a_directory_of_an_earlier_release_gets_the_etcd_guard(tmp_path: Path) -> None:
+    """The guard is a directory in place of etcd's `snap/db` file, so that etcd cannot start on this data."""
     snap = tmp_path / "member" / "snap"
     snap.mkdir(parents=True)
     (tmp_path / "member" / "dualmode.json").write_text(CURRENT_MARKER)
@@ -193,6 +194,7 @@ def test_a_directory_of_an_earlier_release_gets_the_etcd_guard(tmp_path: Path) -
 
 
 def test_preparing_the_snapshot_directory_leaves_only_the_guard(tmp_path: Path) -> None:
+    """The guard is a directory in place of etcd's `snap/db` file, so that etcd cannot start on this data."""
     snap = tmp_path / "snap"
     snap.mkdir()
     (snap / "db").write_bytes(b"created by an etcd that was started here")
@@ -202,7 +204,7 @@ def test_preparing_the_snapshot_directory_leaves_only_the_guard(tmp_path: Path) 
         assert sorted(snap.rglob("*")) == [snap / "db", snap / "db" / "README"]
 
 
-def test_a_lost_marker_is_not_mistaken_for_etcd(tmp_path: Path) -> None:
+def test_a_data_dir_that_lost_its_marker_file_is_not_mistaken_for_an_etcd_data_dir(tmp_path: Path) -> None:
     member = claim(tmp_path, Mode.MEMBER)
     (member / "wal").mkdir()
     (member / "wal" / "0.wal").touch()

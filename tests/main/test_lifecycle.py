@@ -79,7 +79,7 @@ def test_a_signal_triggers_a_graceful_shutdown(signal_number: signal.Signals) ->
     assert signal.getsignal(signal_number) == before
 
 
-def test_a_mode_that_returns_exits_with_status_0() -> None:
+def test_a_start_function_that_returns_exits_with_status_0() -> None:
     async def start(ready: Ready) -> None:
         ready()
 
@@ -95,7 +95,7 @@ def test_a_mode_that_returns_exits_with_status_0() -> None:
         (FileNotFoundError(2, "No such file or directory", "/a"), "/a: No such file or directory"),
     ],
 )
-def test_an_error_is_one_line(error: Exception, line: str) -> None:
+def test_an_expected_error_is_logged_in_one_line_and_exits_with_status_1(error: Exception, line: str) -> None:
     async def start(ready: Ready) -> None:
         raise error
 

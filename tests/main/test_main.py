@@ -156,7 +156,7 @@ def test_the_log_is_configured_before_anything_runs(dualmode: Dispatcher) -> Non
     assert dualmode.logs == [("debug", "console", ("stdout",))]
 
 
-def test_the_exit_code_comes_from_the_runner(dualmode: Dispatcher) -> None:
+def test_main_returns_the_exit_code_of_the_member_or_proxy(dualmode: Dispatcher) -> None:
     dualmode.code = 1
     assert dualmode() == 1
     assert dualmode.err == ""
@@ -182,7 +182,7 @@ def test_notices_are_logged(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatc
     ]
 
 
-def test_a_log_setup_error_is_one_line(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_log_setup_error_is_reported_in_one_line(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise StartError("cannot open '/x'")
 

@@ -97,7 +97,7 @@ def test_informational_commands_import_few_modules(arguments: list[str], tmp_pat
 
 
 @pytest.mark.slow
-def test_a_plain_member_loads_nothing_for_certificates_tokens_and_dns(tmp_path: Path) -> None:
+def test_importing_the_member_loads_no_certificate_jwt_or_dns_library(tmp_path: Path) -> None:
     script = (
         "import sys\nimport dualmode.member.start\nprint(sorted({'cryptography', 'jwt', 'dns'} & sys.modules.keys()))"
     )
@@ -122,7 +122,7 @@ def test_the_process_shuts_down_gracefully(
 
 
 @pytest.mark.slow
-def test_a_port_in_use_is_one_line(tmp_path: Path) -> None:
+def test_a_port_in_use_is_reported_in_one_fatal_log_line(tmp_path: Path) -> None:
     with socket.socket() as occupied:
         occupied.bind(("127.0.0.1", 0))
         occupied.listen()
@@ -155,7 +155,7 @@ def test_the_program_is_installed() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", ["member", "proxy"])
-def test_a_port_in_use_leaves_nothing_behind(tmp_path: Path, mode: str) -> None:
+def test_a_start_on_a_port_in_use_creates_no_data_dir(tmp_path: Path, mode: str) -> None:
     with socket.socket() as occupied:
         occupied.bind(("127.0.0.1", 0))
         occupied.listen()

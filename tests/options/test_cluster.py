@@ -156,7 +156,9 @@ def discovery_settings(directory: Path, endpoint: str, *flags: str) -> Any:
 
 
 @pytest.mark.slow
-async def test_discovery_with_tls_and_authentication(tmp_path: Path, certs: Certificates) -> None:
+async def test_discovery_succeeds_only_with_the_right_tls_and_login_options(
+    tmp_path: Path, certs: Certificates
+) -> None:
     url = free_url("https")
     pair = f"--discovery-cert={certs.client_cert}", f"--discovery-key={certs.client_key}"
     ca, user = f"--discovery-cacert={certs.ca}", ("--discovery-user=root", "--discovery-password=secret")

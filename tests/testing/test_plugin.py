@@ -300,14 +300,14 @@ def test_a_test_sees_no_history_of_earlier_tests(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "count"), [(LASTING_WATCH, 3), (LASTING_WATCH_OF_ANOTHER_CLIENT, 2)], ids=["dualmode", "another client"]
 )
-def test_a_watch_continues_from_test_to_test(text: str, count: int, tmp_path: Path) -> None:
+def test_a_long_lived_watch_survives_the_reset_between_tests(text: str, count: int, tmp_path: Path) -> None:
     output = _run_pytest(text, tmp_path)
     assert f"{count} passed" in output, output
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("option", ["", "--etcd-endpoints", "--dualmode-endpoints"])
-def test_a_project_can_read_the_former_option(option: str, tmp_path: Path) -> None:
+def test_a_project_can_read_the_endpoints_under_the_former_name_etcd_endpoints(option: str, tmp_path: Path) -> None:
     output = _run_pytest(
         READS_OPTION.format("a:1" if option else None), tmp_path, *([f"{option}=a:1"] if option else [])
     )
@@ -315,7 +315,7 @@ def test_a_project_can_read_the_former_option(option: str, tmp_path: Path) -> No
 
 
 @pytest.mark.slow
-def test_a_conftest_in_a_subdirectory_can_define_the_former_option(tmp_path: Path) -> None:
+def test_a_conftest_in_a_subdirectory_can_define_its_own_etcd_endpoints_option(tmp_path: Path) -> None:
     (tmp_path / "sub").mkdir()
     conftest = "def pytest_addoption(parser):\n    parser.addoption('--etcd-endpoints', default='theirs')\n"
     (tmp_path / "sub" / "conftest.py").write_text(conftest)
@@ -337,7 +337,9 @@ def test_a_project_that_does_not_use_the_plugin_is_unaffected(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--etcd-endpoints=a:1",)])
-def test_a_project_may_have_a_required_option(options: tuple[str, ...], tmp_path: Path) -> None:
+def test_the_plugin_works_with_a_conftest_that_defines_a_required_option(
+    options: tuple[str, ...], tmp_path: Path
+) -> None:
     conftest = "def pytest_addoption(parser):\n    parser.addoption({})\n"
     (tmp_path / "conftest.py").write_text(conftest.format("'--stage', required=True"))
     (tmp_path / "sub").mkdir()

@@ -93,7 +93,7 @@ def test_an_endpoint_is_skipped_after_a_failed_write() -> None:
 
 
 @pytest.mark.slow
-def test_one_shot_streams_fail_over_and_refresh_their_token(etcd: Server, tmp_path: Path) -> None:
+def test_snapshots_and_lease_refreshes_fail_over_and_log_in_again(etcd: Server, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         closed_address = address_of(listener)
     with dualmode.Client(etcd.target) as client:
@@ -117,7 +117,7 @@ def test_one_shot_streams_fail_over_and_refresh_their_token(etcd: Server, tmp_pa
 
 
 @pytest.mark.slow
-def test_calls_wait_for_one_connection_together(
+def test_concurrent_calls_share_a_connection_attempt_to_a_silent_endpoint(
     tls_etcd: Server, certificates: Certificates, silent: socket.socket
 ) -> None:
     files = {"cert_file": certificates.client_certificate, "key_file": certificates.client_key}

@@ -85,7 +85,7 @@ def test_an_endpoint_that_is_reused_by_another_cluster_is_skipped(
 
 
 @pytest.mark.slow
-def test_another_event_loop_keeps_the_cluster(other_member: dualmode.Member) -> None:
+def test_a_client_remembers_its_cluster_id_on_a_new_event_loop(other_member: dualmode.Member) -> None:
     with dualmode.Member() as member:
         client = dualmode.AsyncClient(member.url, other_member.url, timeout=60)
         on_asyncio(lambda _: client.put("a", "1"))
@@ -116,7 +116,7 @@ def test_another_cluster_with_authentication_gets_no_password(
 
 @pytest.mark.slow
 @on_every_driver
-def test_a_client_follows_its_configured_endpoints_to_a_replacement(
+def test_a_client_switches_clusters_when_all_configured_endpoints_lead_to_a_new_one(
     run, own_member: dualmode.Member, other_member: dualmode.Member, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def program(open_client: OpenClient) -> None:
@@ -165,6 +165,7 @@ def test_a_member_list_is_followed_only_from_an_advertised_address(
 def test_only_a_majority_of_the_configured_endpoints_replaces_an_unreachable_cluster(
     round_of_attempts: dict, cluster_id: int
 ) -> None:
+    """Each case maps endpoints to the cluster ID that they report (None if unreachable). The client starts on 1."""
     guard = ClusterGuard([A, B, C])
     assert not guard.admit(A, 1)
     for url, reported in round_of_attempts.items():
@@ -181,5 +182,6 @@ def test_a_refused_endpoint_is_logged_once(caplog: pytest.LogCaptureFixture) -> 
 
 
 def test_only_a_configured_endpoint_may_withhold_its_cluster_id() -> None:
+    """`admit` returns the reason for a refusal, or an empty string. An ID of 0 means that none was reported."""
     guard = ClusterGuard([A, B])
     assert (guard.admit(A, 1), guard.admit(B, 0), guard.admit(C, 0)) == ("", "", "it does not report its cluster ID")

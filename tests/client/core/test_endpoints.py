@@ -27,7 +27,7 @@ def test_a_bare_endpoint_uses_https_when_tls_is_configured(endpoint, tls_files, 
     assert endpoint_url(endpoint, tls_files, insecure_transport) == url
 
 
-def test_the_python_client_follows_the_same_scheme_rules(certificates):
+def test_the_python_client_uses_https_for_a_bare_endpoint_only_with_tls_files(certificates):
     bare, with_scheme = servers_of(("a:1, http://b:1",), certificates.authority, "", "", "", False)
     assert (str(bare.url), str(with_scheme.url)) == ("https://a:1", "http://b:1")
     assert bare.tls is not None

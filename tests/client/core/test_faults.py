@@ -131,7 +131,7 @@ def test_a_lease_stays_alive_despite_any_fault(run, url: str, monkeypatch: pytes
 
 
 @on_every_driver
-def test_an_endpoint_that_stays_silent_is_abandoned(run, url: str) -> None:
+def test_calls_and_watches_fail_over_from_a_partitioned_endpoint(run, url: str) -> None:
     async def program(open_client: OpenClient) -> None:
         with Relay(url) as relay:
             async with open_client(relay.url, url, timeout=TIMEOUT_SECONDS) as client:

@@ -13,7 +13,7 @@ from tests.client.programs import Program, on_every_loop
 from tests.interop.servers import Server
 
 
-def test_large_messages_do_not_wait_for_a_timer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_messages_complete_without_waiting_for_a_liveness_probe(monkeypatch: pytest.MonkeyPatch) -> None:
     """Window updates are sent and used immediately."""
     monkeypatch.setattr(session, "_SHORTEST_SILENCE_SECONDS", 3600.0)
     monkeypatch.setattr(session, "_LONGEST_SILENCE_SECONDS", 3600.0)

@@ -30,7 +30,7 @@ def test_a_rate_limited_client_waits_and_retries(member: dualmode.Member) -> Non
         assert next(iter(watch)).text == "1"
 
 
-def test_a_delay_beyond_the_timeout_raises_an_error_with_the_delay(member: dualmode.Member) -> None:
+def test_a_rate_limit_delay_beyond_the_timeout_raises_an_error_with_retry_after(member: dualmode.Member) -> None:
     with member.client(timeout=1) as etcd:
         etcd.put("long", "x" * 500_000)
         with pytest.raises(dualmode.EtcdError, match=r"100000 bytes a second .*--max-bytes-per-second") as caught:

@@ -39,7 +39,9 @@ def member() -> Iterator[dualmode.Member]:
 
 
 @on_every_loop
-def test_every_call_gets_a_response(run: Callable[[Program], None], member: dualmode.Member) -> None:
+def test_calls_beyond_the_servers_stream_limit_all_get_a_response(
+    run: Callable[[Program], None], member: dualmode.Member
+) -> None:
     counts = []
 
     async def program() -> None:
@@ -75,7 +77,7 @@ def _open_connections(client: dualmode.AsyncClient) -> int:
 
 
 @pytest.mark.slow
-def test_closing_many_watches_at_once_does_not_break_the_connection(
+def test_closing_many_watches_in_a_burst_does_not_break_the_connection(
     shared_member: dualmode.Member, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Servers close a connection that resets streams too quickly."""

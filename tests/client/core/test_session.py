@@ -92,7 +92,7 @@ def test_a_lost_call_reports_whether_it_may_have_been_sent() -> None:
     assert (raised.value.code, raised.value.may_have_left) == (Code.UNAVAILABLE, False)
 
 
-def test_a_silent_disconnect_suggests_https() -> None:
+def test_the_error_suggests_https_if_the_server_disconnects_without_responding() -> None:
     """A server that expects TLS behaves this way."""
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
         address = f"http://127.0.0.1:{listener.getsockname()[1]}"

@@ -53,7 +53,7 @@ def distant_etcd(etcd: Server) -> Iterator[str]:
         listener.shutdown(socket.SHUT_RDWR)
 
 
-def test_a_closed_client_ends_its_watches(etcd: Server) -> None:
+def test_closing_a_client_stops_its_watches_and_observers(etcd: Server) -> None:
     client = dualmode.Client(etcd.target)
     readers = [client.watch("ending"), client.observe("ending")]
     finished: list[object] = []
@@ -71,7 +71,7 @@ def test_a_closed_client_ends_its_watches(etcd: Server) -> None:
         client.watch("ending")
 
 
-def test_a_closed_client_ends_its_watches_on_asyncio(etcd: Server) -> None:
+def test_closing_a_client_stops_its_watches_and_observers_on_asyncio(etcd: Server) -> None:
     async def program() -> None:
         client = dualmode.AsyncClient(etcd.target)
         readers = [client.watch("ending"), client.observe("ending")]
@@ -86,7 +86,7 @@ def test_a_closed_client_ends_its_watches_on_asyncio(etcd: Server) -> None:
     asyncio.run(program())
 
 
-def test_a_closed_client_ends_its_watches_on_trio(etcd: Server) -> None:
+def test_closing_a_client_stops_its_watches_and_observers_on_trio(etcd: Server) -> None:
     async def program() -> None:
         client = dualmode.AsyncClient(etcd.target)
         with trio.fail_after(30):
@@ -201,7 +201,9 @@ def test_a_forked_child_takes_no_events_from_its_parent(etcd: Server) -> None:
 
 @on_every_loop
 @pytest.mark.parametrize("timeout", [0, LATENCY_SECONDS])
-def test_a_reader_that_polls_receives_events(timeout: float, run: Callable[[Program], None], distant_etcd: str) -> None:
+def test_polling_with_a_timeout_below_the_round_trip_time_still_receives_events(
+    timeout: float, run: Callable[[Program], None], distant_etcd: str
+) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(distant_etcd) as client:
             events = client.watch("far", from_revision=(await client.put("far", "x")).revision)
@@ -216,7 +218,7 @@ def test_a_reader_that_polls_receives_events(timeout: float, run: Callable[[Prog
 
 
 @on_every_loop
-def test_a_watch_keeps_waiting_for_a_silent_server(run: Callable[[Program], None]) -> None:
+def test_reading_a_watch_on_a_silent_server_raises_timeout_error(run: Callable[[Program], None]) -> None:
     async def program() -> None:
         with socket.create_server(("127.0.0.1", 0)) as silent:
             async with dualmode.AsyncClient(f"127.0.0.1:{silent.getsockname()[1]}") as client:
@@ -270,7 +272,7 @@ def test_5000_blocking_watches_use_at_most_10_descriptors(shared_member: dualmod
 
 
 @pytest.mark.slow
-async def test_readers_notice_a_restored_cluster(tmp_path: Path) -> None:
+async def test_after_a_snapshot_restore_a_watch_fails_and_a_mirror_reloads(tmp_path: Path) -> None:
     data, backup = tmp_path / "data", tmp_path / "backup.db"
     with dualmode.Member(data_dir=data, unsafe_no_fsync=True) as member, member.client(timeout=60) as client:
         peer = client.members()[0].peer_urls[0]

@@ -48,7 +48,7 @@ WAITS: dict[str, Callable[[dualmode.Client], object]] = {
     "error", [TimeoutError("timed out"), OSError("enough"), BlockingIOError(), ValueError()], ids=repr
 )
 @pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)
-def test_an_interruption_is_not_mistaken_for_a_lost_connection(
+def test_an_exception_from_a_signal_handler_is_not_mistaken_for_a_lost_connection(
     wait: Callable[[dualmode.Client], object], error: Exception, etcd: Server
 ) -> None:
     with dualmode.Client(etcd.target) as holder, holder.lock("interrupted"), dualmode.Client(etcd.target) as client:

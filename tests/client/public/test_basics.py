@@ -96,7 +96,9 @@ def test_basic_operations_of_the_asynchronous_client(run: Callable[[Program], No
 
 
 @on_every_loop
-def test_an_error_propagates_unchanged(run: Callable[[Program], None], etcd: Server) -> None:
+def test_a_server_error_propagates_unwrapped_from_an_async_with_block(
+    run: Callable[[Program], None], etcd: Server
+) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client:
             await client.compact(10**9)

@@ -40,13 +40,14 @@ def test_released_names_and_signatures_still_work(commit: str) -> None:
         ({"f": [False, ["a", "positional", None], ["b", "keyword", "1"], ["c", "keyword", None]]}, "c is new"),
     ],
 )
-def test_the_check_finds_each_kind_of_break(current: dict[str, Any], problem: str) -> None:
+def test_the_api_comparison_finds_each_kind_of_breaking_change(current: dict[str, Any], problem: str) -> None:
+    """A signature is `[is_async, [name, kind, default], ...]`. The released one is `f(a, *, b=1)`."""
     (found,) = public_api.breaks({"f": [False, ["a", "positional", None], ["b", "keyword", "1"]]}, current)
     assert problem in found
 
 
 @on_every_driver
-def test_none_stands_for_the_default(run, etcd: Server) -> None:
+def test_passing_none_for_an_optional_argument_selects_its_default(run, etcd: Server) -> None:
     async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             async with client.watch("none", from_revision=None, without=None) as events:

@@ -42,7 +42,7 @@ def test_conditional_writes_sorting_and_argument_checks(run, etcd: Server) -> No
 
 @on_every_driver
 @pytest.mark.parametrize("timeout", [None, float("inf")])
-def test_an_unbounded_range_without_a_timeout(run, timeout, etcd: Server) -> None:
+def test_open_ended_ranges_and_watches_work_on_a_client_without_a_timeout(run, timeout, etcd: Server) -> None:
     async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target, timeout=timeout) as client:
             await client.delete_prefix("")
@@ -58,7 +58,7 @@ def test_an_unbounded_range_without_a_timeout(run, timeout, etcd: Server) -> Non
 
 
 @on_every_driver
-def test_all_pages_are_read_at_one_revision(run, etcd: Server) -> None:
+def test_scan_reads_all_pages_at_one_revision(run, etcd: Server) -> None:
     async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             await client.delete_prefix("pages/")
@@ -132,7 +132,7 @@ def test_a_revoked_lease_is_reported_to_the_lock_holder(run, etcd: Server, caplo
 
 
 @on_every_driver
-def test_an_election_is_observed(run, etcd: Server) -> None:
+def test_observe_reports_the_current_leader_and_each_change(run, etcd: Server) -> None:
     async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client, client.observe("observed") as leaders:
             async with client.campaign("observed", "first") as leadership:
@@ -169,7 +169,7 @@ def test_a_lock_works_without_a_with_block(run, etcd: Server) -> None:
 
 
 @on_every_driver
-def test_maintenance_methods(run, etcd: Server, tmp_path: Path) -> None:
+def test_snapshot_alarm_defragment_and_member_update_calls_succeed(run, etcd: Server, tmp_path: Path) -> None:
     async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             await client.put("saved", "x" * 100_000)
@@ -235,7 +235,7 @@ def test_a_closed_blocking_client_reopens_in_another_with_block(etcd: Server) ->
 
 
 @on_every_driver
-def test_a_scan_may_be_left_early(run, etcd: Server) -> None:
+def test_breaking_out_of_a_scan_emits_no_warning(run, etcd: Server) -> None:
     async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             for number in range(3):
@@ -340,7 +340,7 @@ def test_an_error_can_be_passed_between_processes(error: dualmode.EtcdError) -> 
     assert result.retry_after_seconds == error.retry_after_seconds
 
 
-def test_retries_are_logged(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_interrupted_watch_is_logged_and_resumes(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "dualmode")
     with dualmode.Member() as member, member.client() as client, client.watch("a") as events:
         member.kill()

@@ -152,7 +152,7 @@ def test_endpoints_follow_the_membership_and_the_leader_can_be_moved() -> None:
             assert syncing.endpoints[0] != first.url
 
 
-def test_synchronized_endpoints_never_lose_tls_or_the_configured_ones() -> None:
+def test_endpoint_sync_keeps_configured_endpoints_and_adds_only_usable_tls_urls() -> None:
     configured = servers_of(("https://seed:1",), "", "", "", "", False)
     advertised = ["http://plain:1", "https://0.0.0.0:1", "unixs://socket", "nonsense", "https://a:1", "https://a:1"]
     found = synchronized(configured, configured, advertised)
@@ -162,7 +162,7 @@ def test_synchronized_endpoints_never_lose_tls_or_the_configured_ones() -> None:
     assert [server.url.host for server in synchronized(found[::-1], configured, ["https://b:1"])] == ["seed", "b"]
 
 
-def test_one_async_client_serves_several_loops_at_once(etcd: Server) -> None:
+def test_one_async_client_serves_several_event_loops_concurrently(etcd: Server) -> None:
     client = dualmode.AsyncClient(etcd.target, timeout=60)
     lock, barrier, inside = client.lock("loops"), threading.Barrier(4), []
 
@@ -212,6 +212,6 @@ except dualmode.EtcdError as error:
 
 
 @pytest.mark.slow
-def test_the_clients_need_no_call_that_windows_lacks(etcd: Server) -> None:
+def test_the_clients_work_without_the_posix_functions_that_windows_lacks(etcd: Server) -> None:
     result = subprocess.run([sys.executable, "-c", WITHOUT_POSIX, etcd.target], capture_output=True, timeout=120)
     assert (result.stdout.split(), result.stderr) == ([b"blocking", b"asyncio", b"True"], b"")

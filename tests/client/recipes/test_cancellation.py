@@ -51,7 +51,7 @@ async def cancel_when(work: Callable[[], Awaitable[object]], condition: Callable
 
 @on_every_loop
 @pytest.mark.parametrize("kind", ["lock", "campaign"])
-def test_a_cancelled_wait_leaves_the_queue(
+def test_a_cancelled_lock_or_election_waiter_removes_its_key_and_lease(
     kind: str, run: Callable[[Program], None], member: dualmode.Member, etcd: dualmode.Client
 ) -> None:
     async def program() -> None:
@@ -75,7 +75,7 @@ def test_a_cancelled_wait_leaves_the_queue(
 
 
 @on_every_loop
-def test_a_cancelled_block_releases_what_it_held(
+def test_a_cancelled_with_block_releases_its_lock_lease_and_leadership(
     run: Callable[[Program], None], member: dualmode.Member, etcd: dualmode.Client
 ) -> None:
     async def program() -> None:
@@ -113,7 +113,7 @@ def test_a_lock_is_released_before_its_cancelled_client_closes(
     run(program)
 
 
-def test_an_interrupted_wait_leaves_the_queue(etcd: dualmode.Client) -> None:
+def test_a_lock_waiter_interrupted_by_sigint_removes_its_key(etcd: dualmode.Client) -> None:
     def interrupt() -> None:
         wait_until(lambda: etcd.count("a/") == 2, 30, "the second claim is queued")
         os.kill(os.getpid(), signal.SIGINT)
@@ -127,7 +127,7 @@ def test_an_interrupted_wait_leaves_the_queue(etcd: dualmode.Client) -> None:
         assert etcd.count("a/") == 1
 
 
-def test_a_wait_that_times_out_leaves_the_queue(etcd: dualmode.Client) -> None:
+def test_a_lock_waiter_that_times_out_removes_its_key_and_lease(etcd: dualmode.Client) -> None:
     with etcd.lock("a", ttl=TTL_SECONDS) as held:
         other = etcd.lock("a", ttl=TTL_SECONDS)
         assert not other.acquire(timeout=0.01)
@@ -138,7 +138,7 @@ def test_a_wait_that_times_out_leaves_the_queue(etcd: dualmode.Client) -> None:
 
 
 @on_every_loop
-def test_a_watch_that_is_left_with_break_ends(
+def test_breaking_out_of_a_watch_loop_closes_its_stream(
     run: Callable[[Program], None], member: dualmode.Member, etcd: dualmode.Client
 ) -> None:
     async def program() -> None:
@@ -163,7 +163,7 @@ def _open_calls(client: dualmode.AsyncClient) -> int:
     return sum(connection.session.call_count for pool in client.cluster.link._shared.values() for connection in pool)
 
 
-def test_a_lock_leaves_no_thread_and_no_memory(etcd: dualmode.Client) -> None:
+def test_a_released_lock_leaves_no_background_thread(etcd: dualmode.Client) -> None:
     for _ in range(20):
         with etcd.lock("a"):
             pass

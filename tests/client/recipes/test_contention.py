@@ -10,7 +10,7 @@ from tests.client.contention import History, Hold, check
 
 
 @pytest.mark.slow
-def test_a_short_contention_campaign_finds_no_violations() -> None:
+def test_processes_that_contend_under_injected_faults_keep_mutual_exclusion() -> None:
     faults = ("delete", "kill", "partition", "kill member")
     assert contention.run(processes=4, seconds=0, faults=faults, allowance_seconds=30)
 
@@ -39,6 +39,6 @@ def history_of(*changes: tuple[str, str | None], **holds: Hold) -> History:
         (history_of(("lock/a", ""), ("lock/a", None), a=Hold(1)), "was reported after"),
     ],
 )
-def test_the_check_finds_violations(history: History, violation: str) -> None:
+def test_the_lock_history_checker_detects_each_kind_of_violation(history: History, violation: str) -> None:
     (found,) = check(history, allowance_seconds=0.5)[0]
     assert violation in found

@@ -66,7 +66,9 @@ def holder_status(client: dualmode.Client, lock: Any) -> tuple[bool, bool]:
     return lock.is_held, bool(client.transact(lock.condition))
 
 
-def test_a_former_holder_sees_nothing_of_its_successor(client: dualmode.Client, name: str) -> None:
+def test_a_former_holder_keeps_its_lost_state_when_another_thread_acquires_the_same_object(
+    client: dualmode.Client, name: str
+) -> None:
     with client.campaign(name, "first") as lock:
         before = lock.key, lock.revision, lock.lease.id
         revoke_and_wait_for_loss(client, lock)
@@ -83,7 +85,7 @@ def test_a_former_holder_sees_nothing_of_its_successor(client: dualmode.Client, 
     assert client.leader(name) is None
 
 
-def test_an_abandoned_wait_fails_immediately_and_does_not_affect_the_next(client: dualmode.Client, name: str) -> None:
+def test_release_fails_a_pending_acquire_without_affecting_the_next_one(client: dualmode.Client, name: str) -> None:
     lock = client.lock(name, ttl=600)
     with client.lock(name):
         abandoned = in_thread(lock.acquire)
@@ -126,7 +128,10 @@ def test_a_pool_job_cannot_use_or_release_the_lock_of_a_successor(
     in_pool(release)
 
 
-def test_a_thread_of_an_unknown_pool_waits_unless_it_is_inside_a_block(client: dualmode.Client, name: str) -> None:
+def test_a_second_acquire_in_a_plain_thread_waits_but_raises_inside_a_with_block(
+    client: dualmode.Client, name: str
+) -> None:
+    """The thread may belong to an unrecognized pool, so the second call may come from an unrelated job."""
     lock = client.lock(name)
 
     def work() -> None:
@@ -152,7 +157,7 @@ def test_a_holder_may_acquire_again_without_releasing_a_lost_lock(client: dualmo
     assert client.count(name) == 0
 
 
-def test_a_block_releases_only_what_its_own_thread_acquired(client: dualmode.Client, name: str) -> None:
+def test_a_with_block_releases_only_what_its_own_thread_acquired(client: dualmode.Client, name: str) -> None:
     with client.lock(name) as lock:
         lock.release()
         lock.acquire()
@@ -186,7 +191,7 @@ def test_a_retried_release_does_not_release_the_successors_lock(
     assert client.count(name) == 0
 
 
-def test_a_lock_that_on_lost_acquires_again_passes_to_its_holder(client: dualmode.Client, name: str) -> None:
+def test_a_lock_reacquired_in_on_lost_belongs_to_the_original_holder(client: dualmode.Client, name: str) -> None:
     with client.lock(name, on_lost=lambda: lock.acquire()) as lock:
         for _ in range(2):
             revoke_and_wait_for_loss(client, lock)
@@ -195,7 +200,7 @@ def test_a_lock_that_on_lost_acquires_again_passes_to_its_holder(client: dualmod
 
 
 @pytest.mark.parametrize("style", ["block", "release", "shielded release"])
-def test_work_that_outlives_its_holder_cannot_use_the_next(
+def test_a_task_started_by_a_former_holder_cannot_use_or_release_the_next_holders_lock(
     shared_member: dualmode.Member, name: str, style: str
 ) -> None:
     async def program() -> None:
@@ -225,7 +230,7 @@ def test_work_that_outlives_its_holder_cannot_use_the_next(
 
 
 @pytest.mark.parametrize("run", [on_asyncio, on_trio])
-def test_work_that_a_former_holder_started_cannot_use_the_lock_of_a_sibling(
+def test_a_task_started_by_a_former_holder_cannot_use_the_lock_of_a_sibling_task(
     run, shared_member: dualmode.Member, name: str
 ) -> None:
     async def program(open_client: OpenClient) -> None:
@@ -249,7 +254,7 @@ def test_work_that_a_former_holder_started_cannot_use_the_lock_of_a_sibling(
     run(program)
 
 
-def test_a_task_that_its_holder_started_may_release_for_later_holders(
+def test_a_dedicated_releaser_task_may_release_the_lock_for_successive_holders(
     shared_member: dualmode.Member, name: str
 ) -> None:
     async def program() -> None:
@@ -296,7 +301,9 @@ def test_a_task_started_in_a_block_may_acquire_through_another_task(shared_membe
 
 @on_every_driver
 @pytest.mark.parametrize("kind", ["semaphore", "reader"])
-def test_one_shared_object_admits_several_holders(run, kind: str, url: str, name: str) -> None:
+def test_one_semaphore_or_read_lock_object_admits_several_concurrent_holders(
+    run, kind: str, url: str, name: str
+) -> None:
     inside, counts, keys = [], [], set()
 
     async def program(open_client: OpenClient) -> None:
@@ -317,7 +324,9 @@ def test_one_shared_object_admits_several_holders(run, kind: str, url: str, name
     assert (len(keys), max(counts)) == (5, 3 if kind == "semaphore" else 5)
 
 
-def test_one_thread_may_take_permits_for_others(client: dualmode.Client, name: str, in_pool) -> None:
+def test_pool_jobs_may_use_and_release_semaphore_permits_that_another_thread_acquired(
+    client: dualmode.Client, name: str, in_pool
+) -> None:
     semaphore = client.semaphore(name, 2)
     assert [semaphore.acquire(blocking=False) for _ in range(3)] == [True, True, False]
     condition = in_pool(lambda: semaphore.condition)

@@ -57,7 +57,7 @@ def test_on_lost_may_release_the_lock(run, etcd: Server) -> None:
 
 
 @on_every_driver
-def test_revoking_before_a_grant_and_after_closing(run, etcd: Server) -> None:
+def test_revoke_does_nothing_before_a_grant_and_raises_after_the_client_closes(run, etcd: Server) -> None:
     async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             assert not await client.lease(5, keep_alive=False).wait_lost(0)  # never granted
@@ -71,7 +71,9 @@ def test_revoking_before_a_grant_and_after_closing(run, etcd: Server) -> None:
     run(program)
 
 
-def test_a_lease_ends_while_the_machine_sleeps(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lease_counts_as_expired_after_a_suspend_longer_than_its_ttl(
+    etcd: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Python's monotonic clock stops during a suspend, but the cluster's clocks do not."""
     clock = time.clock_gettime
     with dualmode.Client(etcd.target) as client, client.lock("asleep", ttl=60) as lock:

@@ -208,6 +208,8 @@ class Model:
 @on_every_driver
 @pytest.mark.parametrize("kind", LIMITS)
 def test_each_worker_sees_only_its_own_acquisition(run, kind: str, shared_member: dualmode.Member) -> None:
+    """Four workers randomly acquire, lose, cancel and release one lock object, and `Model` checks every step."""
+
     async def program(seed: int, open_client: OpenClient) -> None:
         rng = random.Random(f"{seed} {kind} {run.__name__}")
         styles = (("block", "call"), ("pooled",), ("block", "call", "pooled"))[seed % 3]

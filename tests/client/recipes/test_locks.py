@@ -21,7 +21,7 @@ HELD_SECONDS = 0.02
 
 
 @on_every_driver
-def test_the_condition_is_false_unless_the_lock_is_held(run, etcd: Server) -> None:
+def test_a_transaction_guarded_by_a_lock_succeeds_only_while_it_is_held(run, etcd: Server) -> None:
     async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             for claim in (client.lock("guarded"), client.campaign("guarded", "me")):
@@ -197,7 +197,7 @@ def test_a_waiter_stops_when_its_lease_is_revoked(etcd: Server) -> None:
         assert outcomes == ["the lease expired or the key was deleted while waiting in the queue"]
 
 
-def test_a_forked_child_waits_for_its_parent_as_others_do(etcd: Server) -> None:
+def test_a_forked_child_does_not_inherit_its_parents_lock_and_must_wait_for_it(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
         lock = client.lock("inherited", ttl=60)
         lock.acquire()
@@ -223,7 +223,7 @@ def test_a_forked_child_waits_for_its_parent_as_others_do(etcd: Server) -> None:
         assert not lock.is_held
 
 
-def test_a_name_is_independent_of_the_names_nested_in_it(etcd: Server) -> None:
+def test_a_lock_or_election_is_independent_of_those_nested_under_its_name(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client, client.campaign("jobs/1", "nested"):
         assert client.leader("jobs") is None
         with client.observe("jobs") as leaders, client.campaign("jobs", "outer", timeout=0):
@@ -244,7 +244,7 @@ def test_a_timeout_of_minus_one_waits_without_limit(etcd: Server) -> None:
 
 
 @pytest.mark.parametrize("options", [{"blocking": False, "timeout": -1}, {"timeout": 0}, {"timeout": -0.5}])
-def test_a_deadline_that_has_passed_allows_one_attempt(etcd: Server, options: dict[str, float]) -> None:
+def test_acquire_with_no_time_to_wait_still_makes_one_attempt(etcd: Server, options: dict[str, float]) -> None:
     with dualmode.Client(etcd.target) as client:
         lock = client.lock("one attempt")
         assert lock.acquire(**options)
@@ -253,7 +253,9 @@ def test_a_deadline_that_has_passed_allows_one_attempt(etcd: Server, options: di
 
 
 @pytest.mark.slow
-def test_a_short_timeout_returns_false_until_the_client_timeout_has_passed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_acquire_on_a_frozen_member_returns_false_and_raises_only_after_the_client_timeout(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     with (
         dualmode.Member() as member,
         member.client(timeout=60) as long_timeout_client,
@@ -272,7 +274,7 @@ def test_a_short_timeout_returns_false_until_the_client_timeout_has_passed(monke
 
 
 @pytest.mark.slow
-def test_a_key_whose_response_was_late_does_not_block_the_queue(etcd: Server) -> None:
+def test_an_acquire_whose_response_is_lost_leaves_no_key_that_blocks_the_retry(etcd: Server) -> None:
     with Relay(etcd.url) as relay, dualmode.Client(relay.url, timeout=60) as client:
         lock = client.lock("late response", ttl=600)
         # The request that reads the queue is the first to contain the end of its range.

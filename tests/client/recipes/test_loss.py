@@ -24,7 +24,7 @@ def name() -> str:
 
 
 @on_every_driver
-def test_a_deleted_key_is_reported_without_waiting_for_the_ttl(run, url: str, name: str) -> None:
+def test_a_holder_learns_of_its_deleted_key_without_waiting_for_the_ttl(run, url: str, name: str) -> None:
     async def program(open_client: OpenClient) -> None:
         lost: list[bool] = []
         async with open_client(url) as client:
@@ -50,7 +50,7 @@ def test_a_deleted_key_is_reported_without_waiting_for_the_ttl(run, url: str, na
 
 @pytest.mark.slow
 @pytest.mark.parametrize("failure", ["silent watch", "crashed guard"])
-def test_a_deleted_key_is_reported_even_if_the_watch_fails(
+def test_a_holder_learns_of_its_deleted_key_even_if_the_watch_on_it_fails(
     etcd: Server, name: str, failure: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def watch(*_: object) -> bool:
@@ -67,7 +67,9 @@ def test_a_deleted_key_is_reported_even_if_the_watch_fails(
 
 @pytest.mark.slow
 @on_every_driver
-def test_a_partitioned_holder_gives_up_before_the_next_one_starts(run, url: str, name: str) -> None:
+def test_a_partitioned_holder_considers_its_lock_lost_before_another_client_acquires_it(
+    run, url: str, name: str
+) -> None:
     async def program(open_client: OpenClient) -> None:
         lost: list[bool] = []
         with Relay(url) as relay:
@@ -84,7 +86,7 @@ def test_a_partitioned_holder_gives_up_before_the_next_one_starts(run, url: str,
 
 @pytest.mark.slow
 @on_every_driver
-def test_closing_the_client_ends_in_a_reported_loss(run, etcd: Server, name: str) -> None:
+def test_a_held_lock_is_reported_lost_after_its_client_closes(run, etcd: Server, name: str) -> None:
     async def program(open_client: OpenClient) -> None:
         lost: list[bool] = []
         async with open_client(etcd.target) as client:
@@ -151,7 +153,7 @@ def test_renewal_resumes_after_the_process_has_run_out_of_descriptors(etcd: Serv
 
 
 @pytest.mark.slow
-def test_cancelling_all_tasks_ends_in_a_reported_loss(etcd: Server, name: str) -> None:
+def test_a_held_lock_is_reported_lost_after_its_background_tasks_are_cancelled(etcd: Server, name: str) -> None:
     async def program() -> None:
         lost = asyncio.Event()
         async with dualmode.AsyncClient(etcd.target) as client, client.lock(name, ttl=2, on_lost=lost.set) as lock:

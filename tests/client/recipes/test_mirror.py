@@ -93,7 +93,7 @@ def test_a_mirror_survives_a_failing_callback_and_a_fork(
 
 
 @pytest.mark.slow
-async def test_a_mirror_raises_instead_of_serving_stale_data_once_it_is_refused() -> None:
+async def test_a_mirror_raises_instead_of_serving_stale_data_once_access_is_denied() -> None:
     with dualmode.Member() as member, Relay(member.url) as relay, member.client() as admin:
         async with dualmode.AsyncClient(relay.url) as client, client.mirror("a") as mirror:
             enable_authentication(admin, "x")

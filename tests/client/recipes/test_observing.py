@@ -29,7 +29,7 @@ def test_no_proclaimed_value_is_skipped(run, etcd: Server) -> None:
 
 
 @on_every_driver
-def test_a_successor_is_reported_even_if_it_has_already_left(run, etcd: Server) -> None:
+def test_every_successive_leader_is_reported_even_if_its_lease_is_already_revoked(run, etcd: Server) -> None:
     async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             leases = [await client.lease(60).grant() for _ in range(3)]

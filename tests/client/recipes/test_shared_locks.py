@@ -40,7 +40,9 @@ def test_a_semaphore_admits_exactly_its_limit(run, url: str, name: str) -> None:
 
 
 @on_every_driver
-def test_a_waiter_takes_the_permit_of_any_holder(run, etcd: Server, name: str) -> None:
+def test_a_semaphore_waiter_acquires_when_a_holder_other_than_its_predecessor_releases(
+    run, etcd: Server, name: str
+) -> None:
     async def program(open_client: OpenClient) -> None:
         async with open_client(etcd.target) as client:
             oldest, newest, waiter = (client.semaphore(name, 2, ttl=600) for _ in range(3))
@@ -56,7 +58,7 @@ def test_a_waiter_takes_the_permit_of_any_holder(run, etcd: Server, name: str) -
     run(program)
 
 
-def test_the_limit_of_a_semaphore_is_checked(etcd: Server, name: str) -> None:
+def test_a_conflicting_or_invalid_semaphore_limit_is_refused(etcd: Server, name: str) -> None:
     with dualmode.Client(etcd.target) as client, client.semaphore(name, 1):
         with pytest.raises(ValueError, match="another client uses it with limit=1"):
             client.semaphore(name, 5).acquire()
