@@ -1,6 +1,5 @@
 """The raw trio channel, against a test server that can be made to misbehave."""
 
-import math
 import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -462,4 +461,3 @@ async def test_mutual_tls_works_over_tcp_and_unix_sockets(tmp_path: Path) -> Non
 )
 def test_timeouts_are_formatted_as_grpc_specifies(seconds: float, text: bytes) -> None:
     assert timeout_text(seconds) == text
-    assert math.isfinite(seconds)

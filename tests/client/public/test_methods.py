@@ -369,5 +369,5 @@ def test_public_objects_have_informative_reprs() -> None:
     assert reprs[0] == "<dualmode.Client of http://h:1>"
     assert reprs[1] == f"<dualmode.Member 'default' at {member.url}, not running>"
     assert reprs[2:4] == ["<dualmode.Lock 'door', not held>", "<dualmode.Lease 0 of 10 s, not granted>"]
-    assert all("a" in text for text in reprs[4:])
+    assert all('key: "a"' in text for text in reprs[4:])
     member.close()
