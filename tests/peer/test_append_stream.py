@@ -59,6 +59,7 @@ def test_messages_round_trip_however_the_stream_is_split(messages: list[Message]
 
 
 def test_a_consecutive_append_uses_the_short_form() -> None:
+    """The first byte of an encoded append is 1 for the short form (entries only) and 2 for the full message."""
     encoder = AppendEncoder()
     first = append(2, 1, 4, [3], 4)
     assert encoder.encode(first) == b"\x02" + len(encode_message(first)).to_bytes(8, "big") + encode_message(first)
@@ -88,7 +89,7 @@ def mixed_appends() -> list[Message]:
     ]
 
 
-def test_catch_up_entries_do_not_retain_their_encoded_bytes() -> None:
+def test_only_the_most_recently_sent_entries_retain_their_encoded_bytes() -> None:
     """Otherwise a log of thousands of entries would be held in memory twice."""
     blocks = EntryBlocks()
     old, new = append(2, 2, 5, [9, 9], 5).entries, append(2, 2, 7, [9], 5).entries
@@ -99,6 +100,7 @@ def test_catch_up_entries_do_not_retain_their_encoded_bytes() -> None:
 
 
 def test_the_short_form_is_used_whenever_possible() -> None:
+    """The first byte of an encoded append is 1 for the short form (entries only) and 2 for the full message."""
     encoder = AppendEncoder()
     assert [encoder.encode(message)[0] for message in mixed_appends()] == [2, 1, 1, 1, 2, 1, 2, 1]
 
@@ -116,6 +118,7 @@ def test_the_long_form_is_used_if_term_and_log_term_differ() -> None:
     """The short form implies that the previous entry has the sender's term."""
     encoder = AppendEncoder()
     encoder.encode(append(3, 3, 10, [6], 0))
+    # A first byte of 2 marks the long form, which is the full message.
     assert encoder.encode(append(3, 2, 11, [6], 0))[0] == 2
 
 
@@ -163,11 +166,12 @@ def test_the_fast_path_decodes_entries_as_protobuf_does(
     for entry in message.entries:
         assert type(entry.data) is bytes
         assert entry.encoded in (b"", encode_entry(entry))
+    # The fast path handles only normal entries whose data length fits a two-byte varint (below 0x4000).
     retains_bytes = [entry.encoded != b"" for entry in message.entries]
     assert retains_bytes == [kind is EntryType.NORMAL and 0 < len(entry.data) < 0x4000 for entry in entries]
 
 
-def test_entries_of_the_newest_etcd_take_the_fast_path() -> None:
+def test_entries_without_a_type_field_take_the_fast_decoding_path() -> None:
     """The newest etcd omits zero fields, which includes the type of most entries."""
     entries = [Entry(EntryType.NORMAL, 3, index, b"d" * index) for index in (7, 8, 9)]
     conf_change = Entry(EntryType.CONF_CHANGE, 3, 10, b"c")
@@ -211,6 +215,7 @@ def test_a_corrupted_entry_is_decoded_as_by_protobuf(position: int, byte: int, m
     ],
 )
 def test_unusual_data_lengths_are_handled_as_by_protobuf(rest: bytes) -> None:
+    """`rest` is the entry's data field (tag 0x22): empty, with an overlong or excessive length, truncated or absent."""
     data = b"\x08\x00\x10\x03\x18" + varint(0x4321) + rest
     try:
         expected: Entry | None = decode_entry(data)

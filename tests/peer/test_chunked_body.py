@@ -60,7 +60,7 @@ def test_a_body_decodes_at_every_split_point() -> None:
     assert read_by_h11(data) == b"hello, \r\nworld\r\n!"
 
 
-def test_a_partial_chunk_is_returned_immediately() -> None:
+def test_the_data_of_an_incomplete_chunk_is_returned_without_waiting_for_the_rest() -> None:
     body = ChunkedBody()
     assert body.feed(b"ffffffff\r\nab") == b"ab"
     assert body.feed(b"cd") == b"cd"

@@ -28,6 +28,7 @@ async def node(tmp_path: Path) -> AsyncIterator[PeerNode]:
 
 
 async def test_successful_responses_are_decoded(node: PeerNode) -> None:
+    """The expected values are the fixed responses of the fake service in `fakes.py`."""
     client, url = PeerClient(None), node.url
     assert await client.members(url) == (CLUSTER, node.service.members())
     assert (await client.version(url))["etcdcluster"] == "3.6.0"
@@ -43,7 +44,9 @@ async def test_successful_responses_are_decoded(node: PeerNode) -> None:
 
 
 @pytest.mark.parametrize("refusal", [errors.MEMBER_NOT_FOUND, errors.MEMBER_NOT_LEARNER, errors.LEARNER_NOT_READY])
-async def test_promotion_errors_are_preserved(node: PeerNode, refusal: RpcError) -> None:
+async def test_known_promotion_errors_reach_the_caller_and_others_become_status_500(
+    node: PeerNode, refusal: RpcError
+) -> None:
     node.service.refusal = refusal
     with pytest.raises(RpcError) as caught:
         await PeerClient(None).promote(node.url, 7)
@@ -54,7 +57,7 @@ async def test_promotion_errors_are_preserved(node: PeerNode, refusal: RpcError)
 
 
 @pytest.mark.parametrize("refusal", [errors.COMPACTED, errors.FUTURE_REVISION])
-async def test_hash_errors_are_preserved(node: PeerNode, refusal: RpcError) -> None:
+async def test_revision_errors_of_a_hash_request_reach_the_caller(node: PeerNode, refusal: RpcError) -> None:
     node.service.refusal = refusal
     with pytest.raises(RpcError) as caught:
         await PeerClient(None).hash_kv(node.url, 7, CLUSTER)
@@ -92,6 +95,7 @@ async def errors_of_every_call(url: str) -> list[str]:
 
 async def test_connection_errors_name_the_peer_address() -> None:
     messages = await errors_of_every_call("http://127.0.0.1:1")
+    # All nine kinds of call fail.
     assert len(messages) == 9
     assert all("127.0.0.1:1" in error for error in messages)
     assert all("attempts to connect" in error or "refused" in error for error in messages)

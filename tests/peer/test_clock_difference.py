@@ -22,4 +22,5 @@ from dualmode.peer.transport import clock_difference
 def test_the_clock_difference_accounts_for_the_round_trip_time(
     body: bytes, round_trip_seconds: float, difference: float
 ) -> None:
+    """The probe is sent at Unix time 0. A difference within the tolerance, or an unreadable body, counts as 0."""
     assert clock_difference(body, 0.0, round_trip_seconds) == pytest.approx(difference)

@@ -37,7 +37,7 @@ def test_messages_round_trip(message: Message) -> None:
 
 @pytest.mark.slow
 @given(strategies.messages())
-def test_protobuf_decodes_the_same_fields(message: Message) -> None:
+def test_protobuf_decodes_an_encoded_message_to_the_same_fields(message: Message) -> None:
     decoded = raftpb.Message.FromString(encode_message(message))
     assert (decoded.type, decoded.to, getattr(decoded, "from"), decoded.term) == (
         message.type,

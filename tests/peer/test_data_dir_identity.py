@@ -33,6 +33,7 @@ ETCD = DataDir("")
 
 
 def test_a_member_of_the_old_cluster_conflicts_with_the_restored_cluster() -> None:
+    """The arguments of `DataDir` are the directory's ID and the revision of its backup (0 for a new cluster)."""
     first, second = Member(1, DataDir("a", 0)), Member(2, DataDir("b", 0))
     assert exchange_headers(first, second) == (None, None)
     assert exchange_headers(second, first) == (None, None)
@@ -87,7 +88,8 @@ def test_two_processes_with_copies_of_one_data_dir_are_detected() -> None:
     assert one.data_dirs.conflict(2, copy.header_for(one)) is None, "a restarted process is not a copy"
 
 
-def test_a_learned_id_is_reported_once_and_removed_with_its_member() -> None:
+def test_a_peers_data_dir_id_is_saved_once_and_forgotten_with_the_peer() -> None:
+    """A header starts with the peer's data directory ID and its process ID, which `learn` returns."""
     saved: list[dict[int, str]] = []
     known = KnownDataDirs(DataDir("a"), "r", {7: "z"}, lambda: saved.append(dict(known.known)))
     assert known.learn(2, b"b run - -") == "run"

@@ -17,7 +17,7 @@ from tests.peer.fakes import running_peer
 
 
 @pytest.mark.parametrize("address", ["localhost:1", "sockets/Peer.sock"])
-async def test_streams_posts_and_calls_reach_a_unix_socket(address, tmp_path, monkeypatch):
+async def test_raft_streams_raft_posts_and_peer_calls_reach_a_unix_socket(address, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "sockets").mkdir()
     url, paths = f"unix://{address}", set()
@@ -54,7 +54,7 @@ class HangingResolver:
 
 
 @pytest.mark.parametrize(("election_seconds", "timeout_seconds"), [(1, 2), (10, 11)])
-async def test_a_connection_may_take_one_second_more_than_the_election_timeout(
+async def test_the_dial_timeout_is_the_election_timeout_plus_one_second(
     election_seconds, timeout_seconds, autojump_clock
 ):
     trio.socket.set_custom_hostname_resolver(HangingResolver())

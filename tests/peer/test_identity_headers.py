@@ -40,7 +40,9 @@ def head(**fields: str) -> RequestHead:
         ({"x_etcd_cluster_id": "abd", "x_server_version": "2.3.8"}, "incompatible version"),
     ],
 )
-def test_senders_are_accepted_or_rejected_by_their_headers(fields: dict[str, str], refusal: str | None) -> None:
+def test_a_sender_with_an_incompatible_version_or_another_cluster_id_is_rejected(
+    fields: dict[str, str], refusal: str | None
+) -> None:
     assert refusal_of(head(**fields), IDENTITY) == refusal
 
 

@@ -81,6 +81,7 @@ async def etcd_leader(requests_per_connection: int = 10_000) -> AsyncIterator[tu
 
 
 async def test_a_dualmode_leader_renews_a_whole_batch(tmp_path: Path) -> None:
+    """The fake leader renews lease 5 for 60 s, asks for a retry of lease 6 and knows no other lease."""
     async with running_peer(0xA, tmp_path) as node:
         client = PeerClient(None)
         assert await client.keep_alive(node.url, [5, 6, -1, 2**63 - 1]) == [60, RETRY, NOT_FOUND, NOT_FOUND]
@@ -108,6 +109,7 @@ async def test_an_etcd_leader_gets_single_requests_on_a_limited_number_of_connec
             for _ in range(3):
                 nursery.start_soon(renew_many)
         assert leader.connections <= CONCURRENT_RENEWALS
+        # The batch endpoint, which etcd lacks, is tried only once.
         assert leader.paths.count(b"/dualmode/leases") == 1
 
 
@@ -123,6 +125,7 @@ async def test_the_responses_to_a_cancelled_call_are_not_given_to_the_next_one()
         assert await client.keep_alive(leader.url, [5]) == [60]
         with trio.CancelScope() as scope:
             scope.cancel()
+            # The request is written before the call's first checkpoint, so the leader still responds to it.
             await client.time_to_live(leader.url, 5, True)
         assert await client.keep_alive(leader.url, [5]) == [60]
 

@@ -28,7 +28,7 @@ def test_the_first_routable_advertised_address_is_chosen(advertised: list[str], 
     assert local_address(map(parse_url, advertised)) == expected
 
 
-async def test_streams_posts_and_calls_use_the_local_address(tmp_path: Path) -> None:
+async def test_raft_streams_raft_posts_and_peer_calls_use_the_configured_source_address(tmp_path: Path) -> None:
     """127.0.0.2 is also a loopback address."""
     callers: dict[bytes, str] = {}
 

@@ -12,7 +12,7 @@ from tests.peer import captures, strategies
 from tests.peer.chunking import feed_in_chunks
 
 
-def test_the_link_heartbeat_matches_etcd() -> None:
+def test_the_keep_alive_frame_of_a_stream_matches_the_link_heartbeat_of_etcd() -> None:
     assert len(captures.LINK_HEARTBEAT).to_bytes(8, "big") + captures.LINK_HEARTBEAT == HEARTBEAT
 
 

@@ -46,7 +46,7 @@ def peer_headers(**fields: str) -> dict[str, str]:
 # --- Posts and streams ------------------------------------------------------------------------------------------
 
 
-async def test_a_posted_message_is_delivered(node: PeerNode) -> None:
+async def test_a_raft_message_sent_by_post_is_delivered_and_its_sender_becomes_known(node: PeerNode) -> None:
     response = await http_request(node, "POST", "/raft", HEARTBEAT, **peer_headers())
     assert (response.status_code, response.content) == (204, b"")
     assert response.headers["x-etcd-cluster-id"] == "c1"
@@ -152,6 +152,7 @@ async def test_a_newer_stream_replaces_an_older_one(node: PeerNode) -> None:
                 assert await older.aread() == b""  # the older stream is closed
                 node.transport.send([Message(MessageType.HEARTBEAT, to=B, sender=A)])
                 async for data in newer.aiter_bytes():
+                    # A message follows the 8-byte length prefix.
                     assert len(data) > 8
                     break
 
@@ -179,7 +180,7 @@ async def test_an_invalid_snapshot_leaves_no_files(node: PeerNode, content: byte
     assert not node.receiver.received
 
 
-async def test_a_snapshot_is_received_in_small_chunks(node: PeerNode) -> None:
+async def test_a_snapshot_that_arrives_one_byte_at_a_time_is_received_intact(node: PeerNode) -> None:
     state = Snapshot(b"{}", SnapshotMetadata(index=4, term=2))
     message = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, term=3, snapshot=state))
     body = len(message).to_bytes(8, "big") + message + b"database"

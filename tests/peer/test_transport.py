@@ -119,7 +119,7 @@ async def test_sending_to_unknown_members_creates_no_peers(tmp_path: Path) -> No
         assert not a.transport.peers
 
 
-async def test_messages_are_posted_while_no_stream_is_connected(tmp_path: Path) -> None:
+async def test_messages_are_sent_by_http_post_while_no_stream_is_connected(tmp_path: Path) -> None:
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         a.transport.add_peer(B, (b.url,))  # b does not know a, so it opens no streams to a
         a.transport.send([heartbeat(A, B)])
@@ -142,7 +142,7 @@ async def test_posts_fail_over_to_the_next_url(tmp_path: Path) -> None:
         await until(lambda: b.receiver.messages)
 
 
-async def test_an_undeliverable_proposal_is_returned(tmp_path: Path) -> None:
+async def test_an_undeliverable_proposal_is_handed_back_to_the_sender(tmp_path: Path) -> None:
     proposal = Message(MessageType.PROPOSAL, to=B, sender=A, entries=[Entry(data=b"x")])
     async with running_peer(A, tmp_path) as a:
         a.transport.add_peer(B, ("http://127.0.0.1:1",))
@@ -177,7 +177,7 @@ async def test_an_unreachable_peer_is_reported(tmp_path: Path) -> None:
         await until(lambda: a.receiver.unreachable == [B, B])
 
 
-async def test_in_flight_posts_are_bounded(tmp_path: Path) -> None:
+async def test_messages_beyond_the_limits_of_running_and_queued_posts_are_reported_unreachable(tmp_path: Path) -> None:
     async with running_peer(A, tmp_path) as a:
         a.transport.add_peer(B, ("http://127.0.0.1:1",))
         a.transport.send([heartbeat(A, B)] * (PEER_POSTS + PEER_WAITING_POSTS + 5))
@@ -196,7 +196,7 @@ async def test_posts_use_a_bounded_number_of_connections(tmp_path: Path) -> None
         assert not a.receiver.unreachable
 
 
-async def test_a_proposal_that_would_be_queued_is_returned(tmp_path: Path) -> None:
+async def test_a_proposal_is_handed_back_instead_of_queued_when_all_post_connections_are_busy(tmp_path: Path) -> None:
     proposals = [Message(MessageType.PROPOSAL, to=B, sender=A, entries=[Entry(data=b"%d" % n)]) for n in range(9)]
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         a.transport.add_remote(B, (b.url,))
@@ -220,6 +220,7 @@ async def test_a_message_for_a_peer_that_is_down_fails_immediately(tmp_path: Pat
 
 
 async def test_a_peer_that_stops_reading_is_reported_unreachable(tmp_path: Path) -> None:
+    """With a limit of -1 unsent bytes, every stream counts as backed up."""
     async with running_peer(A, tmp_path, unsent_bytes=-1) as a, running_peer(B, tmp_path) as b:
         add_as_peers(a, b)
         await wait_until_connected(a, b)
@@ -322,15 +323,15 @@ async def test_the_set_of_peers_follows_the_membership(tmp_path: Path) -> None:
 async def test_removing_one_peer_keeps_the_other_connected(tmp_path: Path) -> None:
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b, running_peer(0xC, tmp_path) as c:
         add_as_peers(a, b, c)
-        for message, other in ((a, b), (a, c), (b, c)):
-            await wait_until_connected(message, other)
+        for one, other in ((a, b), (a, c), (b, c)):
+            await wait_until_connected(one, other)
         a.transport.set_peers([(B, [b.url])])
         assert set(a.transport.peers) == {B}
         await until(lambda: c.transport.active_since(A) is None)
         await assert_messages_are_exchanged(a, b)
 
 
-async def test_the_number_of_unknown_remotes_is_bounded(tmp_path: Path) -> None:
+async def test_the_number_of_peers_that_are_not_yet_members_is_bounded(tmp_path: Path) -> None:
     async with running_peer(A, tmp_path) as a:
         for member_id in range(100, 100 + 2 * PEER_REMOTES):
             a.transport.add_remote(member_id, ("http://127.0.0.1:1",))
@@ -345,7 +346,9 @@ TWENTY_CHUNKS = tuple(bytes([number]) * 100_000 for number in range(20))
 
 
 @pytest.mark.parametrize("chunks", [(), (b"x",), (b"a" * 70_000, b"b" * 300_000, b"c"), TWENTY_CHUNKS], ids=len)
-async def test_a_snapshot_is_sent(tmp_path: Path, chunks: tuple[bytes, ...]) -> None:
+async def test_a_snapshot_arrives_intact_and_is_counted_by_both_members(
+    tmp_path: Path, chunks: tuple[bytes, ...]
+) -> None:
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         add_as_peers(a, b)
         source = FakeSnapshotSource(*chunks)
@@ -427,7 +430,9 @@ async def test_a_snapshot_fails_if_the_receiver_dies(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("error", [StorageError("damaged"), DualmodeError("of no use")])
-async def test_a_snapshot_that_cannot_be_used_is_reported(tmp_path: Path, error: DualmodeError) -> None:
+async def test_a_snapshot_that_the_receiver_cannot_install_is_reported_as_failed(
+    tmp_path: Path, error: DualmodeError
+) -> None:
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         add_as_peers(a, b)
         b.receiver.error = error
@@ -437,7 +442,9 @@ async def test_a_snapshot_that_cannot_be_used_is_reported(tmp_path: Path, error:
 
 
 @pytest.mark.parametrize("urls", [(), ("http://127.0.0.1:1",)])
-async def test_a_snapshot_to_an_unknown_peer_fails_and_closes_its_file(tmp_path: Path, urls: tuple[str, ...]) -> None:
+async def test_a_snapshot_to_an_unknown_or_unreachable_peer_fails_and_closes_its_file(
+    tmp_path: Path, urls: tuple[str, ...]
+) -> None:
     async with running_peer(A, tmp_path) as a:
         if urls:
             a.transport.add_peer(B, urls)
@@ -509,6 +516,7 @@ async def test_a_peer_without_a_client_certificate_is_rejected(tmp_path: Path) -
 
 @pytest.mark.parametrize(("name", "is_accepted"), [("alice", True), ("bob", False)])
 async def test_only_allowed_common_names_are_accepted(tmp_path: Path, name: str, is_accepted: bool) -> None:
+    """The client certificate's common name is "alice"."""
     certificates = make(tmp_path / "tls")
     server, client = server_tls(certificates, allowed_common_names=(name,)), lambda: client_tls(certificates)
     async with (
@@ -558,7 +566,7 @@ async def test_members_with_self_signed_certificates_communicate(tmp_path: Path)
         b"x" * 200_000,
     ],
 )
-async def test_a_peer_is_redialed_after_any_response(tmp_path: Path, response: bytes) -> None:
+async def test_a_peer_is_redialed_after_any_invalid_response(tmp_path: Path, response: bytes) -> None:
     """No response from a peer's address may stop the transport."""
     dialled = 0
 

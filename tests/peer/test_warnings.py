@@ -51,6 +51,7 @@ async def test_clock_skew_is_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
             add_as_peers(a, b)
             warning = await first_warning(a, lines)
+    # The reported difference is about 3600 s.
     assert warning.startswith("its clock is 3")
     assert "s behind this member's: synchronise both with NTP" in warning
 

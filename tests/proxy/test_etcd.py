@@ -76,7 +76,7 @@ def any_proxy(request: pytest.FixtureRequest) -> Server:
 
 
 @pytest.mark.slow
-def test_keys_transactions_and_status(any_proxy: Server) -> None:
+def test_etcdctl_key_transaction_and_status_commands_work_through_the_proxy(any_proxy: Server) -> None:
     assert ctl(any_proxy, "put", "a", "1") == "OK\n"
     assert ctl(any_proxy, "put", "b", stdin="x" * 1_000_000) == "OK\n"
     assert ctl(any_proxy, "get", "a") == "a\n1\n"
@@ -91,7 +91,7 @@ def test_keys_transactions_and_status(any_proxy: Server) -> None:
 
 
 @pytest.mark.slow
-def test_watch_and_leases(any_proxy: Server) -> None:
+def test_etcdctl_watch_and_lease_commands_work_through_the_proxy(any_proxy: Server) -> None:
     command = [str(ETCDCTL), f"--endpoints={any_proxy.url}", *_tls_flags(any_proxy.tls), "watch", "w", "--prefix"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as watch:
         assert watch.stdout is not None
@@ -111,7 +111,7 @@ def test_watch_and_leases(any_proxy: Server) -> None:
     assert ctl(any_proxy, "get", "leased") == ""
 
 
-def test_a_snapshot_streams_through(any_proxy: Server, tmp_path: Path) -> None:
+def test_etcdctl_saves_a_snapshot_through_the_proxy(any_proxy: Server, tmp_path: Path) -> None:
     target = tmp_path / "snapshot.db"
     ctl(any_proxy, "snapshot", "save", str(target))
     assert target.stat().st_size > 10_000
@@ -161,7 +161,7 @@ def test_json_over_tls_does_not_break_grpc(tls_etcd: Server, tls_proxy: Server) 
         assert time.monotonic() < deadline, tls_proxy.process.log_tail()
 
 
-def test_json_and_status_pages(proxy: Server) -> None:
+def test_json_requests_and_the_version_and_health_endpoints_are_forwarded(proxy: Server) -> None:
     key = base64.b64encode(b"json").decode()
     status, headers, _ = http_json(f"{proxy.url}/v3/kv/put", {"key": key, "value": key})
     assert status == 200
@@ -174,7 +174,7 @@ def test_json_and_status_pages(proxy: Server) -> None:
     assert http_json(f"{proxy.url}/health")[2]["health"] == "true"
 
 
-def test_a_json_watch_streams(proxy: Server) -> None:
+def test_a_json_watch_delivers_each_event_as_it_happens(proxy: Server) -> None:
     key = base64.b64encode(b"jw").decode()
     body = json.dumps({"create_request": {"key": key}}).encode()
     with urllib.request.urlopen(urllib.request.Request(f"{proxy.url}/v3/watch", body), timeout=10) as response:

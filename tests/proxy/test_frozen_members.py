@@ -59,7 +59,7 @@ async def proxied() -> AsyncIterator[tuple[Channel, str]]:
         nursery.cancel_scope.cancel()
 
 
-async def test_every_call_fails_eventually(autojump_clock: MockClock) -> None:
+async def test_calls_without_a_deadline_fail_eventually_if_the_only_member_is_frozen(autojump_clock: MockClock) -> None:
     autojump_clock.autojump_threshold = 0.02  # allows for data in flight in the kernel
     codes: dict[str, Code] = {}
     status_lines: dict[str, bytes] = {}

@@ -11,7 +11,9 @@ from tests.interop.servers import Server, start_proxy
 
 @pytest.mark.slow
 @pytest.mark.interop
-def test_health_and_metrics_of_a_proxy(tmp_path: Path, etcd: Server) -> None:
+def test_the_proxy_serves_its_own_health_and_metrics_and_forwards_the_members_metrics(
+    tmp_path: Path, etcd: Server
+) -> None:
     with start_proxy(tmp_path, etcd.url) as proxy:
         health = httpx.get(f"{proxy.url}/proxy/health")
         assert (health.status_code, health.json()) == (200, {"health": "true", "reason": ""})
@@ -22,7 +24,7 @@ def test_health_and_metrics_of_a_proxy(tmp_path: Path, etcd: Server) -> None:
 
 
 @pytest.mark.interop
-def test_health_of_a_proxy_without_endpoints(tmp_path: Path) -> None:
+def test_a_proxy_without_a_reachable_endpoint_is_unhealthy(tmp_path: Path) -> None:
     with start_proxy(tmp_path, "http://127.0.0.1:1", probe="/proxy/metrics") as proxy:
         health = httpx.get(f"{proxy.url}/proxy/health")
         assert (health.status_code, health.json()["health"]) == (503, "false")

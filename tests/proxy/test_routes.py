@@ -84,7 +84,7 @@ def test_a_disabled_status_page_is_not_forwarded_to_a_member() -> None:
     assert route(make_muxes()[0], "/") is not NOT_FOUND
 
 
-def test_paths_under_a_prefix_are_found_in_any_spelling() -> None:
+def test_a_namespaced_proxy_normalizes_a_livez_path_before_deciding_to_forward_it() -> None:
     clients, _ = make_muxes("--namespace=a/")
     for path, is_served in {
         "/livez/ping": True,

@@ -51,5 +51,6 @@ def _is_local(file: Path, name: str) -> bool:
 
 @pytest.mark.slow
 def test_only_the_connector_opens_connections() -> None:
+    """All connections must go through `endpoints/connecting.py`, because it validates the endpoint."""
     assert list(connecting_calls(CONNECTOR))
     assert [found for file in DIRECTORY.rglob("*.py") if file != CONNECTOR for found in connecting_calls(file)] == []

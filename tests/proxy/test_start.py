@@ -46,7 +46,7 @@ async def test_an_endpoint_that_is_the_proxy_itself_is_refused(endpoint: str, li
     assert str(raised.value) == f"endpoint {endpoint} is this proxy's own listen address ({listener})"
 
 
-async def test_a_loop_is_refused_before_anything_is_bound() -> None:
+async def test_a_proxy_that_is_its_own_endpoint_fails_before_it_listens() -> None:
     settings = proxy_settings("--listen-client-urls=http://127.0.0.1:23790", "--endpoints=http://localhost:23790")
     with pytest.raises(StartError, match="endpoint http://localhost:23790 is this proxy's own listen address"):
         await run(settings, ready=lambda: None)

@@ -81,7 +81,7 @@ def test_a_lost_pre_vote_is_repeated_at_the_next_tick() -> None:
 
 
 @pytest.mark.parametrize("pre_vote", [True, False])
-def test_false_reports_from_one_follower_do_not_depose_the_leader(pre_vote: bool) -> None:
+def test_a_follower_that_falsely_reports_the_leader_as_down_does_not_depose_it(pre_vote: bool) -> None:
     group = group_led_by_node_1(pre_vote=pre_vote)
     for _ in range(3 * ELECTION_TICKS):
         group.members[2].node.report_down(1)
@@ -92,7 +92,7 @@ def test_false_reports_from_one_follower_do_not_depose_the_leader(pre_vote: bool
     assert leaders_and_terms(group) == {(1, 1)}
 
 
-def test_a_report_about_another_follower_changes_nothing() -> None:
+def test_reporting_another_follower_as_down_starts_no_election() -> None:
     node = group_led_by_node_1().members[2].node
     node.report_down(3)
     assert (node.state, node.leader, node.has_ready()) == (StateType.FOLLOWER, 1, False)

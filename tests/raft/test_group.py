@@ -28,6 +28,7 @@ _KINDS: dict[str, dict[str, object]] = {
 @pytest.mark.parametrize("kind", _KINDS)
 @pytest.mark.parametrize("seed", range(12))
 def test_committed_entries_are_never_lost(kind: str, seed: int) -> None:
+    """The simulated group injects random faults and checks Raft's safety properties as it runs."""
     group = Group(seed, size=3 + 2 * (seed % 2), **_KINDS[kind])
     for _ in range(6000):
         group.step()
@@ -45,7 +46,7 @@ def test_reads_complete_despite_faults() -> None:
     assert sum(group.completed_reads for group in groups) > 5
 
 
-def test_a_seed_determines_the_run() -> None:
+def test_the_simulation_is_deterministic_for_a_seed() -> None:
     outcomes = []
     for _ in range(2):
         group = Group(7, size=3, pre_vote=True)

@@ -60,7 +60,7 @@ def test_transcript_text_is_split_into_cases(text: str, cases: list[tuple[str, s
     assert _outputs(text) == cases
 
 
-def test_a_directive_may_continue_on_the_next_line() -> None:
+def test_a_transcript_directive_continues_on_the_next_line_after_a_backslash() -> None:
     (case,) = read_cases("a b=1 \\\n  c\\\nd\n----\n")
     assert [argument.key for argument in case.arguments] == ["b", "c", "d"]
     assert case.line == 1
@@ -97,7 +97,8 @@ def test_a_rewritten_transcript_round_trips(output: str) -> None:
     assert written.startswith("# first\na\nin\n----\n")
 
 
-def test_output_levels_and_indentation() -> None:
+def test_output_is_filtered_by_log_level_and_indented_in_blocks() -> None:
+    """Level 2 is WARN, and level 5 is NONE."""
     output = Output()
     output.level = 2
     output.info("unheard")

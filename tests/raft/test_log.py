@@ -187,7 +187,7 @@ def test_appending_inside_the_unstable_tail_truncates_it() -> None:
     assert logger.lines == ["INFO truncate the unstable entries before index 6"]
 
 
-def test_mismatched_acknowledgements_are_ignored() -> None:
+def test_write_acknowledgements_that_match_no_unstable_entry_are_ignored() -> None:
     tail, logger = _tail(entry(5, 2), entry(6, 2))
     tail.snapshot = snapshot_of((1,), index=4)
     tail.stable_to(7, 2)
@@ -203,7 +203,7 @@ def test_mismatched_acknowledgements_are_ignored() -> None:
     assert (tail.offset, tail.in_progress, tail.entries) == (6, 6, [entry(6, 2)])
 
 
-def test_a_snapshot_stays_until_it_is_itself_acknowledged() -> None:
+def test_a_snapshot_stays_unstable_until_the_write_of_its_index_is_acknowledged() -> None:
     tail, _ = _tail(entry(5))
     tail.restore(snapshot_of((1,), index=9))
     assert (tail.offset, tail.entries, tail.term(9)) == (10, [], 1)
@@ -230,7 +230,8 @@ def _log() -> Log:
     return log
 
 
-def test_broken_invariants_are_fatal() -> None:
+def test_out_of_range_operations_and_overwriting_committed_entries_are_fatal() -> None:
+    """The log has a snapshot at index 3 and the entries 4 to 6, and is committed up to 5."""
     log = _log()
     for broken in (
         lambda: log.commit_to(9),
@@ -249,7 +250,7 @@ def test_broken_invariants_are_fatal() -> None:
     assert log.entries_from(4, NO_LIMIT) == [entry(4), entry(5), entry(6)]
 
 
-def test_entries_before_the_snapshot_are_compacted() -> None:
+def test_reading_entries_before_the_snapshot_raises_compacted() -> None:
     log = _log()
     with pytest.raises(Compacted):
         log.slice(3, 5, NO_LIMIT)
@@ -268,7 +269,7 @@ def test_no_committed_entries_are_returned_while_a_snapshot_is_unstable() -> Non
     assert not log.has_next_committed(allow_unstable=True)
 
 
-def test_delivery_of_committed_entries_pauses_until_acknowledged() -> None:
+def test_delivery_of_committed_entries_pauses_at_the_size_limit_until_they_are_applied() -> None:
     log = _log()
     log.commit_to(6)
     log.max_applying_size = 2 * entry_size(entry(4))

@@ -49,7 +49,7 @@ def test_a_single_voter_elects_itself_after_the_timeout() -> None:
     assert (node.id, node.term, node.vote, node.leader, node.committed, node.applied) == (1, 1, 1, 1, 11, 11)
 
 
-def test_a_batch_is_one_write_and_then_one_apply() -> None:
+def test_batched_proposals_are_written_in_one_ready_and_applied_in_the_next() -> None:
     harness = _leader()
     assert harness.node.propose_many([b"a", b"b", b"c"]) == 12
     assert harness.node.propose_many([b"d"]) == 15
@@ -78,6 +78,7 @@ def test_proposals_between_ready_and_advance_wait_for_the_next_ready() -> None:
 
 
 def test_nothing_is_committed_before_it_is_written() -> None:
+    """The leader's log ends at index 11, so the proposal becomes entry 12."""
     harness = _leader()
     harness.node.propose(b"x")
     ready = harness.node.ready()
@@ -87,7 +88,7 @@ def test_nothing_is_committed_before_it_is_written() -> None:
     assert harness.node.committed == 12
 
 
-def test_only_a_leader_accepts_a_batch() -> None:
+def test_proposals_are_dropped_without_a_leader_or_if_the_batch_is_empty() -> None:
     with pytest.raises(ProposalDropped):
         Harness((1,)).node.propose_many([b"x"])
     with pytest.raises(ProposalDropped):
@@ -146,6 +147,7 @@ def test_a_restarted_node_resumes_from_its_storage() -> None:
 
 @pytest.mark.parametrize("commit", [9, 12])
 def test_a_commit_index_out_of_the_log_is_fatal(commit: int) -> None:
+    """The snapshot is at index 10, and the log ends at 11."""
     storage = MemoryStorage()
     storage.apply_snapshot(snapshot_of((1,)))
     storage.append([entry(11)])
@@ -195,7 +197,7 @@ def test_a_committed_change_that_cannot_be_applied_is_fatal() -> None:
         harness.node.apply_conf_change(ConfChange(ConfChangeType.REMOVE_NODE, 1))
 
 
-def test_the_ready_advance_cycle_is_enforced() -> None:
+def test_calling_ready_twice_or_advance_out_of_turn_is_an_error() -> None:
     harness = _leader()
     ready = harness.node.ready()
     with pytest.raises(BrokenInvariant):

@@ -40,7 +40,8 @@ def _sizes(messages: list[Message], to: int) -> list[int]:
 # --- limits -------------------------------------------------------------------------------------------------------
 
 
-def test_a_message_holds_the_entries_that_fit_and_at_least_one() -> None:
+def test_an_append_holds_the_entries_that_fit_its_size_limit_and_at_least_one() -> None:
+    """`_sizes` returns the number of entries in each append to a peer."""
     harness = leader(max_message_bytes=40)
     harness.node.report_unreachable(2)
     harness.node.propose_many([b"x" * 10] * 4 + [b"y" * 500] + [b"z"])
@@ -57,7 +58,8 @@ def test_a_message_size_limit_of_zero_sends_one_entry_per_message() -> None:
     assert _sizes(harness.messages(), to=2) == [1, 1]
 
 
-def test_bytes_in_flight_are_limited() -> None:
+def test_appends_to_a_peer_pause_at_the_in_flight_byte_limit() -> None:
+    """`_sizes` returns the number of entries in each append to a peer."""
     harness = leader(max_inflight_bytes=100)
     harness.node.propose(b"x" * 60)
     harness.node.propose(b"x" * 60)
@@ -148,7 +150,7 @@ def test_a_snapshot_that_excludes_this_node_is_not_restored() -> None:
     assert (response.type, response.index) == (M.APPEND_RESPONSE, 10)
 
 
-def test_a_message_without_its_snapshot_is_ignored() -> None:
+def test_a_snapshot_message_without_a_snapshot_is_ignored() -> None:
     harness = Harness((1, 2))
     harness.node.step(Message(M.SNAPSHOT, to=1, sender=2, term=1))
     assert harness.logger.lines[-1] == "INFO 1 [commit: 10] ignored snapshot [index: 0, term: 0]"
@@ -190,7 +192,7 @@ def test_a_rejected_pre_vote_response_of_a_higher_term_ends_the_attempt() -> Non
     assert (harness.node.state, harness.node.term) == (StateType.FOLLOWER, 9)
 
 
-def test_votes_count_once_and_only_of_the_right_kind() -> None:
+def test_duplicate_votes_and_pre_votes_do_not_count_in_an_election() -> None:
     harness = Harness((1, 2, 3, 4, 5))
     harness.node.campaign()
     harness.settle()
@@ -225,7 +227,7 @@ def test_a_candidate_ignores_timeout_now() -> None:
     assert harness.logger.take() == []
 
 
-def test_a_pre_candidate_that_was_demoted_meanwhile_warns() -> None:
+def test_a_pre_candidate_that_was_removed_logs_a_warning_when_it_wins_the_pre_vote() -> None:
     harness = Harness((1, 2, 3), pre_vote=True)
     harness.node.campaign()
     harness.settle()
@@ -260,7 +262,7 @@ def test_a_snapshot_written_in_an_older_term_is_still_applied() -> None:
     assert harness.node.state == StateType.CANDIDATE
 
 
-def test_a_change_superseded_by_a_snapshot_is_not_reapplied() -> None:
+def test_a_conf_change_superseded_by_a_snapshot_is_not_reapplied() -> None:
     harness = Harness((1, 2))
     change = ConfChange(ConfChangeType.REMOVE_NODE, 2)
     harness.node.step(Message(M.SNAPSHOT, to=1, sender=2, term=1, snapshot=snapshot_of((1, 2, 3), index=20)))
@@ -393,7 +395,7 @@ def test_a_proposal_delivered_twice_makes_two_entries() -> None:
     assert message.entries[0].index == 0
 
 
-def test_an_undecodable_change_is_dropped() -> None:
+def test_a_proposal_with_an_undecodable_conf_change_is_dropped() -> None:
     harness = leader()
     broken = Entry(EntryType.CONF_CHANGE_V2, data=b"\x08")
     with pytest.raises(ProposalDropped):
@@ -409,7 +411,7 @@ def test_a_follower_drops_proposals_if_forwarding_is_disabled() -> None:
     assert harness.logger.lines[-1] == "INFO 1 not forwarding to leader 2 at term 1; dropping proposal"
 
 
-def test_forwarded_messages_keep_their_sender() -> None:
+def test_messages_forwarded_to_the_leader_keep_their_original_sender() -> None:
     harness = Harness((1, 2, 3))
     harness.node.step(Message(M.HEARTBEAT, to=1, sender=2, term=4))
     harness.settle()

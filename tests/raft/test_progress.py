@@ -117,7 +117,7 @@ def test_one_message_may_exceed_the_in_flight_byte_limit() -> None:
 
 
 @given(st.integers(0, 9), st.integers(0, 9), st.integers(0, 20))
-def test_commit_may_help_only_if_the_peer_has_unacknowledged_entries_and_an_older_commit_index(
+def test_a_commit_index_is_worth_sending_only_if_it_is_newer_and_the_peer_has_entries_to_commit(
     match: int, ahead: int, commit: int
 ) -> None:
     progress = Progress(match + 1 + ahead, Inflights(9), match=match)
@@ -129,6 +129,7 @@ def test_a_failed_snapshot_resets_the_next_index() -> None:
     progress = Progress(3, Inflights(9), match=2)
     progress.become_snapshot(10)
     assert progress.next == 11
+    # The leader does this when the snapshot is reported as failed.
     progress.pending_snapshot = 0
     progress.become_probe()
     assert (progress.next, progress.sent_commit) == (3, 2)

@@ -36,7 +36,7 @@ def test_a_quorum_confirms_reads_in_order() -> None:
     assert _contexts(harness.messages()) == [b""], "no read is pending, so the heartbeat has no context"
 
 
-def test_unknown_contexts_confirm_no_reads() -> None:
+def test_heartbeat_responses_with_an_unknown_context_confirm_no_reads() -> None:
     harness = leader()
     harness.node.read_index(b"r")
     harness.settle()
@@ -45,7 +45,7 @@ def test_unknown_contexts_confirm_no_reads() -> None:
     assert harness.settle() == []
 
 
-def test_a_new_leader_postpones_reads() -> None:
+def test_a_new_leader_postpones_reads_until_it_commits_an_entry_of_its_term() -> None:
     harness = Harness((1, 2, 3), hard_state=HardState(1, 1, 10))
     harness.node.campaign()
     harness.settle()
@@ -70,7 +70,7 @@ def test_lease_based_reads_are_served_immediately() -> None:
     assert harness.settle() == []
 
 
-def test_a_response_to_a_follower_becomes_a_read_state() -> None:
+def test_a_follower_turns_a_read_index_response_into_a_read_state() -> None:
     harness = Harness((1, 2))
     harness.node.step(Message(M.HEARTBEAT, to=1, sender=2, term=1))
     harness.settle()

@@ -59,6 +59,7 @@ def test_a_transcript_replays_without_a_difference(path: Path) -> None:
 
 
 def test_every_case_of_the_shared_transcripts_is_read() -> None:
+    """Guards against a parser that silently skips cases. It checks nothing if the external transcripts are absent."""
     counts = {
         f"{path.parent.name}/{path.stem}": len(read_cases(transcripts.read_text(path)))
         for path in transcripts.transcript_files(SHARED)
@@ -101,7 +102,9 @@ def test_runner_reports_the_first_difference(
     assert output.endswith("1 passed, 1 failed\n")
 
 
-def test_rewriting_fills_in_outputs_and_nothing_else(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_rewrite_option_updates_expected_outputs_and_nothing_else(
+    directory: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     path = directory / "new.txt"
     path.write_text("# why\n\nvote cfg=(1) votes=(n)\n----\n\n# and\nvote\n----\nwrong\n")
     assert transcripts.main(["--rewrite", str(directory)]) == 0

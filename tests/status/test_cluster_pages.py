@@ -77,7 +77,7 @@ def test_a_hung_member_is_reported_promptly(cluster: Cluster) -> None:
         member.signal(signal.SIGCONT)
 
 
-def test_the_endpoints_require_a_user_when_authentication_is_enabled(tmp_path: Path) -> None:
+def test_with_authentication_the_member_list_requires_a_user_and_the_watch_list_requires_root(tmp_path: Path) -> None:
     with start_dualmode(tmp_path, flags=("--bcrypt-cost=4",)) as server, Client(server.url) as client:
         for name in ("root", "reader"):
             client.users.add(name, "p")

@@ -124,7 +124,7 @@ async def test_failing_checks_return_503(changes: dict[str, Any], path: str, bod
 
 
 @pytest.mark.parametrize("changes", [{"alarms": ["NOSPACE"]}, {"has_leader": False, "is_learner": True}])
-async def test_liveness_ignores_unrelated_failures(changes: dict[str, Any]) -> None:
+async def test_liveness_ignores_alarms_a_missing_leader_and_the_learner_role(changes: dict[str, Any]) -> None:
     assert (await get_check(facts_with(**changes), "/livez")).status == 200
 
 

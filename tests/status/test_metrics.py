@@ -100,12 +100,13 @@ def nothing(*_: Any) -> None:
     pass
 
 
-def test_method_counters_are_exported_from_the_start() -> None:
+def test_grpc_method_counters_are_exported_as_zero_before_the_first_call_and_then_count() -> None:
     table = MethodTable([Method("etcdserverpb.KV", "Put", Kind.UNARY, pb.PutRequest, pb.PutResponse, nothing)])
     page = MetricsPage()
     page.bind(rpc_bindings(table))
     labels = (("grpc_method", "Put"), ("grpc_service", "etcdserverpb.KV"), ("grpc_type", "unary"))
     parsed = samples(page.response().body.decode())
+    # Three call and message counters, two byte counters, and one counter for each status code.
     assert len(parsed) == 5 + len(Code)
     assert set(parsed.values()) == {0}
     counters = next(iter(table.entries.values())).counters
@@ -124,7 +125,7 @@ def test_method_counters_are_exported_from_the_start() -> None:
     assert parsed["grpc_server_handled_total", tuple(sorted(code))] == 1
 
 
-def test_a_metric_must_be_in_the_catalogue_and_bound_only_once() -> None:
+def test_binding_a_value_to_an_undeclared_or_already_bound_metric_fails() -> None:
     page = MetricsPage()
     page.bind({"etcd_mvcc_put_total": lambda: 1})
     with pytest.raises(AssertionError, match="twice"):
@@ -133,7 +134,7 @@ def test_a_metric_must_be_in_the_catalogue_and_bound_only_once() -> None:
         page.bind({"etcd_mvcc_putt_total": lambda: 1})
 
 
-def test_unbound_metrics_are_not_exported() -> None:
+def test_metrics_without_a_value_source_are_not_exported() -> None:
     page = MetricsPage()
     assert page.response().body == b""
     assert page.response().content_type == "text/plain; version=0.0.4; charset=utf-8"

@@ -37,7 +37,7 @@ async def test_version_reports_the_server_cluster_and_storage_versions() -> None
     assert response.body == b'{"etcdserver":"3.6.0","etcdcluster":"3.6.0","storage":"3.6.0","dualmode":"0.1.0"}'
 
 
-async def test_version_before_the_cluster_version_is_decided() -> None:
+async def test_version_reports_placeholders_until_the_cluster_version_is_decided() -> None:
     facts = FakeFacts()
     facts.versions = Versions("3.6.0", None, None, "0.1.0")
     versions = json.loads((await get(b"/version", facts=facts)).body)

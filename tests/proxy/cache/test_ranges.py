@@ -25,6 +25,7 @@ def put(
 
 
 def test_a_response_is_cached_per_identity_until_it_is_invalidated() -> None:
+    """`end(identity, watch_id)` invalidates the entry that has this identity and invalidation watch."""
     cache, dropped = make_cache()
     entry = put(cache, b"r")
     assert (cache.get("a", b"r", 1.0), cache.get("b", b"r", 1.0), cache.get("a", b"s", 1.0)) == (b"answer", None, None)
@@ -36,7 +37,8 @@ def test_a_response_is_cached_per_identity_until_it_is_invalidated() -> None:
     assert (cache.hits, cache.misses, len(cache), cache.size_bytes) == (2, 3, 0, 0)
 
 
-def test_a_cached_response_expires() -> None:
+def test_a_cached_response_expires_after_its_lifetime() -> None:
+    """The `put` helper caches for 10 s. `dropped` lists the watch IDs of dropped entries, which count from 1."""
     cache, dropped = make_cache()
     put(cache, b"r")
     assert cache.get("a", b"r", 9.9) == b"answer"
@@ -60,6 +62,7 @@ def test_the_least_recently_used_entry_is_evicted_first() -> None:
         put(cache, request, b"12345678")
     cache.get("a", b"r1", 0.0)
     put(cache, b"r4", b"12345678")
+    # Entries are numbered in the order of insertion, so 2 is the entry of r2.
     assert dropped == [2]
     assert cache.size_bytes == 30
 
@@ -90,6 +93,7 @@ def test_the_cache_stays_within_its_size_and_reports_each_drop_once(steps: list[
     dropped: list[int] = []
     added: list[int] = []
     cache = RangeCache(40, lambda entry: dropped.append(entry.watch_id))
+    # "p" is a put, "g" a get and "x" an invalidation, which uses `size` as the watch ID.
     for kind, number, identity, size in steps:
         if kind == "p":
             entry = cache.put(identity, b"%d" % number, bytes(size), 0.0, 1.0)
@@ -111,7 +115,9 @@ def test_the_cache_stays_within_its_size_and_reports_each_drop_once(steps: list[
         (pb.RangeRequest(key=b"a", serializable=True, revision=4), False),
     ],
 )
-def test_which_requests_are_cacheable(request_: pb.RangeRequest, expected: bool) -> None:
+def test_only_serializable_reads_of_the_latest_revision_are_cacheable(
+    request_: pb.RangeRequest, expected: bool
+) -> None:
     assert is_cacheable(request_) is expected
 
 

@@ -73,6 +73,7 @@ async def test_a_cached_response_expires_within_seconds_for_every_caller(
             route.serve(FakeLink(), stream_id, grpc_head(RANGE, *fields), REQUEST)
             await trio.sleep(pause_seconds)
         nursery.cancel_scope.cancel()
+    # Entries last 5 s: the request at 4 s is a hit, and the one at 6 s is a miss.
     assert member.calls == 2
 
 

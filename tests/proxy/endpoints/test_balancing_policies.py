@@ -23,7 +23,7 @@ def selected_indexes(policy: str, count: int, calls: int, path: bytes = PUT, lea
     return [POLICIES[policy](choice, path, endpoints, leader) for _ in range(calls)]
 
 
-def test_stay_selects_the_active_endpoint() -> None:
+def test_the_stay_policy_always_selects_the_active_endpoint() -> None:
     assert selected_indexes("stay", 3, 4, leader=2) == [0] * 4
 
 
@@ -58,5 +58,5 @@ def test_leader_first_sends_possible_writes_to_the_leader() -> None:
         (b"/v3/kv/range?x=1", False),
     ],
 )
-def test_which_methods_may_write(path: bytes, writes: bool) -> None:
+def test_every_method_except_the_known_reads_counts_as_a_possible_write(path: bytes, writes: bool) -> None:
     assert may_write(path) is writes

@@ -115,6 +115,7 @@ async def test_a_silent_endpoint_is_disconnected_if_another_is_available() -> No
 async def test_a_recently_failed_endpoint_is_tried_last(
     elapsed_seconds: float, expected: Url, autojump_clock: MockClock
 ) -> None:
+    """Endpoint b refuses a connection at time 0, and then counts as recently failed for 5 s."""
     async with running(b=REFUSED, c="it has no leader") as cluster:
         await cluster.check_health(EndpointInfo(1, "it has no leader"))  # the proxy finds no alternative
         assert cluster.active.target == A
@@ -142,7 +143,7 @@ async def test_a_probe_that_times_out_aborts_no_calls_while_data_arrives(
         assert (previous.is_aborted, cluster.active.target) == (is_aborted, B)
 
 
-async def test_an_endpoint_without_a_leader_is_drained() -> None:
+async def test_an_endpoint_without_a_leader_is_left_without_aborting_its_calls() -> None:
     async with running() as cluster:
         previous = cluster.active
         await cluster.check_health(EndpointInfo(1, "it has no leader"))

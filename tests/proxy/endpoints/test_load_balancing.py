@@ -54,7 +54,7 @@ async def test_round_robin_skips_a_lost_member() -> None:
         }
 
 
-async def test_round_robin_alternates_when_heads_arrive_before_their_messages() -> None:
+async def test_round_robin_alternates_when_request_headers_arrive_before_the_message() -> None:
     async with balancing_proxy(2, "round-robin") as (channel, _, _):
         names = set()
         for _ in range(2):
@@ -75,7 +75,7 @@ async def test_other_members_serve_immediately_when_the_active_one_is_lost() -> 
         assert [await responder_name(channel, PUT) for _ in range(3)] == [other.name] * 3
 
 
-async def test_possible_writes_go_to_the_leader() -> None:
+async def test_leader_first_sends_writes_to_the_leader_and_reads_to_the_active_endpoint() -> None:
     async with balancing_proxy(3, "leader-first") as (channel, members, upstreams):
         assert upstreams.balancer is not None
         leader = upstreams.connections()[-1]

@@ -110,7 +110,7 @@ async def test_a_cluster_file_written_by_etcd_is_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{", '{"PeerURLs":["ftp://a"]}', '{"PeerURLs":[1]}', "[" * 10_000])
-async def test_a_corrupt_cluster_file_stops_the_start(tmp_path: Path, text: str) -> None:
+async def test_a_corrupt_cluster_file_prevents_startup(tmp_path: Path, text: str) -> None:
     (tmp_path / "cluster").write_text(text)
     with pytest.raises(StartError, match="remove it"):
         await discover(tmp_path, "--proxy=on")
@@ -211,7 +211,7 @@ async def test_srv_records_are_ordered_by_priority(tmp_path: Path) -> None:
     assert [url.host for url in await discovery.start()] == ["first", "spare", "last"]
 
 
-async def test_proxies_start_with_different_endpoints(tmp_path: Path) -> None:
+async def test_discovered_endpoints_are_shuffled_so_that_proxies_start_with_different_ones(tmp_path: Path) -> None:
     members = [Member(number, (f"http://p{number}:1",), f"m{number}", (f"http://c{number}:1",)) for number in range(8)]
     peers, first = FakePeers({"http://p0:1": members}), set[Url]()
     while len(first) < 3:
@@ -231,5 +231,6 @@ async def test_the_saved_cluster_id_is_discarded_when_the_endpoints_change(tmp_p
 
 
 async def test_a_peer_of_another_cluster_is_ignored(tmp_path: Path) -> None:
+    """The saved cluster ID is 99, and the fake peers report 1."""
     ClusterFile(tmp_path).write(KnownCluster((parse_url("http://a:2380"),), (), 99))
     assert await discover(tmp_path, "--proxy=on", peers=FakePeers({"http://a:2380": [ONE]})) == []

@@ -80,7 +80,7 @@ async def test_missing_credentials_are_logged_once_with_a_remedy() -> None:
     assert line["error"] == errors.USER_EMPTY.message
 
 
-async def test_a_borrowed_client_token_is_used_once() -> None:
+async def test_a_token_borrowed_from_a_client_is_used_for_only_one_member_list_request() -> None:
     member = AuthenticatingMember()
     assert await member.list_members() == []
     member.list.borrowed_token = "a"

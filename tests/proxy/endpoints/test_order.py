@@ -34,7 +34,7 @@ def test_recently_failed_endpoints_come_last() -> None:
     assert list(order) == [A, B, C]
 
 
-def test_an_unused_endpoint_has_a_reason() -> None:
+def test_the_reason_for_not_using_an_endpoint_is_its_last_error_or_a_default() -> None:
     order = EndpointOrder([A])
     assert order.reason(A) == "another one is in use"
     order.failed(A, "refused", 1.0)

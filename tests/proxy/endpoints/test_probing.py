@@ -52,7 +52,10 @@ def status(**fields: Any) -> Callable[[ReceivedCall], None]:
         ({"leader": 2, "isLearner": True}, EndpointInfo(7, A_LEARNER)),
     ],
 )
-async def test_a_status_response_is_interpreted(fields: dict[str, Any], expected: EndpointInfo) -> None:
+async def test_a_probe_reads_the_leader_and_learner_state_from_the_status_response(
+    fields: dict[str, Any], expected: EndpointInfo
+) -> None:
+    """The probed endpoint is member 1 of cluster 7."""
     assert await probe(status(**fields)) == expected
 
 
@@ -85,6 +88,8 @@ async def test_an_unresponsive_endpoint_is_reported_as_silent(autojump_clock: Mo
 
 
 async def test_proxies_and_loops_are_detected() -> None:
+    """Each proxy adds its ID to a response in the `MARK` header. The probing proxy's ID is "me"."""
+
     def via_proxy(mark: bytes) -> Callable[[ReceivedCall], None]:
         def respond(call: ReceivedCall) -> None:
             call.sink.on_head(200, (*HEAD, (MARK, mark)))

@@ -54,7 +54,9 @@ async def case() -> AsyncIterator[Case]:
         yield Case(proxy_socket, member)
 
 
-async def test_the_requests_of_a_round_are_written_together_at_its_end(case: Case) -> None:
+async def test_requests_forwarded_during_one_read_round_of_the_server_are_written_together_at_its_end(
+    case: Case,
+) -> None:
     case.forward(b"first")
     case.forward(b"second")
     assert case.received() == b""

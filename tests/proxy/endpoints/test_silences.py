@@ -22,7 +22,9 @@ TARGET = Url("http", "127.0.0.1", 2379)
     ("state", "seconds"),
     [("healthy", math.inf), ("frozen", SILENCE_SECONDS), ("unreachable", SILENCE_SECONDS), ("draining", DRAIN_SECONDS)],
 )
-async def test_when_an_endpoint_counts_as_silent(state: str, seconds: float, autojump_clock: MockClock) -> None:
+async def test_an_unresponsive_endpoint_counts_as_silent_after_a_timeout_that_is_longer_while_it_drains(
+    state: str, seconds: float, autojump_clock: MockClock
+) -> None:
     dialled_at: list[float] = []
     lost_at = [math.inf] * 3
 

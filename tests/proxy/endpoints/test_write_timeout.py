@@ -30,6 +30,7 @@ Sample = tuple[float, int, float]
     ],
 )
 def test_the_duration_of_a_write_stall_is_measured(samples: list[Sample], lasts_seconds: float) -> None:
+    """Each sample is (time, unsent bytes, time at which the member last sent data)."""
     stall = Stall()
     assert [stall.lasts_seconds(*sample) for sample in samples][-1] == lasts_seconds
 

@@ -72,7 +72,7 @@ async def test_a_members_error_is_passed_on(path: bytes) -> None:
 
 
 @pytest.mark.parametrize(("path", "may_have_left"), [(RANGE, True), (RANGE, False), (PUT, False)])
-async def test_a_retryable_call_goes_to_the_next_endpoint(path: bytes, may_have_left: bool) -> None:
+async def test_a_read_or_an_unsent_write_is_retried_at_the_next_endpoint(path: bytes, may_have_left: bool) -> None:
     upstreams = FakeUpstreams()
     async with unary_call(upstreams, path) as outcome:
         upstreams.is_available = False

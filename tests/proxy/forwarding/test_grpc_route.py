@@ -66,7 +66,7 @@ async def test_unary_calls_pass_with_metadata_and_trailers() -> None:
         }
 
 
-async def test_an_error_without_body_stays_one_header_block() -> None:
+async def test_a_trailers_only_error_is_forwarded_as_trailers_only() -> None:
     async with proxied() as (channel, (member,), _, _):
         member.behaviour = member.fail
         stream = await channel.stream("/any/Thing")
@@ -173,7 +173,7 @@ async def test_a_slow_member_applies_backpressure_to_the_client() -> None:
                 await stream.send(b"more")
 
 
-async def test_another_endpoint_takes_over() -> None:
+async def test_calls_fail_over_to_another_endpoint_when_the_active_one_closes() -> None:
     async with proxied(2) as (channel, members, _, _):
         assert await responder_name(channel) == b"m0"
         await members[0].server.close(0)
@@ -276,7 +276,7 @@ async def test_calls_fail_clearly_without_an_endpoint_and_succeed_once_one_is_up
                 raise AssertionError("the proxy did not reconnect to the restarted member")
 
 
-async def test_a_call_abandoned_while_waiting_is_removed() -> None:
+async def test_calls_that_wait_for_an_unresponsive_endpoint_time_out_and_keep_the_client_connected() -> None:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = f"127.0.0.1:{listeners[0].socket.getsockname()[1]}"
     upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(PROXY_OPTIONS), 0.3)
@@ -327,6 +327,7 @@ async def start_uploads(address: str, count: int) -> H2Peer:
 
 
 async def test_unfinished_requests_do_not_use_up_the_members_limit_for_other_clients() -> None:
+    """A member limits the buffered request bytes of each connection, so slow uploads must not share one."""
     member = Member(b"m")
     async with shared_proxy(member, Http2Options(gathered_bytes=65_000)) as (channel, address, upstreams):
         uploader = await start_uploads(address, 4)
@@ -339,6 +340,7 @@ async def test_unfinished_requests_do_not_use_up_the_members_limit_for_other_cli
 
 
 async def test_clients_share_reserved_connections_beyond_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each client with unfinished requests gets its own upstream connection, until 2 such connections exist."""
     monkeypatch.setattr(extra_connections, "PROXY_RESERVED_CONNECTIONS", 2)
     member = Member(b"m")
     async with shared_proxy(member, Http2Options()) as (_, address, upstreams):
@@ -349,6 +351,7 @@ async def test_clients_share_reserved_connections_beyond_the_limit(monkeypatch: 
 
 
 async def test_unread_responses_do_not_use_up_the_members_limit_for_other_clients() -> None:
+    """A member limits the queued response bytes of each connection, so a client that does not read gets its own."""
     member, large = Member(b"m"), bytes(3 * PROXY_STREAM_WINDOW_BYTES)
     async with shared_proxy(member, Http2Options(queued_bytes=100_000)) as (channel, address, upstreams):
         member.behaviour = lambda link, stream_id, head, body: link.respond(

@@ -214,7 +214,8 @@ def call_with_deadline(body: bytes) -> Case:
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
-def test_a_call_fails_at_its_deadline_in_every_state(body: bytes) -> None:
+def test_a_call_fails_at_its_deadline_whether_its_request_is_streamed_or_complete(body: bytes) -> None:
+    """The call starts at time 1000 with a timeout of 5 s."""
     case = call_with_deadline(body)
     case.deadlines.tick(1004.9)
     assert case.link.response().head is None
@@ -225,6 +226,7 @@ def test_a_call_fails_at_its_deadline_in_every_state(body: bytes) -> None:
 
 @pytest.mark.parametrize("body", [b"", b"question"])
 def test_a_retry_gets_only_the_remaining_time(body: bytes) -> None:
+    """The call starts at time 1000 with a timeout of 5 s, and loses its member at 1004."""
     case = call_with_deadline(body)
     case.deadlines.tick(1004.0)
     case.member.ready = None
@@ -248,7 +250,7 @@ def test_the_deadline_also_applies_to_a_chunked_response(body: bytes) -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
-def test_a_finished_call_releases_its_deadline(body: bytes) -> None:
+def test_a_finished_call_is_removed_from_the_pending_deadlines(body: bytes) -> None:
     endings: list[Callable[[Case], None]] = [
         lambda case: case.member.sink.on_response(200, RESPONSE_FIELDS, b"answer", OK_TRAILERS),
         lambda case: case.member.sink.on_reset(ErrorCode.CANCEL, True, "it died"),

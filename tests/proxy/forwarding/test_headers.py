@@ -110,14 +110,17 @@ def test_cors_headers_are_removed_from_http_responses() -> None:
         (((b":path", b"/etcdserverpb.KV/Put"), (b"", b"x"), (b"host", b"h"), (b"authorization", b"t")), True, (3,)),
     ],
 )
-def test_metadata_of_a_reissued_call(fields: Pairs, is_gateway: bool, kept: tuple[int, ...]) -> None:
+def test_a_reissued_call_keeps_the_callers_metadata_but_not_its_transport_headers(
+    fields: Pairs, is_gateway: bool, kept: tuple[int, ...]
+) -> None:
+    """`kept` lists the indexes of the fields that remain. A JSON gateway call also gets the gateway's marker."""
     expected = tuple(fields[number] for number in kept)
     if is_gateway:
         expected += ((b"grpcgateway-accept", b"*/*"),)
     assert metadata(fields, is_gateway) == expected
 
 
-def test_a_gateway_marks_its_calls_once() -> None:
+def test_the_json_gateway_marker_is_not_added_to_a_call_that_already_has_one() -> None:
     mark = (b"grpcgateway-accept", b"text/html")
     assert metadata((mark,), is_gateway=True) == (mark,)
 
@@ -137,5 +140,7 @@ def test_a_gateway_marks_its_calls_once() -> None:
         (b"", b""),
     ],
 )
-def test_a_timeout_is_rounded_up_and_never_shortened(sent: bytes, forwarded: bytes) -> None:
+def test_a_grpc_timeout_is_rounded_up_to_two_significant_digits_or_left_unchanged(
+    sent: bytes, forwarded: bytes
+) -> None:
     assert rounded_up(sent) == forwarded

@@ -140,7 +140,8 @@ async def test_a_request_and_its_response_are_forwarded_unchanged() -> None:
 @pytest.mark.parametrize(
     "path", ["/v3//../kv/put", "/a/./b", "/a%2Fb", "//a", '/a"b|c^', "/a?", "/?x=/../y", "/a/..?b#c", "*"]
 )
-async def test_the_member_receives_the_path_that_the_guards_checked(path: str) -> None:
+async def test_the_path_is_forwarded_without_normalization(path: str) -> None:
+    """The member must receive exactly the path that the proxy's access checks saw."""
     async with proxied() as (address, (member,), _):
         stream = await dial(address)
         await stream.send_all(f"OPTIONS {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n".encode())
@@ -159,7 +160,7 @@ async def test_an_http2_request_is_forwarded_as_http1() -> None:
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD", "PUT", "DELETE", "OPTIONS", "get", "Post"])
-async def test_methods_without_a_body(method: str) -> None:
+async def test_a_request_without_a_body_is_forwarded_with_its_method_unchanged(method: str) -> None:
     async with proxied() as (address, (member,), _):
         stream = await dial(address)
         await stream.send_all(f"{method} /x HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n".encode())
@@ -351,6 +352,7 @@ async def test_a_truncated_response_is_not_presented_as_complete() -> None:
     async with proxied() as (address, _, _):
         peer = H2Peer(await dial(address))
         status, _ = await peer.request(b"/short", b"x")
+        # `H2Peer` reports a reset stream as status -1.
         assert status == -1
         response = await get(await dial(address), "/short", b"x")
         assert response.startswith(b"HTTP/1.1 200")
@@ -396,7 +398,7 @@ async def test_the_requests_in_flight_are_limited_for_each_client(monkeypatch: p
         assert await H2Peer(await dial(address)).request(b"/a") == (203, b"m0")
 
 
-async def test_an_upload_in_tiny_chunks_is_forwarded_in_few_and_can_be_repeated() -> None:
+async def test_a_body_in_tiny_chunks_is_coalesced_and_can_be_read_again_for_a_retry() -> None:
     link = FakeLink()
     exchange = Exchange(link, 1, RequestHead(b"POST", b"http", b"here", b"/v3/kv/range", ()))
     for _ in range(50_000):
@@ -408,7 +410,9 @@ async def test_an_upload_in_tiny_chunks_is_forwarded_in_few_and_can_be_repeated(
     assert link.acknowledged_bytes == 150_000
 
 
-async def test_a_request_outlives_the_retirement_of_the_grpc_connection(mock_clock: MockClock) -> None:
+async def test_an_http_request_survives_when_the_member_closes_the_grpc_connection_gracefully(
+    mock_clock: MockClock,
+) -> None:
     mock_clock.rate = 1
     async with proxied() as (address, (member,), upstreams):
         stream = await dial(address)

@@ -18,11 +18,13 @@ from dualmode.proxy.forwarding.retry_rule import ATTEMPTS, call_reads, may_send_
         (False, ATTEMPTS, False, False),
     ],
 )
-def test_when_a_request_may_be_retried(reads: bool, attempts: int, may_have_left: bool, expected: bool) -> None:
+def test_only_reads_and_unsent_writes_are_retried_up_to_the_attempt_limit(
+    reads: bool, attempts: int, may_have_left: bool, expected: bool
+) -> None:
     assert may_send_again(reads=reads, attempts=attempts, may_have_left=may_have_left) == expected
 
 
-def test_which_requests_are_reads() -> None:
+def test_grpc_and_http_requests_are_classified_as_reads_by_method_and_path() -> None:
     assert all(map(call_reads, REPEATABLE))
     for name in ("KV/Put", "KV/Txn", "KV/DeleteRange", "Lease/LeaseGrant", "Auth/Authenticate", "Watch/Watch"):
         assert not call_reads(f"/etcdserverpb.{name}".encode())

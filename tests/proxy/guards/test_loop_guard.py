@@ -19,7 +19,7 @@ def head(*fields: tuple[bytes, bytes]) -> RequestHead:
     )
 
 
-def test_client_calls_pass_unchanged() -> None:
+def test_a_call_without_a_proxy_id_header_bypasses_the_loop_guard() -> None:
     assert LoopGuard(b"me")(head(), PEER, ROUTE) is ROUTE
 
 
@@ -32,7 +32,7 @@ def test_the_response_lists_the_proxies_that_it_passed_through() -> None:
     assert marks(response.pairs) == {b"inner", b"outer"}
 
 
-def test_a_streamed_response_is_marked() -> None:
+def test_a_streamed_response_also_carries_the_id_of_the_proxy() -> None:
     class StreamingRoute:
         body_limit = ROUTE.body_limit
         refuse_body = ROUTE.refuse_body
@@ -47,7 +47,7 @@ def test_a_streamed_response_is_marked() -> None:
     assert marks(response.pairs) == {b"me"}
 
 
-def test_a_proxy_refuses_its_own_request() -> None:
+def test_a_request_that_carries_the_proxys_own_id_is_refused_as_a_loop() -> None:
     link, request = FakeLink(), head((MARK, b"me"))
     LoopGuard(b"me")(request, PEER, ROUTE).serve(link, 1, request, b"")
     response = link.response()

@@ -74,8 +74,7 @@ def test_calls_that_only_read_pass(path: str) -> None:
 
 
 @pytest.mark.parametrize("service", ["KV", "Lease", "Auth", "Cluster", "Maintenance"])
-def test_every_mutating_call_is_refused(service: str) -> None:
-    """Covers every etcd method except those known to be harmless."""
+def test_mutating_and_unknown_methods_are_refused_but_authenticate_is_allowed(service: str) -> None:
     mutating = {
         "KV": ["Put", "DeleteRange", "Compact"],
         "Lease": ["LeaseGrant", "LeaseRevoke", "LeaseKeepAlive"],
@@ -112,13 +111,13 @@ def test_every_mutating_call_is_refused(service: str) -> None:
         ("POST", "/anything", False),
     ],
 )
-def test_which_http_requests_pass(method: str, path: str, expected: bool) -> None:
+def test_only_http_requests_that_read_or_log_in_are_forwarded(method: str, path: str, expected: bool) -> None:
     assert passes(http(method, path)) is expected
 
 
 @pytest.mark.parametrize("path", ["/v3/kv/put", "//v3/kv/put", "/v3/kv/range/../put", "/%76%33/kv/put", "/V3/kv/put"])
 @pytest.mark.parametrize("method", ["GET", "HEAD", "POST", "get"])
-def test_a_mutating_path_is_refused_in_every_form(method: str, path: str) -> None:
+def test_a_mutating_path_is_refused_with_any_spelling_and_http_method(method: str, path: str) -> None:
     assert not passes(http(method, path))
     assert not is_reading_post(b"/v3x/kv/range")
 
@@ -242,6 +241,7 @@ def test_alarms_can_be_listed_but_not_changed(action: str | int) -> None:
 
 @pytest.mark.parametrize(("count", "is_forwarded"), [(8192, True), (8193, False)])
 def test_the_operations_of_nested_transactions_are_limited_together(count: int, is_forwarded: bool) -> None:
+    """Each nested transaction and its range count as two operations, towards a limit of 16,384."""
     body = frame(pb.TxnRequest(success=[nested(RANGE)] * count).SerializeToString())
     forwarded, response = inspected(grpc("/etcdserverpb.KV/Txn"), body)
     assert bool(forwarded) is is_forwarded

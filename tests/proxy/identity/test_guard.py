@@ -137,7 +137,7 @@ def test_a_call_waits_for_its_token_and_is_forwarded_with_it() -> None:
     assert case.link.response().body == b"fine"
 
 
-def test_the_endpoint_is_exposed_to_the_access_log() -> None:
+def test_the_upstream_endpoint_of_a_call_is_exposed_to_the_access_log_after_the_login() -> None:
     class RouteWithEndpoint(InnerRoute):
         endpoint = "http://192.0.2.2:2379"
 
@@ -147,7 +147,7 @@ def test_the_endpoint_is_exposed_to_the_access_log() -> None:
     assert getattr(case.client, "endpoint", "unknown") == RouteWithEndpoint.endpoint
 
 
-def test_later_stream_events_are_forwarded_directly() -> None:
+def test_stream_events_after_the_login_are_forwarded_without_buffering() -> None:
     case = Case()
     case.logins.complete(Login("t1"))
     case.client.on_data(b"a", 1)
@@ -175,7 +175,7 @@ def test_json_requests_carry_the_token_in_the_authorization_header() -> None:
 
 
 @pytest.mark.parametrize("error", [INVALID_TOKEN, OLD_REVISION])
-def test_a_refused_token_is_replaced_once(error: RpcError) -> None:
+def test_a_call_with_a_refused_token_is_retried_once_after_a_new_login(error: RpcError) -> None:
     case = Case()
     case.client.on_data(b"query", 5)
     case.client.on_end(())
@@ -189,7 +189,7 @@ def test_a_refused_token_is_replaced_once(error: RpcError) -> None:
     assert case.logins.token == ""
 
 
-def test_other_errors_are_not_retried() -> None:
+def test_a_permission_error_is_returned_without_a_new_login() -> None:
     case = Case()
     case.logins.complete(Login("t1"))
     denied = RpcError(Code.PERMISSION_DENIED, "etcdserver: permission denied")
@@ -236,7 +236,9 @@ def test_a_call_cancelled_during_the_login_is_not_forwarded() -> None:
         ("bob", RequestHead(b"GET", b"https", b"here", b"/proxy/metrics", ())),
     ],
 )
-def test_which_requests_bypass_the_guard(name: str | None, head: RequestHead) -> None:
+def test_no_token_is_added_without_a_certificate_name_or_to_a_call_with_a_token_or_to_monitoring(
+    name: str | None, head: RequestHead
+) -> None:
     route: Route = FixedRoute(200, b"")
     guard = IdentityGuard(FakeLogins(), lets_unknown_pass=False)  # type: ignore[arg-type]
     assert guard(head, peer(name), route) is route
@@ -268,7 +270,7 @@ def test_a_certificate_name_without_credentials_is_refused_or_gets_no_token(path
     assert inner.tokens == [None]
 
 
-def test_a_name_added_to_the_file_is_accepted_on_the_same_connection() -> None:
+def test_a_user_added_to_the_credentials_file_is_accepted_on_the_same_connection() -> None:
     logins, inner = FakeLogins(), InnerRoute()
     route = IdentityGuard(logins, lets_unknown_pass=False)(head_of(), peer("bob"), inner)  # type: ignore[arg-type]
     link = FakeLink()
@@ -281,7 +283,7 @@ def test_a_name_added_to_the_file_is_accepted_on_the_same_connection() -> None:
 
 
 @pytest.mark.parametrize("lets_unknown_pass", [True, False])
-def test_a_name_removed_from_the_file_is_unknown_on_the_same_connection(lets_unknown_pass: bool) -> None:
+def test_a_user_removed_from_the_credentials_file_is_unknown_on_the_same_connection(lets_unknown_pass: bool) -> None:
     logins, inner, link = FakeLogins(), InnerRoute(), FakeLink()
     guard = IdentityGuard(logins, lets_unknown_pass=lets_unknown_pass)  # type: ignore[arg-type]
     route = guard(head_of(), peer("alice"), inner)
@@ -318,7 +320,7 @@ def test_a_json_request_is_retried_if_its_streamed_response_refuses_the_token(st
     assert not case.link.response(1).is_ended
 
 
-async def test_a_rate_limited_login_is_reported_as_a_limit(tmp_path: Path) -> None:
+async def test_a_rate_limited_login_raises_limit_reached_with_the_members_retry_delay(tmp_path: Path) -> None:
     class RateLimitedMember:
         async def unary(self, *arguments: object, **keywords: object) -> bytes:
             raise CallError(Code.RESOURCE_EXHAUSTED, "limit reached", trailers=((b"grpc-retry-pushback-ms", b"250"),))
@@ -335,7 +337,7 @@ async def test_a_rate_limited_login_is_reported_as_a_limit(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("is_streamed", [False, True])
-def test_a_call_that_is_answered_immediately_leaves_no_sink_with_its_connection(is_streamed: bool) -> None:
+def test_a_call_that_is_answered_immediately_leaves_no_stream_handler_behind(is_streamed: bool) -> None:
     def respond(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         if is_streamed:
             link.start_response(stream_id, HEAD)

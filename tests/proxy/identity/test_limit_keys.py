@@ -31,7 +31,9 @@ class Logins:
         ("made up", "alice", "address 10.0.0.1"),
     ],
 )
-def test_the_rate_limit_key_of_a_call(token: str | None, common_name: str | None, name: str | None) -> None:
+def test_a_call_is_rate_limited_by_verified_user_or_else_by_address_and_root_is_exempt(
+    token: str | None, common_name: str | None, name: str | None
+) -> None:
     users = {"of-bob": "bob", "of-root": "root"}
     logins: Any = Logins()
     names = LimitKeys(Clients(), lambda metadata: users.get(metadata.token or ""), logins)

@@ -34,7 +34,7 @@ def contains(key: bytes, range_end: bytes, candidate: bytes) -> bool:
         (b"\0", b"\1"),
     ],
 )
-def test_the_end_of_a_prefix(prefix: bytes, end: bytes) -> None:
+def test_the_range_end_of_a_prefix_increments_its_last_byte_below_0xff(prefix: bytes, end: bytes) -> None:
     assert prefix_end(prefix) == end
 
 
@@ -48,7 +48,7 @@ def test_a_prefix_range_contains_exactly_the_keys_with_the_prefix(prefix: bytes,
 @pytest.mark.slow
 @given(PREFIXES, BYTES, BYTES, BYTES)
 @example(b"a\xff", b"\0", b"\0", b"b")
-def test_an_interval_holds_the_same_keys_inside_and_none_outside(
+def test_a_mapped_interval_holds_the_same_keys_in_the_namespace_and_none_outside_it(
     prefix: bytes, key: bytes, range_end: bytes, candidate: bytes
 ) -> None:
     space = KeySpace(prefix)
@@ -60,7 +60,7 @@ def test_an_interval_holds_the_same_keys_inside_and_none_outside(
 
 @pytest.mark.slow
 @given(PREFIXES, BYTES, BYTES)
-def test_an_interval_round_trips(prefix: bytes, key: bytes, range_end: bytes) -> None:
+def test_an_interval_round_trips_between_client_and_member(prefix: bytes, key: bytes, range_end: bytes) -> None:
     space = KeySpace(prefix)
     at_member = space.key_at_member(key), space.end_at_member(range_end)
     assert space.interval_for_client(*at_member) == (key, range_end)
@@ -71,7 +71,7 @@ def test_an_interval_round_trips(prefix: bytes, key: bytes, range_end: bytes) ->
 @given(PREFIXES, BYTES, BYTES, BYTES)
 @example(b"n", b"n", b"n\0", b"a")
 @example(b"n", b"n", b"n", b"a")
-def test_a_members_interval_is_shown_if_a_client_can_name_it(
+def test_an_interval_shown_to_the_client_maps_back_to_the_members_interval(
     prefix: bytes, key: bytes, range_end: bytes, candidate: bytes
 ) -> None:
     space = KeySpace(prefix)

@@ -96,7 +96,7 @@ def test_a_response_is_rewritten_in_bounded_steps() -> None:
     assert max(map(len, response.chunks())) < STEP_BYTES + 2000
 
 
-def test_fields_of_later_releases_are_dropped() -> None:
+def test_unknown_fields_of_later_etcd_releases_are_dropped() -> None:
     data = pb.RangeResponse(kvs=[{"key": b"ns/a"}], count=1).SerializeToString()
     assert rewrite_incrementally(large_responses.RANGE, data + b"\x2a\x04ns/b\x98\x06\x01") == rewrite_incrementally(
         large_responses.RANGE, data

@@ -91,7 +91,8 @@ def get_field(message: Any, path: Path) -> bytes:
     return message
 
 
-def test_each_method_is_in_exactly_one_category() -> None:
+def test_each_rpc_is_classified_as_exactly_one_of_rewritten_keyless_or_refused() -> None:
+    """A newly added RPC must be classified, or its keys could escape the namespace."""
     categories = [set(REWRITTEN), set(WITHOUT_KEYS), set(REFUSED)]
     assert set().union(*categories) == set(METHODS)
     assert sum(map(len, categories)) == len(METHODS)
@@ -208,7 +209,7 @@ def test_the_key_range_of_a_watch_is_mapped_into_the_namespace(
     assert (request.create_request.key, request.create_request.range_end) == at_member
 
 
-def test_other_watch_requests_are_unchanged() -> None:
+def test_a_watch_cancel_request_is_not_rewritten() -> None:
     request = pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=7))
     REWRITTEN["etcdserverpb.Watch/Watch"].request(SPACE, request)
     assert request == pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=7))

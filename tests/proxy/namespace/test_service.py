@@ -270,12 +270,12 @@ async def test_a_streamed_range_is_rewritten() -> None:
 
 
 @pytest.mark.parametrize("path", ["/etcdserverpb.Lease/LeaseGrant", "/etcdserverpb.KV/Compact"])
-async def test_grpc_without_keys_is_forwarded_as_it_is(path: str) -> None:
+async def test_a_grpc_method_without_keys_is_forwarded_unchanged(path: str) -> None:
     async with namespaced_proxy() as proxy:
         assert (await proxy.grpc(path)).body == b"forwarded"
 
 
-async def test_json_without_keys_is_served_by_a_call() -> None:
+async def test_a_json_request_without_keys_is_translated_to_a_grpc_call() -> None:
     async with namespaced_proxy() as proxy:
         response = await proxy.json("/v3/lease/grant", {"TTL": 5})
         (call,) = proxy.upstreams.received
@@ -307,7 +307,7 @@ async def test_a_snapshot_is_refused() -> None:
 
 
 @pytest.mark.parametrize("path", ["/etcdserverpb.KV/RangeBackwards", "/some.Other/Thing", "/v3/kv/range", "x"])
-async def test_unknown_grpc_is_refused(path: str) -> None:
+async def test_an_unknown_grpc_method_is_refused_as_unimplemented(path: str) -> None:
     async with namespaced_proxy() as proxy:
         assert (await proxy.grpc(path, pb.RangeRequest(key=b"a"))).grpc_status[0] == 12
         assert proxy.upstreams.received == []
@@ -339,7 +339,8 @@ async def test_unknown_grpc_is_refused(path: str) -> None:
         ("/", 404),
     ],
 )
-async def test_http_endpoints_return_the_expected_status(path: str, status: int) -> None:
+async def test_only_monitoring_and_debug_endpoints_are_forwarded(path: str, status: int) -> None:
+    """Status 299 comes from the fake forwarding route."""
     async with namespaced_proxy() as proxy:
         for method in (b"GET", b"POST"):
             response = await proxy.get(path, method)
@@ -359,6 +360,7 @@ async def test_a_transaction_with_too_many_operations_is_refused_before_it_is_re
 async def test_a_client_that_does_not_read_leaves_its_large_responses_at_the_member(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    """Two large responses are received at a time. The third waits without flow-control credit; the fourth fails."""
     monkeypatch.setattr(large_response_turns, "PROXY_WAITING_RESPONSES", 1)
     response = frame(
         pb.RangeResponse(kvs=[{"key": b"ns/a", "value": bytes(2 * LARGE_MESSAGE_BYTES)}]).SerializeToString()

@@ -156,7 +156,7 @@ def test_an_oversized_body_is_logged(lines: list[Any]) -> None:
     assert (lines[0]["status"], lines[0]["received_bytes"]) == (413, 5)
 
 
-def test_a_path_is_printable_and_short(lines: list[Any]) -> None:
+def test_a_logged_path_is_escaped_and_truncated(lines: list[Any]) -> None:
     inner = FakeRoute()
     inner.handler = lambda link: link.respond(1, HEAD, b"")
     head = http(b"/\x1b[31m\xff\n" + b"a" * 10_000)

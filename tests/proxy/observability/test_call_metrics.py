@@ -43,6 +43,7 @@ def test_unknown_methods_share_one_label_value() -> None:
         record_call(metrics, grpc(b"/made.Up/%d" % number), (b":status", b"200"), (b"grpc-status", b"9" * (number + 3)))
     text = rendered(metrics)
     assert text.count("call_seconds_count") == 1
+    # The 50 invented status codes must not create 50 series either.
     assert text.count("calls_ended_total{") <= 20
 
 

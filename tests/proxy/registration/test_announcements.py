@@ -85,12 +85,12 @@ def test_an_invalid_registration_is_ignored(value: bytes) -> None:
 
 @pytest.mark.slow
 @given(st.binary() | st.text().map(lambda text: json.dumps({"Addr": text, "Metadata": text}).encode()))
-def test_any_value_is_parsed_or_ignored(value: bytes) -> None:
+def test_an_arbitrary_registration_value_is_parsed_or_ignored_without_an_error(value: bytes) -> None:
     member = announced(value)
     assert member is None or member.clientURLs[0]
 
 
-def test_the_list_of_registrations_follows_events() -> None:
+def test_the_list_of_registered_proxies_follows_watch_events() -> None:
     found = Announcements()
     found.fill([kv(b"p/b", value_of("b:1")), kv(b"p/a", value_of("a:1")), kv(b"p/x", b"garbage")])
     assert client_urls(found) == ["a:1", "b:1"]

@@ -24,7 +24,9 @@ def write(cluster: FakeCluster, address: str) -> mvccpb.Event:
     return mvccpb.Event(kv=mvccpb.KeyValue(key=key, value=value))
 
 
-async def test_the_list_is_loaded_watched_and_reloaded(autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_list_of_registered_proxies_is_loaded_watched_and_reloaded_after_an_outage(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     cluster = FakeCluster()
     write(cluster, "a:1")
     cluster.keys[b"q/b:1"] = announcement(b"q", "b:1", "host")[1], 0

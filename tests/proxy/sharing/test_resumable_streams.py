@@ -67,7 +67,7 @@ async def test_unanswered_keep_alives_are_resent_to_the_next_member() -> None:
         assert (first.messages, second.messages) == (keep_alive_responses(1), keep_alive_responses(2))
 
 
-async def test_a_half_closed_client_is_answered_and_the_last_one_closes_the_stream() -> None:
+async def test_a_half_closed_client_is_answered_and_the_shared_stream_closes_with_its_last_client() -> None:
     async with sharing_proxy() as proxy:
         sink, response = proxy.open(KEEP_ALIVE, keep_alive_request(1))
         other, _ = proxy.open(KEEP_ALIVE)
@@ -84,6 +84,7 @@ async def test_a_half_closed_client_is_answered_and_the_last_one_closes_the_stre
 
 
 async def test_a_refused_lease_ends_only_the_client_that_renews_it() -> None:
+    """After a refusal on the shared stream, each pending renewal is repeated on a private stream to find its cause."""
     denied = 7, b"etcdserver: permission denied"
     async with sharing_proxy() as proxy:
         responses = []
@@ -105,7 +106,7 @@ async def test_a_refused_lease_ends_only_the_client_that_renews_it() -> None:
 
 
 @pytest.mark.parametrize("message", ["etcdserver: permission denied", "etcdserver: invalid auth token"])
-async def test_a_refused_observer_is_not_retried(message: str) -> None:
+async def test_an_election_observe_call_refused_by_authentication_is_not_retried(message: str) -> None:
     async with sharing_proxy() as proxy:
         _, response = proxy.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
         await proxy.wait_for_calls(OBSERVE, 1)
@@ -139,7 +140,7 @@ def leader_response(revision: int, create_revision: int = 3) -> bytes:
     return bytes(v3electionpb.LeaderResponse(kv=kv).SerializeToString())
 
 
-async def test_an_observer_receives_each_leader_once() -> None:
+async def test_an_election_observer_receives_each_leader_once_across_a_failover() -> None:
     async with sharing_proxy() as proxy:
         sink, response = proxy.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
         sink.on_end(())
@@ -242,7 +243,9 @@ async def test_a_client_with_a_stalled_progress_request_gets_a_private_stream(
 
 
 @pytest.mark.slow
-async def test_a_stream_that_fails_during_a_move_does_not_affect_other_clients(autojump_clock: MockClock) -> None:
+async def test_a_failure_while_a_client_moves_to_a_private_stream_does_not_affect_later_clients(
+    autojump_clock: MockClock,
+) -> None:
     """The result of the token check arrives a few event-loop iterations after the client's watches have ended."""
     for iterations in 4 * (0, 1, 2, 3, 4, 5):
         async with sharing_proxy() as proxy:
@@ -378,7 +381,7 @@ async def test_an_oversized_watch_request_is_not_retried_after_a_failover(autoju
         assert response.grpc_status[0] == 8
 
 
-async def test_a_client_with_many_watches_leaves_the_limit_of_a_stream_to_the_others(
+async def test_a_client_with_many_watches_moves_to_a_private_stream_before_it_fills_the_shared_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(watch_service, "PROXY_SHARED_WATCHES", 10)
@@ -394,7 +397,9 @@ async def test_a_client_with_many_watches_leaves_the_limit_of_a_stream_to_the_ot
 @pytest.mark.parametrize(
     ("path", "request_"), [(WATCH, create_request()), (KEEP_ALIVE, keep_alive_request(1))], ids=["watch", "keep-alive"]
 )
-async def test_a_flood_of_requests_is_held_back_and_lets_other_clients_pass(path: bytes, request_: Any) -> None:
+async def test_a_client_that_floods_a_shared_stream_is_throttled_without_blocking_others(
+    path: bytes, request_: Any
+) -> None:
     async with sharing_proxy() as proxy:
         proxy.open(path, *[request_] * (QUEUED_REQUESTS + 100))
         await wait_all_tasks_blocked()
@@ -411,7 +416,7 @@ async def test_a_flood_of_requests_is_held_back_and_lets_other_clients_pass(path
         assert len(proxy.member.messages) > QUEUED_REQUESTS + 100
 
 
-async def test_an_observer_that_does_not_read_holds_the_member_back() -> None:
+async def test_an_election_observer_that_does_not_read_applies_backpressure_to_the_member() -> None:
     async with sharing_proxy() as proxy:
         sink, response = proxy.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
         await wait_all_tasks_blocked()
@@ -435,7 +440,10 @@ async def test_a_malformed_observe_request_fails_immediately() -> None:
 
 
 @pytest.mark.parametrize("is_expired", [True, False])
-async def test_a_watch_that_cannot_be_reopened_outlives_a_goaway(is_expired: bool, autojump_clock: MockClock) -> None:
+async def test_after_a_goaway_a_watch_moves_to_a_new_stream_unless_its_token_has_expired(
+    is_expired: bool, autojump_clock: MockClock
+) -> None:
+    """The proxy checks the token with a Range call, for which "permission denied" means that it is still valid."""
     async with sharing_proxy() as proxy:
         _, response = proxy.open(WATCH, create_request(), fields=((b"token", b"t"),))
         await wait_all_tasks_blocked()

@@ -247,7 +247,7 @@ def test_an_event_before_the_creation_of_a_watch_is_not_delivered() -> None:
     assert (first_client.revisions(0), second_client.revisions(0)) == ([11], [])
 
 
-def test_a_historical_watch_joins_its_group_after_catching_up() -> None:
+def test_a_historical_watch_shares_an_equal_live_watch_after_catching_up() -> None:
     sim = Simulation()
     _, first = sim.client()
     sim.shared.create(first, create())
@@ -320,7 +320,7 @@ def test_a_watch_resumes_from_the_last_progress_notification() -> None:
     assert 20 <= watch.start_revision <= sim.member.revision
 
 
-def test_earlier_progress_does_not_advance_a_new_watch() -> None:
+def test_earlier_progress_notifications_do_not_advance_the_resume_revision_of_a_new_watch() -> None:
     """The member is lost while the new watch is still waiting for its historical events."""
     sim = Simulation()
     _, first = sim.client()
@@ -359,7 +359,7 @@ def test_a_client_keeps_its_progress_when_it_moves_to_another_stream() -> None:
     assert client.revisions(0) == [41]
 
 
-def test_a_watch_from_the_next_revision_does_not_block_progress() -> None:
+def test_a_watch_from_the_next_revision_does_not_block_progress_responses() -> None:
     """A client starts such a watch after it has read the current state."""
     sim = Simulation()
     (first_client, first), (second_client, second) = sim.client(), sim.client()
@@ -407,7 +407,7 @@ def test_a_slow_client_blocks_no_others_and_loses_no_events() -> None:
     assert sim.shared.upstream_watches == 1
 
 
-def test_refusals_use_the_members_messages() -> None:
+def test_a_forbidden_key_and_a_duplicate_watch_id_are_refused_as_a_member_would_refuse_them() -> None:
     sim = Simulation()
     client, stream = sim.client()
     sim.shared.create(stream, create(b"a", watch_id=5))
@@ -592,6 +592,7 @@ def test_a_client_moved_to_a_private_stream_gets_pending_cancel_responses() -> N
 
 
 def test_progress_is_reported_after_all_earlier_events() -> None:
+    """A response with watch ID -1 answers a progress request."""
     sim = Simulation()
     first_client, first = sim.client()
     second_client, second = sim.client()
@@ -631,6 +632,7 @@ def test_progress_is_reported_after_failover_without_new_events() -> None:
 
 
 def test_dropped_progress_requests_do_not_block_later_ones() -> None:
+    """The member drops the first client's requests. A response with watch ID -1 answers the second client's."""
     sim = Simulation()
     (_, first), (client, second) = sim.client(), sim.client()
     for stream in (first, second):
@@ -648,6 +650,7 @@ def test_dropped_progress_requests_do_not_block_later_ones() -> None:
 
 
 def test_a_stale_progress_response_does_not_cover_a_newer_watch() -> None:
+    """The late response predates the second watch, so the client gets only the first watch's create response."""
     sim = Simulation()
     client, stream = sim.client()
     sim.shared.create(stream, create(b"a"))
@@ -662,7 +665,7 @@ def test_a_stale_progress_response_does_not_cover_a_newer_watch() -> None:
     assert [response.watch_id for response in client.received] == [0]
 
 
-def test_a_compaction_up_to_the_resume_revision_does_not_cancel_a_watch() -> None:
+def test_a_resumed_watch_is_cancelled_only_by_a_compaction_beyond_its_resume_revision() -> None:
     sim = Simulation()
     client, stream = sim.client()
     sim.shared.create(stream, create(b"a"))
@@ -681,7 +684,8 @@ def test_a_compaction_up_to_the_resume_revision_does_not_cancel_a_watch() -> Non
     assert client.received[-1].compact_revision == 30
 
 
-def test_a_compacted_watch_does_not_block_progress() -> None:
+def test_a_compacted_watch_does_not_block_the_progress_responses_of_other_clients() -> None:
+    """A response with watch ID -1 answers a progress request."""
     sim = Simulation()
     sim.member.compacted = 8
     (_, first), (client, second) = sim.client(), sim.client()

@@ -76,7 +76,7 @@ async def test_equal_watches_are_shared_across_the_tokens_of_a_user() -> None:
             assert [len(pb.WatchResponse.FromString(message).events) for message in response.messages] == [0, 1]
 
 
-async def test_other_users_and_unknown_tokens_share_nothing() -> None:
+async def test_different_users_and_unknown_tokens_get_separate_watch_streams() -> None:
     """Covers another user, a token that was issued elsewhere, and a token that equals a user name."""
     async with sharing_proxy() as proxy:
         await log_in(proxy, "alice", "a")

@@ -30,7 +30,7 @@ async def test_configured_endpoints_are_dialled_without_their_scheme() -> None:
     assert {(remote.priority, remote.weight) for remote in found} == {(0, 0)}
 
 
-async def test_the_default_is_the_member_on_this_machine() -> None:
+async def test_the_default_endpoint_is_the_member_on_localhost() -> None:
     assert [str(remote) for remote in await discover()] == ["127.0.0.1:2379"]
 
 
@@ -42,13 +42,13 @@ async def test_srv_records_provide_priorities_and_weights() -> None:
     assert await discover("--discovery-srv=example.org", "--insecure-discovery", **records) == [secure, plain]
 
 
-async def test_a_suffix_keeps_clusters_apart() -> None:
+async def test_discovery_srv_name_selects_the_srv_records_with_that_suffix() -> None:
     records = {"_ssl_blue": [SrvRecord("a.example.org", 2379, 0, 0)]}
     found = await discover("--discovery-srv=example.org", "--discovery-srv-name=blue", **records)
     assert [str(remote) for remote in found] == ["a.example.org:2379"]
 
 
-async def test_missing_srv_records_stop_the_start() -> None:
+async def test_missing_srv_records_prevent_startup() -> None:
     with pytest.raises(StartError, match=rf"{SECURE}: none \(--insecure-discovery also accepts"):
         await discover("--discovery-srv=example.org")
     with pytest.raises(StartError, match=rf"{SECURE}: none; .*{PLAIN}: none$"):

@@ -186,7 +186,7 @@ async def test_clients_are_disconnected_until_a_remote_recovers(echoes: list[Ech
         assert await running.server_name() == "b"
 
 
-async def test_closing_lets_relays_finish(echoes: list[Echo]) -> None:
+async def test_closing_the_gateway_lets_open_connections_finish(echoes: list[Echo]) -> None:
     async with serving(echoes[0].remote) as running:
         stream = await running.connect()
         assert await stream.receive_some() == b"a"
@@ -199,7 +199,7 @@ async def test_closing_lets_relays_finish(echoes: list[Echo]) -> None:
         await running.stopped.wait()
 
 
-async def test_closing_aborts_relays_that_do_not_finish(echoes: list[Echo]) -> None:
+async def test_closing_the_gateway_aborts_connections_that_outlast_the_timeout(echoes: list[Echo]) -> None:
     async with serving(echoes[0].remote) as running:
         stream = await running.connect()
         assert await stream.receive_some() == b"a"
@@ -209,7 +209,7 @@ async def test_closing_aborts_relays_that_do_not_finish(echoes: list[Echo]) -> N
             await stream.receive_some()
 
 
-async def test_clients_above_the_limit_wait_to_be_accepted(echoes: list[Echo]) -> None:
+async def test_clients_above_the_file_descriptor_limit_wait_to_be_accepted(echoes: list[Echo]) -> None:
     async with serving(echoes[0].remote, descriptors=2 * GATEWAY_DESCRIPTORS_PER_RELAY) as running:
         streams = [await running.connect() for _ in range(3)]  # the third one is in the kernel's queue
         for stream in streams[:2]:

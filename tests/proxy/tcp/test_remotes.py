@@ -57,7 +57,7 @@ def test_nothing_is_picked_when_no_remote_is_available() -> None:
     assert Remotes([], DELAY_SECONDS).pick(no_random_draw) is None
 
 
-def test_probes_are_due_after_the_delay() -> None:
+def test_a_failed_remote_is_due_for_a_probe_after_the_retry_delay() -> None:
     remotes = Remotes([A, B], DELAY_SECONDS)
     assert remotes.next_probe_at is None
     remotes.failed(A, 100.0)
@@ -79,6 +79,7 @@ def test_a_duplicate_address_is_one_remote() -> None:
     [((0,), "b"), ((2,), "b"), ((3,), "c"), ((9,), "c")],
 )
 def test_each_weight_covers_its_part_of_the_random_range(drawn: tuple[int, ...], picked: str) -> None:
+    """Remotes b and c have the best priority and the weights 3 and 7, so draws 0 to 2 pick b and 3 to 9 pick c."""
     upper_bounds: list[int] = []
 
     def draw(below: int) -> int:
@@ -91,7 +92,7 @@ def test_each_weight_covers_its_part_of_the_random_range(drawn: tuple[int, ...],
     assert (found.url.host, upper_bounds) == (picked, [10])
 
 
-def test_a_higher_priority_number_waits_until_the_lower_ones_are_gone() -> None:
+def test_a_remote_is_picked_only_when_all_with_a_lower_priority_number_have_failed() -> None:
     first, second, last = remote("a", 1), remote("b", 1), remote("c", 5)
     remotes = Remotes([last, first, second], DELAY_SECONDS)
     assert picked_names(remotes, 4) == "abab"
@@ -112,6 +113,7 @@ def test_picks_are_proportional_to_weights() -> None:
         candidate.url.host for candidate in (remotes.pick(draw) for _ in range(20_000)) if candidate is not None
     )
     assert 2.7 < counts["b"] / counts["a"] < 3.3
+    # A remote with weight 0 gets about 1% of the picks.
     assert 100 < counts["c"] < 320
 
 
@@ -126,7 +128,7 @@ STEPS = st.lists(
 
 @pytest.mark.slow
 @given(REMOTES, STEPS, st.integers())
-def test_random_histories_match_the_model(
+def test_picks_and_probe_times_match_a_model_for_any_sequence_of_failures_and_recoveries(
     given_remotes: list[Remote], steps: list[tuple[str, int, int]], seed: int
 ) -> None:
     draw = random.Random(seed).randrange

@@ -19,7 +19,7 @@ def test_each_family_appears_once_with_the_samples_of_all_workers() -> None:
     ]
 
 
-def test_a_shorter_page_replaces_a_longer_one_in_its_own_slot() -> None:
+def test_a_workers_shorter_metrics_text_replaces_its_longer_one_and_leaves_other_workers_intact() -> None:
     shared = SharedMetrics(3)
     for index, page in ((0, b"first"), (1, b"a long page"), (1, b"short")):
         shared.write(index, page)

@@ -88,6 +88,6 @@ def test_a_start_up_error_is_reported_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("flag", ["--workers=0", "--listen-addr=127.0.0.1:0", "--listen-client-urls=unix:///run/p"])
-def test_invalid_options_are_refused(flag: str) -> None:
+def test_zero_workers_and_addresses_that_workers_cannot_share_are_refused(flag: str) -> None:
     with pytest.raises(ConfigError, match="--workers"):
         proxy_settings(*TWO_WORKERS, flag)

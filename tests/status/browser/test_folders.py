@@ -122,6 +122,7 @@ def test_etcdctl_output_can_be_imported(
 
 
 def test_a_folder_renamed_to_its_parent_moves_once(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    """The keys in a/b/b/ move to a/b/, which is the source folder, and must not be moved again."""
     names = [f"{number:03}" for number in range(90)]
     client.transact(then=[Put(f"a/b/b/{name}", "v") for name in names])
     screen.open(f"{member.url}/#folder=a/b/")

@@ -46,7 +46,9 @@ def test_a_large_tree_loads_only_the_visible_keys(screen: Screen, member: dualmo
     assert screen.requests("/kv/range") < 10
 
 
-def test_a_name_that_ends_in_a_slash_is_in_its_folder(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_a_key_that_ends_in_a_slash_is_listed_in_its_folder_with_an_empty_name(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
     put_many(client, "a/", "a/b", "/r/1", "/r/2", "//")
     screen.open(member.url)
     assert screen.wait_for_text("#tree", "a/").split() == ["▸", "//", "▸", "/r/", "▸", "a/"]
@@ -54,7 +56,9 @@ def test_a_name_that_ends_in_a_slash_is_in_its_folder(screen: Screen, member: du
     screen.wait_for_text("#tree", "(empty name)", "b")
 
 
-def test_one_changed_key_costs_one_request(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_one_new_key_updates_a_large_tree_with_only_a_few_requests(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
     put_many(client, *(f"r/{folder}/{key}" for folder in range(100, 130) for key in range(105)))
     screen.open(member.url)
     screen.press("r/", "#tree")

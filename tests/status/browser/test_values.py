@@ -101,7 +101,7 @@ spec:
     assert screen.wait_for_text("#value pre", "inner text") == shown
 
 
-def test_the_view_follows_the_key_across_a_restart(browser: Screen) -> None:
+def test_the_displayed_value_updates_again_after_the_member_restarts(browser: Screen) -> None:
     with dualmode.Member(name="m1") as member:
         with member.client() as client:
             client.put("k", "old")
@@ -197,7 +197,9 @@ def test_editing_changes_only_the_edited_text(
     assert client.get("k").value == expected.encode()
 
 
-def test_a_draft_survives_a_conflict(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_an_unsaved_edit_survives_a_conflicting_write_by_another_client(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
     client.put("k", "old")
     open_editor(screen, member.url)
     screen.fill("textarea", "ten minutes of typing")
