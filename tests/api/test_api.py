@@ -39,7 +39,7 @@ assert other.FromString(one(key=b"k", lease=-1).SerializeToString()).lease == -1
 
 
 @pytest.mark.parametrize("first", ["dualmode", "default pool"])
-def test_the_same_names_can_be_registered_in_the_default_pool(first: str) -> None:
+def test_etcd_messages_can_also_be_registered_in_the_default_protobuf_pool(first: str) -> None:
     subprocess.run([sys.executable, "-c", REGISTER_IN_BOTH_POOLS, first], check=True)
 
 

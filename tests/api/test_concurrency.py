@@ -20,19 +20,20 @@ def test_a_key_is_the_name_followed_by_the_hexadecimal_lease_id(name: bytes, lea
     assert concurrency.key_of(name, lease_id) == key
 
 
-def test_the_queue_range_covers_exactly_the_keys_under_the_name() -> None:
+def test_the_request_for_the_oldest_lock_key_covers_exactly_the_prefix_of_the_lock() -> None:
     request = concurrency.oldest(concurrency.prefix_of(b"x"))
     assert (request.key, request.range_end, request.limit) == (b"x/", b"x0", 1)
 
 
-def test_predecessors_are_selected_by_create_revision() -> None:
+def test_the_previous_waiter_for_a_lock_is_selected_by_create_revision() -> None:
     request = concurrency.last_before(b"x/", 7)
     assert request.max_create_revision == 6
     assert (request.sort_order, request.sort_target) == (pb.RangeRequest.DESCEND, pb.RangeRequest.CREATE)
 
 
 @pytest.mark.parametrize("succeeded", [True, False])
-def test_the_queue_position_is_the_create_revision(succeeded: bool) -> None:
+def test_the_create_revision_of_a_lock_key_is_read_from_the_transaction_response(succeeded: bool) -> None:
+    """It is the header's revision if the transaction created the key, and otherwise that of the existing key."""
     kv = {"kvs": [{"create_revision": 4}]}
     response = pb.TxnResponse(
         header=pb.ResponseHeader(revision=9), succeeded=succeeded, responses=[pb.ResponseOp(response_range=kv)]
@@ -40,7 +41,7 @@ def test_the_queue_position_is_the_create_revision(succeeded: bool) -> None:
     assert concurrency.create_revision_of(response) == (9 if succeeded else 4)
 
 
-def test_changes_to_a_key_are_conditional_on_ownership() -> None:
+def test_updating_or_deleting_a_lock_key_is_conditional_on_its_create_revision() -> None:
     for request in (concurrency.replace(b"x/1", 4, b"v", 1), concurrency.leave(b"x/1", 4)):
         (compare,) = request.compare
         assert (compare.key, compare.target, compare.create_revision) == (b"x/1", pb.Compare.CREATE, 4)

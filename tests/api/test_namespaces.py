@@ -35,7 +35,7 @@ print(errors)
 
 
 @pytest.mark.slow
-def test_concurrent_threads_get_complete_classes() -> None:
+def test_lazily_created_message_classes_work_when_threads_first_use_them_concurrently() -> None:
     environment = {**os.environ, "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
     for _ in range(3):
         result = subprocess.run(

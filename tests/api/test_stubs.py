@@ -24,4 +24,5 @@ def test_mypy_rejects_misspelled_and_mistyped_fields(tmp_path):
     command = [sys.executable, "-m", "mypy", "--config-file=", "--follow-imports=silent", f"--cache-dir={tmp_path}"]
     checked = subprocess.run([*command, "-c", PROGRAM], cwd=API.parents[1], capture_output=True, text=True, check=False)
     lines = {int(line.split(":")[1]) for line in checked.stdout.splitlines() if ": error:" in line}
+    # These lines of PROGRAM each have one mistake.
     assert lines == {3, 4, 5, 6, 7}, checked.stdout

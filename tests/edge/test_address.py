@@ -13,7 +13,7 @@ def test_an_invalid_listen_url_is_refused(url: str) -> None:
         listen_sockets(["http://127.0.0.1:1", url])
 
 
-def test_the_same_address_given_twice_is_one_socket_for_both() -> None:
+def test_http_and_https_urls_with_the_same_address_share_one_socket() -> None:
     plain, tls, other = "http://127.0.0.1:1", "https://127.0.0.1:1", "https://127.0.0.1:2"
     assert listen_sockets([plain, other, tls, plain]) == [
         ListenSocket(Url("http", "127.0.0.1", 1), allows_plain=True, allows_tls=True),
@@ -26,7 +26,7 @@ def test_port_zero_given_twice_is_two_sockets() -> None:
     assert len(listen_sockets(["http://127.0.0.1:0", "http://127.0.0.1:0"])) == 2
 
 
-def test_a_unix_socket_is_shared_too() -> None:
+def test_unix_and_unixs_urls_with_the_same_path_share_one_socket() -> None:
     assert listen_sockets(["unix:///a", "unixs:///a"]) == [ListenSocket(Url("unix", path="/a"), True, True)]
 
 

@@ -44,7 +44,7 @@ async def test_a_connection_marked_by_a_task_is_flushed_after_the_iteration(nurs
         flushed.clear()
 
 
-async def test_a_connection_marked_before_the_task_starts_is_flushed(nursery: trio.Nursery) -> None:
+async def test_a_connection_marked_before_the_background_task_starts_is_flushed(nursery: trio.Nursery) -> None:
     flushed: list[str] = []
     flusher, a = Flusher(), RecordingConnection("a", flushed)
     flusher.start(nursery)
@@ -53,7 +53,9 @@ async def test_a_connection_marked_before_the_task_starts_is_flushed(nursery: tr
     assert flushed == ["a"]
 
 
-async def test_gathering_does_not_wake_the_task(nursery: trio.Nursery) -> None:
+async def test_a_connection_flushed_by_a_with_block_is_not_flushed_again_by_the_background_task(
+    nursery: trio.Nursery,
+) -> None:
     flushed: list[str] = []
     flusher, a = Flusher(), RecordingConnection("a", flushed)
     flusher.start(nursery)
@@ -79,7 +81,7 @@ async def test_a_connection_marked_during_a_flush_is_flushed_too() -> None:
     assert flushed == ["a", "b"]
 
 
-async def test_the_block_flushes_even_when_it_raises() -> None:
+async def test_a_with_block_flushes_even_when_it_raises() -> None:
     flushed: list[str] = []
     flusher, a = Flusher(), RecordingConnection("a", flushed)
     try:
@@ -104,7 +106,7 @@ async def test_a_flusher_can_be_started_again_after_its_nursery() -> None:
     assert flushed == ["a", "a"]
 
 
-def test_a_deferred_callback_runs_once_at_the_end_of_the_round() -> None:
+def test_a_deferred_callback_runs_once_at_the_end_of_a_round_of_socket_reads() -> None:
     flusher, calls = Flusher(), list[str]()
     assert not flusher.call_after_round(lambda: calls.append("outside"))
     for _ in range(2):
@@ -125,7 +127,7 @@ def test_each_deferred_callback_runs_once_however_often_it_was_requested() -> No
     assert first == second == [1, 2]
 
 
-def test_the_output_of_a_read_is_flushed_immediately_outside_a_round() -> None:
+def test_the_output_of_a_read_is_flushed_immediately_outside_a_round_of_socket_reads() -> None:
     flushed: list[str] = []
     flusher = Flusher()
     with flusher.one_read:
@@ -133,7 +135,7 @@ def test_the_output_of_a_read_is_flushed_immediately_outside_a_round() -> None:
     assert flushed == ["a"]
 
 
-def test_a_round_flushes_connections_in_groups_and_the_rest_before_its_callback() -> None:
+def test_a_round_of_socket_reads_flushes_connections_in_groups_and_the_rest_before_its_callback() -> None:
     """The callback may sync the disk, and finished responses must not wait for that."""
     flushed: list[str] = []
     flusher = Flusher()

@@ -30,7 +30,7 @@ async def test_returns_true_when_the_descriptor_becomes_readable(pair: Pair) -> 
         sender.join()
 
 
-async def test_yields_to_another_task_of_the_same_batch(pair: Pair) -> None:
+async def test_returns_false_while_another_task_of_the_same_iteration_is_runnable(pair: Pair) -> None:
     pair[1].send(b"x")
     results: list[bool] = []
 
@@ -45,14 +45,14 @@ async def test_yields_to_another_task_of_the_same_batch(pair: Pair) -> None:
     assert results == [False, True]
 
 
-async def test_yields_to_a_task_that_was_scheduled_before_it_was_entered(pair: Pair, nursery: trio.Nursery) -> None:
+async def test_returns_false_if_a_task_was_scheduled_before_the_with_block(pair: Pair, nursery: trio.Nursery) -> None:
     pair[1].send(b"x")
     nursery.start_soon(trio.sleep, 0)
     with IdleWait(pair[0].fileno()) as idle:
         assert not idle.wait()
 
 
-async def test_yields_at_a_deadline(pair: Pair) -> None:
+async def test_returns_false_at_the_next_trio_deadline(pair: Pair) -> None:
     with IdleWait(pair[0].fileno()) as idle:
         await trio.testing.wait_all_tasks_blocked()
         with trio.move_on_after(0.01) as scope:  # noqa: ASYNC100 - the deadline is what is tested
@@ -60,7 +60,7 @@ async def test_yields_at_a_deadline(pair: Pair) -> None:
             assert trio.current_time() < scope.deadline + 30
 
 
-async def test_yields_when_its_task_is_cancelled(pair: Pair) -> None:
+async def test_returns_false_when_its_task_is_cancelled(pair: Pair) -> None:
     pair[1].send(b"x")
     with IdleWait(pair[0].fileno()) as idle, trio.CancelScope() as scope:
         await trio.testing.wait_all_tasks_blocked()
@@ -68,7 +68,7 @@ async def test_yields_when_its_task_is_cancelled(pair: Pair) -> None:
         assert not idle.wait()
 
 
-async def test_yields_to_a_call_from_another_thread(pair: Pair) -> None:
+async def test_returns_false_when_another_thread_schedules_a_callback(pair: Pair) -> None:
     with IdleWait(pair[0].fileno()) as idle:
         await trio.testing.wait_all_tasks_blocked()
         started_at = trio.current_time()

@@ -75,6 +75,7 @@ async def test_the_requests_of_one_read_are_spread_over_iterations_in_order(enco
         await read_all(stream)
         nursery.cancel_scope.cancel()
     assert route.bodies == bodies
+    # Each request takes about 50 bytes, so this allows three chunks of input per iteration.
     assert max(route.per_iteration.values()) <= 3 * INPUT_CHUNK_BYTES // 50
 
 
@@ -117,5 +118,6 @@ async def test_an_exception_while_a_failed_task_is_reset_closes_only_that_connec
 
     mux = MuxBuilder().path(b"/crash", BufferedRoute(lambda link, *_: link.spawn(crash))).build()
     async with serving(mux, options=ServerOptions(http2=Faulty)) as (_, address):
+        # A status of -2 means that the connection closed.
         assert (await H2Peer(await dial(address)).request(b"/crash"))[0] == -2
         assert (await H2Peer(await dial(address)).request(b"/"))[0] == 404

@@ -27,7 +27,7 @@ def test_port_zero_is_bound_to_a_real_port_that_accepts_connections() -> None:
         listener.close()
 
 
-def test_a_port_in_use_is_named() -> None:
+def test_the_error_for_a_port_in_use_names_the_url() -> None:
     first = bind(listen_socket_of("http://127.0.0.1:0"))
     try:
         with pytest.raises(StartError, match=f"http://127.0.0.1:{first.listen_socket.target.port}: .*already in use"):
@@ -135,7 +135,7 @@ def test_a_socket_file_of_another_listener_is_not_removed(tmp_path: Path) -> Non
     second.close()
 
 
-def test_bad_unix_paths_are_named(tmp_path: Path) -> None:
+def test_the_error_for_an_invalid_unix_socket_path_states_the_cause(tmp_path: Path) -> None:
     with pytest.raises(StartError, match="directory does not exist"):
         bind(listen_socket_of(f"unix://{tmp_path}/none/s"))
     with pytest.raises(StartError, match="too long"):
@@ -176,7 +176,7 @@ def test_the_ipv4_wildcard_also_accepts_ipv6() -> None:
 
 
 @needs_ipv6
-def test_the_ipv4_wildcard_leaves_ipv6_to_another_url_with_its_port() -> None:
+def test_the_ipv4_wildcard_binds_only_ipv4_if_an_ipv6_url_has_the_same_port() -> None:
     port = free_port()
     listeners = bind_all(listen_sockets([f"http://0.0.0.0:{port}", f"https://[::1]:{port}"]))
     families = [listener.sock.family for listener in listeners]

@@ -35,6 +35,7 @@ async def has_goaway(peer: H2Peer, stream_id: int) -> bool:
 
 @pytest.mark.parametrize("grace_seconds", [100, 0])
 async def test_goaway_comes_first_and_open_streams_get_the_grace_period(grace_seconds: float) -> None:
+    """The maximum age has a jitter of 10%. A grace period of 0 is unlimited."""
     options = ServerOptions(max_age_seconds=1000, max_age_grace_seconds=grace_seconds, tick_seconds=3600)
     async with serving(MUX, options=options) as (server, address):
         peer = H2Peer(await dial(address))
@@ -51,7 +52,7 @@ async def test_goaway_comes_first_and_open_streams_get_the_grace_period(grace_se
         assert len(server.connections) == (0 if grace_seconds else 1)
 
 
-async def test_an_idle_http1_connection_is_closed() -> None:
+async def test_an_idle_http1_connection_is_closed_at_its_maximum_age() -> None:
     async with serving(MUX, options=ServerOptions(max_age_seconds=100)) as (server, address):
         stream = await dial(address)
         await stream.send_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n")
@@ -69,7 +70,7 @@ async def test_a_call_in_transit_is_served_after_the_first_goaway_of_a_quiet_con
         assert (await peer.request(b"/"))[0] == 404
 
 
-async def test_one_round_of_ticks_reaches_every_connection_while_they_close() -> None:
+async def test_every_connection_is_checked_within_one_round_of_ticks_even_while_others_close() -> None:
     """Revocation is checked at the same ticks as the age, and has a promised deadline."""
     open_at_tick: list[int] = []
 

@@ -86,7 +86,9 @@ def tls_options(certs: Certificates) -> ServerOptions:
     return ServerOptions(tls=ServerTls(TlsOptions(certs.cert, certs.key), print))
 
 
-async def test_four_kinds_of_client_share_a_mixed_port(certs: Certificates, tls_options: ServerOptions) -> None:
+async def test_http1_and_http2_with_and_without_tls_share_one_port(
+    certs: Certificates, tls_options: ServerOptions
+) -> None:
     free = bind_all(listen_sockets(["http://127.0.0.1:0"]))[0]
     free.close()
     urls = [f"http://{free.address}", f"https://{free.address}"]
@@ -123,6 +125,7 @@ async def test_http1_requests_have_the_scheme_of_their_connection(
 async def test_a_tls_port_returns_an_error_to_a_plain_client(tls_options: ServerOptions) -> None:
     async with serving(mux_with(), "https://127.0.0.1:0", options=tls_options) as (_, address):
         assert b"HTTP request to an HTTPS server" in await get(await dial(address), "/reply")
+        # A status of -2 means that the connection closed.
         assert await H2Peer(await dial(address)).request(b"/reply") == (-2, b"")
 
 
@@ -256,7 +259,7 @@ async def test_responses_to_the_calls_of_one_read_are_sent_in_one_write() -> Non
         assert len([size for size in writes if size > 100]) == 1
 
 
-async def test_a_parked_call_can_be_completed_outside_its_read() -> None:
+async def test_a_response_can_be_sent_after_the_route_has_returned() -> None:
     parked: list[tuple[Link, int]] = []
 
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
@@ -314,7 +317,7 @@ async def test_an_exception_in_a_route_resets_only_that_stream() -> None:
 
 
 @pytest.mark.slow
-async def test_exceptions_outside_a_read_do_not_stop_the_server() -> None:
+async def test_exceptions_in_drain_reset_and_tick_callbacks_do_not_stop_the_server() -> None:
     class Crashing(RecordingSink):
         def on_drained(self) -> None:
             super().on_drained()
@@ -390,7 +393,7 @@ async def test_a_body_over_the_limit_is_refused() -> None:
         assert await peer.request(b"/small", b"x" * 11) == (413, b"too large")
 
 
-async def test_a_sink_is_notified_of_a_reset_and_of_a_lost_connection() -> None:
+async def test_a_stream_receiver_is_notified_of_a_reset_and_of_a_lost_connection() -> None:
     sinks: list[RecordingSink] = []
 
     def listen(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
@@ -567,7 +570,7 @@ async def test_a_sender_is_notified_of_backpressure_and_of_the_drain() -> None:
         assert await peer.wait_for_response(stream_id) == (200, b"y" * sent)
 
 
-async def test_flow_control_is_end_to_end() -> None:
+async def test_data_beyond_the_clients_window_counts_as_unsent_until_the_window_grows() -> None:
     sinks: list[RecordingSink] = []
 
     def push(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
@@ -664,7 +667,7 @@ async def test_a_silent_client_is_disconnected(tls_options: ServerOptions) -> No
         await until(lambda: not server.connections)
 
 
-async def test_a_tick_callback_can_complete_a_parked_call() -> None:
+async def test_a_tick_callback_can_respond_to_a_pending_call() -> None:
     parked: list[tuple[Link, int]] = []
 
     def expire(now: float) -> None:
@@ -767,6 +770,7 @@ async def test_calls_that_outlast_the_drain_are_aborted() -> None:
         await peer.flush()
         await until(lambda: bool(server.connections))
         await server.close(drain_seconds=0.05)
+        # Either the connection closed (-2), or the stream was reset (-1) with CANCEL (8).
         assert await peer.wait_for_response(stream_id) in ((-2, b""), (-1, b"8"))
 
 
@@ -920,7 +924,7 @@ async def test_running_out_of_descriptors_only_pauses_accepting() -> None:
         await server.close(0)
 
 
-def test_the_limit_leaves_descriptors_for_everything_else() -> None:
+def test_the_connection_limit_reserves_file_descriptors_for_other_uses() -> None:
     assert connection_limit(lambda _: (1024, 4096)) == 1024 - RESERVED_DESCRIPTORS
     assert connection_limit(lambda _: (2048, 4096)) == 2048 - RESERVED_DESCRIPTORS - 256  # more for the store
     with pytest.raises(StartError, match="open files"):

@@ -39,23 +39,23 @@ def test_every_prefix_is_undecided_or_correct(opening: bytes, protocol: WireProt
         assert sniff(opening[:split]) in (WireProtocol.UNDECIDED, protocol), opening[:split]
 
 
-def test_the_preface_needs_its_last_byte() -> None:
+def test_http2_is_detected_only_after_the_complete_preface() -> None:
     assert sniff(PREFACE[:-1]) is WireProtocol.UNDECIDED
     assert sniff(PREFACE) is WireProtocol.HTTP2
 
 
 @given(st.binary(min_size=len(PREFACE), max_size=40))
-def test_a_full_window_of_bytes_is_never_undecided(data: bytes) -> None:
+def test_input_as_long_as_the_http2_preface_is_never_undecided(data: bytes) -> None:
     assert sniff(data) is not WireProtocol.UNDECIDED
 
 
 @pytest.mark.slow
 @given(st.binary(min_size=len(PREFACE), max_size=40), st.binary(max_size=20))
-def test_bytes_after_the_window_change_nothing(data: bytes, more: bytes) -> None:
+def test_bytes_beyond_the_length_of_the_http2_preface_do_not_change_the_result(data: bytes, more: bytes) -> None:
     assert sniff(data) is sniff(data + more)
 
 
 @given(st.binary(max_size=30))
-def test_only_a_prefix_of_an_opening_is_undecided(data: bytes) -> None:
+def test_only_a_prefix_of_the_http2_preface_or_the_first_byte_of_tls_is_undecided(data: bytes) -> None:
     if sniff(data) is WireProtocol.UNDECIDED:
         assert PREFACE.startswith(data) or data == b"\x16"

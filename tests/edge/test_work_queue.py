@@ -45,7 +45,7 @@ def send_client_hello(address: str, certs: Certificates) -> socket.socket:
     return sock
 
 
-async def test_started_handshakes_go_first(nursery: trio.Nursery) -> None:
+async def test_handshakes_in_progress_run_before_new_ones(nursery: trio.Nursery) -> None:
     queue, order = two_steps_per_slice(), []
     for name, is_started in (("a", False), ("b", True), ("c", False), ("d", True)):
         queue.defer(partial(order.append, name), is_started)
@@ -83,7 +83,9 @@ def queued(server: Server) -> int:
     return sum(not connection.is_urgent for connection in server.connections)
 
 
-async def test_time_in_the_queue_does_not_count_toward_the_timeout(certs: Certificates, nursery: trio.Nursery) -> None:
+async def test_time_in_the_queue_does_not_count_toward_the_handshake_timeout(
+    certs: Certificates, nursery: trio.Nursery
+) -> None:
     tls = CountingTls(TlsOptions(certs.cert, certs.key), print)
     async with serving(MuxBuilder().build(), "https://127.0.0.1:0", options=ServerOptions(tls=tls)) as (
         server,

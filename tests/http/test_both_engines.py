@@ -69,7 +69,7 @@ def engine(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
-def test_a_call_is_awaited_until_its_response_or_a_reset(engine: str) -> None:
+def test_a_client_counts_as_waiting_until_its_stream_gets_a_response_or_is_reset(engine: str) -> None:
     wire = Wire(engine, auto_respond=False)
     wire.feed(OPEN, data(1, b"", end=True), headers(3), headers(5))
     assert [wire.server.is_awaited(stream_id, 0.0) for stream_id in (1, 3, 5, 7)] == [True, True, True, False]
@@ -178,7 +178,7 @@ def test_a_response_to_head_has_no_body(engine: str) -> None:
     assert [(sent.kind, bool(sent.flags & END_STREAM)) for sent in wire.collect()] == [(HEADERS, True)]
 
 
-def test_calls_on_closed_streams_are_ignored(engine: str) -> None:
+def test_sending_on_a_closed_or_unknown_stream_does_nothing(engine: str) -> None:
     wire = Wire(engine, auto_respond=False)
     wire.feed(headers(1), reset(1))
     assert wire.events[-1] == StreamReset(1, 8, by_peer=True)
@@ -205,7 +205,7 @@ def test_a_local_reset_closes_only_its_stream(engine: str) -> None:
 def test_a_response_waits_for_the_window_and_reports_when_it_has_drained(engine: str) -> None:
     wire = Wire(engine, auto_respond=False)
     low = HTTP2_LOW_WATER_BYTES
-    wire.feed(settings((4, 10)), headers(1))
+    wire.feed(settings((4, 10)), headers(1))  # setting 4 is INITIAL_WINDOW_SIZE
     wire.server.start_response(1, HEAD)
     wire.server.send_data(1, bytes(low + 10))
     wire.server.end_stream(1, TRAILERS)
@@ -220,7 +220,7 @@ def test_a_response_waits_for_the_window_and_reports_when_it_has_drained(engine:
 def test_a_window_update_and_a_reset_in_one_read_do_not_break_other_streams(engine: str) -> None:
     """The second of two blocked streams is reset before the window update for both is processed."""
     wire = Wire(engine, auto_respond=False)
-    wire.feed(settings((4, 0)), headers(1), headers(3))
+    wire.feed(settings((4, 0)), headers(1), headers(3))  # setting 4 is INITIAL_WINDOW_SIZE
     for stream_id in (1, 3):
         wire.server.respond(stream_id, HEAD, b"waits", TRAILERS)
     malformed = headers(7, pseudo=(*PSEUDO[:3], (b":path", b"none")), end=False)
@@ -247,7 +247,7 @@ def test_eof_resets_streams_and_ends_the_connection(engine: str) -> None:
     assert wire.tick(1.0) == []
 
 
-def test_draining_accepts_requests_in_flight(engine: str) -> None:
+def test_graceful_shutdown_accepts_requests_until_its_ping_is_acknowledged(engine: str) -> None:
     wire = Wire(engine, auto_respond=False)
     wire.feed(headers(1))
     wire.server.close()
@@ -264,7 +264,7 @@ def test_draining_accepts_requests_in_flight(engine: str) -> None:
     assert wire.server.is_finished
 
 
-def test_draining_finishes_without_a_ping_acknowledgement(engine: str) -> None:
+def test_graceful_shutdown_finishes_after_the_grace_period_without_a_ping_acknowledgement(engine: str) -> None:
     wire = Wire(engine)
     wire.server.close()
     wire.tick(limits.HTTP2_GOAWAY_GRACE_SECONDS)
@@ -345,7 +345,7 @@ def test_a_rapid_reset_attack_closes_the_connection(engine: str) -> None:
 
 
 @pytest.mark.parametrize("idle", [PING_FRAME, settings(), data(1), frame(0x77, 0, 0)])
-def test_a_flood_of_empty_frames_closes_the_connection(engine: str, idle: bytes) -> None:
+def test_a_flood_of_frames_that_make_no_progress_closes_the_connection(engine: str, idle: bytes) -> None:
     options = Http2Options(keepalive_min_time_seconds=0)
     wire = Wire(engine, body_limit=STREAMED, auto_respond=False, options=options)
     wire.feed(OPEN)
@@ -366,7 +366,7 @@ def test_the_total_size_of_incomplete_bodies_is_limited(engine: str) -> None:
 def test_the_total_size_of_unread_responses_is_limited(engine: str) -> None:
     wire = Wire(engine, options=Http2Options(queued_bytes=100))
     wire.response_body = bytes(90)
-    wire.feed(settings((4, 0)), headers(1), headers(3), headers(5))
+    wire.feed(settings((4, 0)), headers(1), headers(3), headers(5))  # setting 4 is INITIAL_WINDOW_SIZE
     assert [(sent.stream_id, sent.code) for sent in wire.of_kind(RST_STREAM)] == [(5, ErrorCode.ENHANCE_YOUR_CALM)]
     wire.feed(window_update(1, 90), headers(7), reset(3), headers(9))
     assert len(wire.of_kind(RST_STREAM)) == 1
@@ -404,7 +404,7 @@ def test_too_much_unread_stream_data_closes_the_connection(engine: str) -> None:
     assert (wire.tick(2.0), wire.feed(headers(9)), wire.collect()) == ([], [], [])
 
 
-def test_streams_that_are_read_may_continue_indefinitely(engine: str) -> None:
+def test_data_that_is_read_or_reset_stops_counting_toward_the_unread_data_limit(engine: str) -> None:
     wire = wire_with_stalled_streams(engine, 1, streamed_bytes=2 * (100 + CHUNK_OVERHEAD_BYTES))
     for round_number in range(20):
         other, third = 4 * round_number + 3, 4 * round_number + 5
@@ -423,7 +423,7 @@ def test_streams_that_are_read_may_continue_indefinitely(engine: str) -> None:
     assert (wire.ended, wire.server.open_streams) == (None, 1)
 
 
-def test_small_chunks_count_with_their_overhead(engine: str) -> None:
+def test_each_queued_chunk_counts_toward_the_unread_data_limit_with_a_fixed_overhead(engine: str) -> None:
     wire = wire_with_stalled_streams(engine, 1, streamed_bytes=10 * CHUNK_OVERHEAD_BYTES)
     for _ in range(10):
         wire.server.send_data(1, b"x")

@@ -160,10 +160,10 @@ def test_responses_other_than_grpc_have_a_date(engine: str) -> None:
 
 
 @pytest.mark.parametrize("engine", ["native", "h2"])
-def test_the_smallest_of_several_table_sizes_is_confirmed(engine: str) -> None:
+def test_the_smallest_of_several_header_table_sizes_is_confirmed_by_a_size_update(engine: str) -> None:
     """The client's decoder has evicted its entries and expects a size update that confirms it."""
     wire = Wire(engine)
-    wire.feed(settings((1, 0), (1, 4096)), *blocks(HEAD_BLOCK))
+    wire.feed(settings((1, 0), (1, 4096)), *blocks(HEAD_BLOCK))  # setting 1 is HEADER_TABLE_SIZE
     (response, *_) = wire.of_kind(HEADERS)
     assert response.payload[:1] == b"\x20"
 

@@ -149,7 +149,9 @@ CLOSED = [
 
 
 @pytest.mark.parametrize(("engine", "case"), parameters(CLOSED))
-def test_frames_on_a_stream_closed_by_both_ends(engine: str, case: Case) -> None:
+def test_frames_on_a_stream_closed_by_both_ends_have_the_outcome_that_rfc_9113_requires(
+    engine: str, case: Case
+) -> None:
     opened = Case(case.clause, case.description, (headers(1), *case.frames), case.outcome)
     run_in_two_reads(engine, opened)
 

@@ -197,7 +197,9 @@ PAIRS = [("native", "h2"), ("h2", "native"), ("native", "native")]
         ("respond", 2, 1, True),
     ]
 )
-def test_the_same_actions_cause_the_same_events(client: str, server: str, actions: list[Any]) -> None:
+def test_the_same_actions_cause_the_same_events_as_between_an_h2_client_and_server(
+    client: str, server: str, actions: list[Any]
+) -> None:
     assert run_actions(actions, client, server) == run_actions(actions, "h2", "h2")
 
 

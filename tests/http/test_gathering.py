@@ -102,7 +102,7 @@ def test_a_request_that_arrives_in_one_read_is_one_event() -> None:
     assert [type(event) for event in later] == [DataReceived, StreamEnded]
 
 
-def test_requests_split_in_two_match_streaming() -> None:
+def test_buffered_and_streamed_delivery_agree_for_requests_split_in_two() -> None:
     expected = summarize_requests(STREAMED, [REQUESTS])
     for offset in range(len(REQUESTS) + 1):
         assert summarize_requests(WHOLE_OR_STREAMED, split_at(REQUESTS, [offset])) == expected, offset
@@ -110,13 +110,13 @@ def test_requests_split_in_two_match_streaming() -> None:
 
 @pytest.mark.slow
 @given(st.lists(st.integers(0, len(REQUESTS)), max_size=8))
-def test_requests_split_at_arbitrary_points_match_streaming(offsets: list[int]) -> None:
+def test_buffered_and_streamed_delivery_agree_for_requests_split_at_arbitrary_points(offsets: list[int]) -> None:
     assert summarize_requests(WHOLE_OR_STREAMED, split_at(REQUESTS, offsets)) == summarize_requests(
         STREAMED, [REQUESTS]
     )
 
 
-def test_a_buffered_body_needs_no_acknowledgement_from_the_driver() -> None:
+def test_a_buffered_body_returns_its_flow_control_credit_automatically() -> None:
     """Requests that add up to many times the connection's window pass without an acknowledgement."""
     server = ServerConnection(lambda head: WHOLE_OR_STREAMED, Http2Options(connection_window_bytes=70_000))
     server.start(0.0)
@@ -180,7 +180,7 @@ def test_a_response_that_arrives_in_one_read_is_one_event() -> None:
     assert events[4].flow_bytes == 6
 
 
-def test_responses_split_in_two_match_streaming() -> None:
+def test_buffered_and_streamed_delivery_agree_for_responses_split_in_two() -> None:
     expected = summarize_responses(False, [RESPONSES])
     for offset in range(len(RESPONSES) + 1):
         assert summarize_responses(True, split_at(RESPONSES, [offset])) == expected, offset
@@ -188,7 +188,7 @@ def test_responses_split_in_two_match_streaming() -> None:
 
 @pytest.mark.slow
 @given(st.lists(st.integers(0, len(RESPONSES)), max_size=8))
-def test_responses_split_at_arbitrary_points_match_streaming(offsets: list[int]) -> None:
+def test_buffered_and_streamed_delivery_agree_for_responses_split_at_arbitrary_points(offsets: list[int]) -> None:
     assert summarize_responses(True, split_at(RESPONSES, offsets)) == summarize_responses(False, [RESPONSES])
 
 

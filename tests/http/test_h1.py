@@ -309,7 +309,7 @@ def test_a_reset_closes_the_connection() -> None:
     assert not wire.server.take_output().endswith(b"0\r\n\r\n")
 
 
-def test_calls_on_finished_requests_are_ignored() -> None:
+def test_sending_on_a_finished_or_unknown_request_does_nothing() -> None:
     wire = Wire()
     wire.feed(GET)
     before = len(wire.output)
@@ -519,7 +519,7 @@ def test_responses_have_a_date() -> None:
     assert server.take_output().count(b"\r\nDate: today\r\n") == 1
 
 
-def test_an_upgrade_needs_the_connection_option() -> None:
+def test_the_upgrade_header_is_dropped_unless_the_connection_header_lists_it() -> None:
     fields = b"Upgrade: websocket\r\n\r\n"
     for option, expected in ((b"keep-alive", None), (b"keep-alive, Upgrade", b"websocket")):
         wire = Wire()

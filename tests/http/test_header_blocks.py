@@ -113,6 +113,7 @@ def test_arbitrary_bytes_decode_as_with_hpack(blocks: list[bytes]) -> None:
 
 
 def test_the_decoder_reports_whether_a_block_changes_the_table() -> None:
+    """The second item of the result is True if the block left the HPACK dynamic table unchanged."""
     decoder = HeaderDecoder(1000)
     assert decoder.decode(b"\x82")[1]
     assert decoder.decode(b"\x00\x01x\x01y")[1]
@@ -122,7 +123,7 @@ def test_the_decoder_reports_whether_a_block_changes_the_table() -> None:
     assert decoder.decode(b"\x82\x1f\x00\x01v")[1]
 
 
-def test_a_first_block_means_the_same_to_every_connection() -> None:
+def test_the_first_header_block_of_a_connection_is_cached_across_connections() -> None:
     """Later decoders reuse the first decoder's result, including its dynamic table."""
     encoded = hpack.Encoder().encode([(b":method", b"POST"), (b"first", b"block"), (b"of", b"all")])
     decoders = [HeaderDecoder(1000) for _ in range(3)]
@@ -138,6 +139,7 @@ def test_a_first_block_means_the_same_to_every_connection() -> None:
 
 
 def test_the_cache_of_first_blocks_is_bounded() -> None:
+    """The cache of each connection's first block is cleared when full, and skips long blocks and long lists."""
     blocks = FirstBlocks(most=3)
     for name in (b"a", b"b", b"c", b"d", b"v" * HTTP2_REMEMBERED_BLOCK_BYTES):
         HeaderDecoder(1 << 20, first_blocks=blocks).decode(block_of(Fields((name, b""))))

@@ -29,11 +29,13 @@ def strikes(times: list[float], has_streams: bool = True, **options: object) -> 
 def test_early_pings_count_as_strikes(
     times: list[float], has_streams: bool, options: dict[str, object], too_many: int | None
 ) -> None:
+    """`too_many` is the index of the first ping that exceeds gRPC's allowance for early pings, if any does."""
     found = strikes(times, has_streams, **options)
     assert found.index(True) == too_many if too_many is not None else not any(found)
 
 
 def test_sending_resets_the_strikes() -> None:
+    """A connection sets `forgiven` when it sends headers or data, which clears the count of early pings."""
     enforcement = PingEnforcement(Http2Options())
     for _ in range(3):
         for now in range(1 + GRPC_PING_STRIKES):
@@ -62,5 +64,6 @@ def test_any_received_data_counts_as_a_ping_response() -> None:
 
 
 def test_no_ping_is_sent_if_it_is_disallowed_or_disabled() -> None:
+    """The second argument of `check` is whether a ping is allowed. An interval of 0 disables pings."""
     assert Keepalive(Http2Options(keepalive_interval_seconds=10)).check(100, False) is Due.NOTHING
     assert Keepalive(Http2Options(keepalive_interval_seconds=0)).check(1e9, True) is Due.NOTHING

@@ -98,7 +98,7 @@ def test_a_unary_call_sends_its_request_and_receives_the_response() -> None:
     assert server.client.open_streams == 0
 
 
-def test_equal_blocks_are_decoded_once() -> None:
+def test_identical_header_blocks_are_decoded_once() -> None:
     server = ScriptedServer()
     cached: list[object] = []
     for stream_id in (1, 3, 5):
@@ -131,7 +131,9 @@ def test_a_cached_block_is_invalidated_when_the_table_changes() -> None:
 @pytest.mark.parametrize(
     "blocks", [[response(1), response(1, end=True)], [trailing(1, (b"a", b"b"))]], ids=["two heads", "no head"]
 )
-def test_a_cached_block_in_the_wrong_place_is_a_protocol_error(is_cached: bool, blocks: list[bytes]) -> None:
+def test_misplaced_headers_or_trailers_are_a_protocol_error_even_if_their_block_is_cached(
+    is_cached: bool, blocks: list[bytes]
+) -> None:
     server = ScriptedServer()
     server.client.open_stream(REQUEST)
     server.client.open_stream(REQUEST)
@@ -245,7 +247,8 @@ def test_a_reset_from_the_server_is_reported() -> None:
     assert server.client.open_streams == 0
 
 
-def test_local_resets_of_invalid_streams_have_a_refilling_budget() -> None:
+def test_too_many_stream_errors_close_the_connection_but_a_completed_call_allows_one_more() -> None:
+    """A WINDOW_UPDATE with an increment of 0 is a stream error, which makes the client reset the stream."""
     server = ScriptedServer()
     for _ in range(limits.HTTP2_RESET_BUDGET):
         server.client.open_stream(GET, end=True)
@@ -283,7 +286,7 @@ def test_the_client_respects_the_concurrent_stream_limit() -> None:
     assert not client.can_open_stream()
     client.receive(settings(), 0.0)
     assert client.can_open_stream()
-    client.receive(settings((3, 100)), 0.0)
+    client.receive(settings((3, 100)), 0.0)  # setting 3 is MAX_CONCURRENT_STREAMS
     assert not client.can_open_stream()
     with pytest.raises(AssertionError):
         client.open_stream(GET)
@@ -355,7 +358,7 @@ def test_an_invalid_server_preface_ends_the_connection() -> None:
     assert event.error_code == ErrorCode.FRAME_SIZE_ERROR
 
 
-def test_credentials_are_never_indexed() -> None:
+def test_credentials_are_sent_as_never_indexed_hpack_literals() -> None:
     server = ScriptedServer()
     server.client.open_stream(REQUEST.plus((b"authorization", b"secret"), (b"token", b"secret")), end=True)
     (first,) = server.collect()

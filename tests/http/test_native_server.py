@@ -88,6 +88,7 @@ def test_start_announces_settings_and_window() -> None:
         for offset in range(0, len(first.payload), 6)
     }
     assert first.kind == SETTINGS
+    # The settings are MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_FRAME_SIZE and MAX_HEADER_LIST_SIZE.
     assert values == {3: 7, 4: HTTP2_STREAM_WINDOW_BYTES, 5: 20_000, 6: HTTP2_HEADER_LIST_BYTES}
     assert second.kind == WINDOW_UPDATE
     assert int.from_bytes(second.payload, "big") == HTTP2_CONNECTION_WINDOW_BYTES - 65_535
@@ -124,7 +125,7 @@ def test_a_unary_call_is_one_event_and_one_response() -> None:
     assert wire.server.open_streams == 0
 
 
-def test_a_body_in_many_frames_is_gathered() -> None:
+def test_a_body_in_many_frames_is_delivered_as_one_event() -> None:
     wire = Wire()
     wire.feed_separately([OPEN, data(1, b"a"), data(1, b"b"), frame(DATA, PADDED, 1, b"\x01c\0"), data(1, end=True)])
     assert [event.body for event in wire.events_of(RequestReceived)] == [b"abc"]
@@ -200,7 +201,7 @@ def test_identical_data_frames_are_shared_between_connections() -> None:
 # --- The cache of header blocks ------------------------------------------------------------------------------------
 
 
-def test_equal_blocks_share_one_head_and_one_classification() -> None:
+def test_identical_header_blocks_share_one_request_head_and_are_routed_once() -> None:
     classified: list[RequestHead] = []
 
     def classify(head: RequestHead) -> int:
@@ -291,7 +292,7 @@ def test_a_streamed_response_sends_one_frame_per_non_empty_chunk() -> None:
     ]
 
 
-def test_calls_on_closed_streams_are_ignored() -> None:
+def test_sending_on_a_closed_or_unknown_stream_does_nothing() -> None:
     wire = Wire(auto_respond=False)
     wire.feed(headers(1), reset(1))
     for stream_id in (1, 99):
@@ -307,7 +308,7 @@ def test_calls_on_closed_streams_are_ignored() -> None:
 
 def test_a_finished_response_accepts_no_more_data() -> None:
     wire = Wire(auto_respond=False)
-    wire.feed(settings((4, 0)), headers(1))
+    wire.feed(settings((4, 0)), headers(1))  # setting 4 is INITIAL_WINDOW_SIZE
     wire.server.respond(1, HEAD, b"waits", TRAILERS)
     wire.server.respond(1, HEAD, b"ignored", TRAILERS)
     wire.server.send_data(1, b"ignored")
@@ -337,9 +338,10 @@ def test_a_long_header_block_is_continued() -> None:
     assert decode_blocks(frames) == [list(fields.pairs)] * 2
 
 
-def test_a_lower_table_limit_is_acknowledged_once() -> None:
+def test_a_lower_header_table_size_is_confirmed_by_one_size_update() -> None:
+    """The byte 0x20 is an HPACK dynamic table size update to 0."""
     wire = Wire()
-    wire.feed(settings((1, 100)), headers(1), headers(3))
+    wire.feed(settings((1, 100)), headers(1), headers(3))  # setting 1 is HEADER_TABLE_SIZE
     blocks = [sent.payload for sent in wire.of_kind(HEADERS)]
     assert blocks[0][:1] == b"\x20"
     assert [sent[:1] for sent in blocks[1:]] != [b"\x20"] * 3
@@ -352,7 +354,7 @@ def test_a_lower_table_limit_is_acknowledged_once() -> None:
 def test_data_waits_for_the_streams_window() -> None:
     wire = Wire()
     wire.response_body = bytes(range(100))
-    wire.feed(settings((4, 10)), headers(1))
+    wire.feed(settings((4, 10)), headers(1))  # setting 4 is INITIAL_WINDOW_SIZE
     assert [sent.payload for sent in wire.of_kind(DATA)] == [bytes(range(10))]
     assert wire.server.unsent_bytes(1) == 90
     wire.feed(window_update(1, 80))
@@ -367,7 +369,7 @@ def test_data_waits_for_the_streams_window() -> None:
 def test_a_window_can_be_negative() -> None:
     """Section 6.9.2: nothing is sent until it is above zero again; an end without bytes needs no window."""
     wire = Wire(auto_respond=False)
-    wire.feed(settings((4, 10)), headers(1), headers(3))
+    wire.feed(settings((4, 10)), headers(1), headers(3))  # setting 4 is INITIAL_WINDOW_SIZE
     for stream_id in (1, 3):
         wire.server.start_response(stream_id, HEAD)
         wire.server.send_data(stream_id, b"0123456789")
@@ -383,6 +385,7 @@ def test_a_window_can_be_negative() -> None:
 
 def test_streams_share_the_connection_window_in_round_robin_order() -> None:
     wire = Wire(auto_respond=False)
+    # Setting 4 is INITIAL_WINDOW_SIZE.
     wire.feed(settings((4, 1 << 20)), *(headers(stream_id) for stream_id in (1, 3, 5)))
     for stream_id in (1, 3, 5):
         wire.server.start_response(stream_id, HEAD)
@@ -399,7 +402,7 @@ def test_streams_share_the_connection_window_in_round_robin_order() -> None:
 
 def test_a_closed_stream_leaves_the_send_queue() -> None:
     wire = Wire(auto_respond=False)
-    wire.feed(settings((4, 1 << 20)), headers(1), headers(3))
+    wire.feed(settings((4, 1 << 20)), headers(1), headers(3))  # setting 4 is INITIAL_WINDOW_SIZE
     for stream_id in (1, 3):
         wire.server.start_response(stream_id, HEAD)
         wire.server.send_data(stream_id, bytes(100_000))
@@ -412,7 +415,7 @@ def test_a_closed_stream_leaves_the_send_queue() -> None:
 
 def test_a_stream_whose_window_shrank_waits_for_a_window_update() -> None:
     wire = Wire(auto_respond=False)
-    wire.feed(settings((4, 200_000)), headers(1))
+    wire.feed(settings((4, 200_000)), headers(1))  # setting 4 is INITIAL_WINDOW_SIZE
     wire.server.start_response(1, HEAD)
     wire.server.send_data(1, bytes(100_000), end=True)
     wire.feed(settings((4, 0)), window_update(0, 1 << 20))
@@ -421,10 +424,10 @@ def test_a_stream_whose_window_shrank_waits_for_a_window_update() -> None:
     assert wire.server.open_streams == 0
 
 
-def test_the_driver_is_notified_at_the_low_water_mark() -> None:
+def test_a_stream_is_reported_as_drained_when_its_unsent_data_falls_below_the_low_water_mark() -> None:
     wire = Wire(auto_respond=False)
     low = HTTP2_LOW_WATER_BYTES
-    wire.feed(settings((4, 0)), headers(1))
+    wire.feed(settings((4, 0)), headers(1))  # setting 4 is INITIAL_WINDOW_SIZE
     wire.server.start_response(1, HEAD)
     wire.server.send_data(1, bytes(low + 100))
     assert wire.feed(window_update(1, 50)) == []
@@ -438,6 +441,7 @@ def test_the_driver_is_notified_at_the_low_water_mark() -> None:
 def test_the_peers_larger_frame_size_is_used_up_to_a_limit() -> None:
     wire = Wire()
     wire.response_body = bytes(HTTP2_SENT_FRAME_BYTES + 1)
+    # Setting 5 is MAX_FRAME_SIZE.
     wire.feed(settings((5, 2**24 - 1), (4, 1 << 24)), window_update(0, 1 << 24), headers(1))
     assert [len(sent.payload) for sent in wire.of_kind(DATA)] == [HTTP2_SENT_FRAME_BYTES, 1]
 
@@ -445,7 +449,7 @@ def test_the_peers_larger_frame_size_is_used_up_to_a_limit() -> None:
 # --- Credit --------------------------------------------------------------------------------------------------------
 
 
-def test_gathered_bodies_are_credited_when_half_a_window_is_used() -> None:
+def test_buffered_bodies_trigger_a_window_update_when_half_a_window_is_used() -> None:
     options = Http2Options(stream_window_bytes=100_000, connection_window_bytes=200_000)
     wire = Wire(options=options)
     wire.feed(OPEN)
@@ -454,7 +458,7 @@ def test_gathered_bodies_are_credited_when_half_a_window_is_used() -> None:
     assert updates == [(1, 60_000), (0, 110_000)]
 
 
-def test_streamed_bodies_are_credited_when_they_are_acknowledged() -> None:
+def test_streamed_bodies_trigger_a_window_update_only_after_the_application_acknowledges_them() -> None:
     options = Http2Options(stream_window_bytes=65_535, connection_window_bytes=65_535)
     wire = Wire(body_limit=STREAMED, options=options, auto_respond=False)
     wire.server.receive(OPEN + data(1, bytes(16_384)) * 3, 0.0)
@@ -494,7 +498,7 @@ def test_a_closed_streams_buffered_data_is_credited_to_the_connection(end: bytes
     assert updates == [(0, 3 * 16_384)]
 
 
-def test_unexpected_data_is_credited_to_the_connection() -> None:
+def test_data_for_a_reset_stream_is_credited_to_the_connection_window() -> None:
     wire = Wire(options=Http2Options(connection_window_bytes=65_535), auto_respond=False)
     wire.feed(OPEN)
     wire.server.reset_stream(1, ErrorCode.CANCEL)
@@ -556,7 +560,7 @@ def test_a_connection_error_resets_streams_and_ends_the_connection() -> None:
     assert wire.collect() == []
 
 
-def test_draining_accepts_requests_in_flight() -> None:
+def test_graceful_shutdown_accepts_requests_until_its_ping_is_acknowledged() -> None:
     wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     wire.server.close()
@@ -575,7 +579,7 @@ def test_draining_accepts_requests_in_flight() -> None:
     assert wire.server.is_finished
 
 
-def test_draining_finishes_without_a_ping_acknowledgement() -> None:
+def test_graceful_shutdown_finishes_after_the_grace_period_without_a_ping_acknowledgement() -> None:
     wire = Wire()
     wire.server.close()
     wire.tick(limits.HTTP2_GOAWAY_GRACE_SECONDS)
@@ -583,7 +587,7 @@ def test_draining_finishes_without_a_ping_acknowledgement() -> None:
     assert wire.server.is_finished
 
 
-def test_closing_with_a_code_is_one_goaway() -> None:
+def test_closing_with_an_error_code_sends_one_goaway_with_truncated_debug_data() -> None:
     wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     wire.server.close(ErrorCode.ENHANCE_YOUR_CALM, b"d" * 1000)
@@ -595,6 +599,7 @@ def test_closing_with_a_code_is_one_goaway() -> None:
 
 
 def test_header_blocks_of_ignored_streams_are_still_decoded() -> None:
+    """Stream 3 opens after GOAWAY, but adds the HPACK table entry (0xbe) that the trailers of stream 1 use."""
     wire = Wire(body_limit=STREAMED, auto_respond=False)
     wire.feed(OPEN)
     wire.server.close(ErrorCode.NO_ERROR + 2)
@@ -719,7 +724,7 @@ def test_resets_provoked_by_the_client_are_limited() -> None:
 
 
 @pytest.mark.slow
-def test_finished_calls_and_time_refill_the_reset_budget() -> None:
+def test_completed_calls_and_elapsed_time_refill_the_rapid_reset_allowance() -> None:
     wire = Wire(auto_respond=False)
     stream_id = 1
     for number in range(3 * limits.HTTP2_RESET_BUDGET):
@@ -749,7 +754,7 @@ def test_finished_calls_and_time_refill_the_reset_budget() -> None:
         reset(3),
     ],
 )
-def test_a_flood_of_empty_frames_closes_the_connection(idle: bytes) -> None:
+def test_a_flood_of_frames_that_make_no_progress_closes_the_connection(idle: bytes) -> None:
     wire = Wire(auto_respond=False)
     wire.feed(OPEN, headers(3), reset(3), headers(5, end=False), data(5, b"x"))
     wire.feed(idle * HTTP2_IDLE_FRAMES_BUDGET)
@@ -758,7 +763,7 @@ def test_a_flood_of_empty_frames_closes_the_connection(idle: bytes) -> None:
     assert_closed_as_flood(wire)
 
 
-def test_useful_frames_and_time_refill_the_budget_of_idle_ones() -> None:
+def test_data_and_elapsed_time_refill_the_allowance_for_frames_that_make_no_progress() -> None:
     half = window_update(0, 1) * (HTTP2_IDLE_FRAMES_BUDGET // 2)
     wire = Wire(auto_respond=False)
     wire.feed(headers(1), OPEN.replace(u32(1), u32(3), 1))
@@ -774,18 +779,19 @@ def test_useful_frames_and_time_refill_the_budget_of_idle_ones() -> None:
     assert wire.ended is None
 
 
-def test_a_settings_frame_that_moves_many_windows_costs_more() -> None:
+def test_settings_that_resize_the_windows_of_many_streams_reach_the_flood_limit_sooner() -> None:
     wire = Wire(auto_respond=False)
     wire.feed(*(headers(1 + 2 * number) for number in range(6400)))
+    # Setting 4 is INITIAL_WINDOW_SIZE.
     frames = (settings((4, 1)) + settings((4, 2))) * (HTTP2_IDLE_FRAMES_BUDGET // 200)
     wire.feed(frames)
     assert_closed_as_flood(wire)
 
 
-def test_data_between_settings_frames_does_not_refill_their_budget() -> None:
+def test_interleaved_data_does_not_hide_a_flood_of_window_resizing_settings() -> None:
     wire = Wire(auto_respond=False)
     wire.feed(*(headers(1 + 2 * number, end=False) for number in range(2000)))
-    pair = settings((4, 1)) + data(1, b"x") + settings((4, 2)) + data(1, b"x")
+    pair = settings((4, 1)) + data(1, b"x") + settings((4, 2)) + data(1, b"x")  # setting 4 is INITIAL_WINDOW_SIZE
     wire.feed_separately([pair] * 50)
     assert wire.ended is None
     wire.frames.clear()
@@ -848,7 +854,7 @@ def test_the_total_size_of_incomplete_bodies_is_limited() -> None:
 
 def test_queued_bytes_are_counted_exactly() -> None:
     wire = Wire(auto_respond=False)
-    wire.feed(settings((4, 10)), headers(1), headers(3), headers(5))
+    wire.feed(settings((4, 10)), headers(1), headers(3), headers(5))  # setting 4 is INITIAL_WINDOW_SIZE
     for stream_id in (1, 3, 5):
         wire.server.start_response(stream_id, HEAD)
         wire.server.send_data(stream_id, bytes(100))
@@ -861,7 +867,7 @@ def test_queued_bytes_are_counted_exactly() -> None:
     assert outgoing.queued_bytes == 0
 
 
-def test_remembered_resets_are_bounded() -> None:
+def test_the_history_of_reset_streams_is_bounded() -> None:
     wire = Wire(auto_respond=False)
     for number in range(HTTP2_REMEMBERED_RESETS + 10):
         wire.feed(headers(1 + 2 * number))

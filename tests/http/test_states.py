@@ -22,7 +22,8 @@ def test_every_state_has_a_rule_for_every_frame_type(state: int) -> None:
 
 
 @pytest.mark.parametrize("state", [states.OPEN, states.HALF_CLOSED_LOCAL, states.HALF_CLOSED_REMOTE])
-def test_the_hot_path_comparison_agrees_with_the_table(state: int) -> None:
+def test_exactly_the_live_states_up_to_half_closed_local_accept_data(state: int) -> None:
+    """The hot path compares state numbers instead of looking up the rule in `states.RECEIVED`."""
     may_send = states.RECEIVED[state][DATA] == states.ACCEPT
     assert may_send == (state <= states.HALF_CLOSED_LOCAL)
 
@@ -41,7 +42,9 @@ def table(state: int) -> StreamTable:
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("state", ALL)
-def test_the_rule_for_each_state_is_applied(state: int, kind: int) -> None:
+def test_each_frame_type_is_accepted_ignored_or_rejected_as_the_rule_for_its_stream_state_requires(
+    state: int, kind: int
+) -> None:
     stream_id = 9 if state == states.IDLE else 5
     streams = table(state)
     assert streams.state_of(stream_id) == state

@@ -39,6 +39,7 @@ def test_a_field_with_the_wrong_wire_type_is_refused(message_class: Any, data: s
 
 @pytest.mark.parametrize("data", ["0a0161 1200", "0a0161 9a0600", "0a0162 0a0161", "0a0161 a3060801a406"])
 def test_messages_from_other_serialisers_and_later_releases_are_accepted(data: str) -> None:
+    """The cases are an explicit empty value, an unknown field, a repeated key, and an unknown group."""
     assert decode(pb.PutRequest, bytes.fromhex(data)).key == b"a"
     inner = bytes.fromhex(data)
     operation = b"\x12" + bytes((len(inner),)) + inner

@@ -9,7 +9,7 @@ ANN_SECOND_CONNECTION = Party("ann", "2")
 BOB = Party("bob", "1")
 
 
-def test_a_user_with_more_requests_gets_no_more_turns() -> None:
+def test_users_and_their_connections_are_served_round_robin_however_many_requests_they_queue() -> None:
     queue = FairQueue[str]()
     for number in range(3):
         queue.add(ANN_FIRST_CONNECTION, f"many {number}")
@@ -20,7 +20,7 @@ def test_a_user_with_more_requests_gets_no_more_turns() -> None:
     assert order == ["many 0", "bob 0", "other", "bob 1", "many 1", "many 2", None]
 
 
-def test_a_removed_request_gets_no_turn() -> None:
+def test_a_removed_request_is_never_taken_from_the_queue() -> None:
     queue = FairQueue[str]()
     queue.add(ANN_FIRST_CONNECTION, "a")
     queue.add(ANN_FIRST_CONNECTION, "b")

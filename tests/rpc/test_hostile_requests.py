@@ -51,7 +51,8 @@ def error_of(function: Any, *args: Any) -> RpcError:
         (pb.PutRequest, b"1,", TOO_MANY_VALUES),
     ],
 )
-def test_json_values_are_counted_before_parsing(kind: Any, filler: bytes, error: RpcError) -> None:
+def test_json_with_too_many_values_is_refused_before_it_is_parsed(kind: Any, filler: bytes, error: RpcError) -> None:
+    """The input starts with a syntax error, which the parser would have reported instead."""
     assert error_of(serialised, kind, b"a syntax error " + filler * 450_000, Shared()) == error
 
 
@@ -68,14 +69,15 @@ def test_a_stream_message_of_endless_brackets_is_refused() -> None:
     assert error_of(splitter.take) == TOO_MANY_VALUES
 
 
-def test_operations_are_counted_over_all_levels() -> None:
+def test_the_operation_limit_includes_nested_transactions() -> None:
+    """10 nested transactions with 9 comparisons each count as 100 operations."""
     nested = pb.RequestOp(request_txn={"compare": [{"key": b"k" * 200}] * 9})
     message = pb.TxnRequest(success=[nested] * 10).SerializeToString()
     assert len(decode(pb.TxnRequest, message, 100).success) == 10
     assert error_of(decode, pb.TxnRequest, message, 99) == errors.TOO_MANY_OPERATIONS
 
 
-def test_unknown_fields_are_limited() -> None:
+def test_the_total_size_of_unknown_protobuf_fields_is_limited() -> None:
     put, unknown = pb.PutRequest(value=bytes(100_000)).SerializeToString(), b"\x78\x00" * (UNKNOWN_FIELD_BYTES // 2)
     assert len(decode(pb.PutRequest, put + put + unknown).value) == 100_000
     assert "too many unknown fields" in error_of(decode, pb.PutRequest, unknown + b"\x78\x00").message
@@ -118,7 +120,7 @@ def test_a_long_error_message_is_truncated() -> None:
     assert len(error_only(RpcError(Code.UNKNOWN, "x" * 100_000)).get(b"grpc-message") or b"") == STATUS_CHARACTERS + 3
 
 
-async def test_a_task_spawned_after_the_handler_ends_with_its_client() -> None:
+async def test_a_task_spawned_after_the_handler_has_returned_is_cancelled_when_the_client_resets() -> None:
     calls: list[UnaryCall] = []
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:
@@ -139,7 +141,9 @@ class BrokenLink(FakeLink):
 
 @pytest.mark.parametrize("is_json", [False, True])
 @pytest.mark.parametrize("fails", [False, True])
-def test_an_exception_in_a_late_response_does_not_reach_its_sender(is_json: bool, fails: bool) -> None:
+def test_an_exception_while_a_deferred_response_is_sent_resets_the_stream_and_does_not_propagate(
+    is_json: bool, fails: bool
+) -> None:
     link, calls = BrokenLink(), list[UnaryCall]()
     head, body = (JSON_HEAD, b"{}") if is_json else (grpc_head(PATH), frame(b""))
     routes(lambda call, _: calls.append(call))[is_json].serve(link, 1, head, body)
@@ -151,7 +155,7 @@ def test_an_exception_in_a_late_response_does_not_reach_its_sender(is_json: bool
 
 
 @pytest.mark.parametrize("is_json", [False, True])
-async def test_an_exception_in_a_stream_message_ends_that_stream(is_json: bool) -> None:
+async def test_an_exception_while_a_stream_message_is_sent_resets_that_stream(is_json: bool) -> None:
     streams: list[ServerStream] = []
 
     async def wait(stream: ServerStream) -> None:

@@ -161,7 +161,7 @@ async def test_a_cors_route_passes_spawned_tasks_to_its_link() -> None:
     assert ran == [5]
 
 
-def test_requests_that_need_no_check_bypass_the_guard() -> None:
+def test_a_route_is_not_wrapped_for_grpc_or_for_requests_that_get_no_cors_headers() -> None:
     guard = AccessGuard(AccessRules(["good"], ["http://a"]))
     route = AllLinkMethodsRoute()
     assert guard(grpc_head(b"/a/b"), PLAIN, route) is route
@@ -175,7 +175,7 @@ def served(route: object, request: RequestHead) -> FakeLink:
     return link
 
 
-def test_the_guard_responds_to_a_refused_host_and_to_a_preflight() -> None:
+def test_a_host_outside_the_whitelist_gets_421_and_a_cors_preflight_gets_200() -> None:
     guard = AccessGuard(AccessRules(["good"], []))
     refused = head(authority=b"evil")
     response = served(guard(refused, PLAIN, AllLinkMethodsRoute()), refused).response()

@@ -142,7 +142,7 @@ def test_accepted_input_is_decoded(text: bytes, message: Any) -> None:
     assert decode(pb.RangeRequest, text) == message
 
 
-def test_an_empty_object_sets_its_field() -> None:
+def test_an_empty_json_object_selects_its_oneof_field() -> None:
     assert decode(pb.WatchRequest, b'{"progress_request":{}}').WhichOneof("request_union") == "progress_request"
 
 

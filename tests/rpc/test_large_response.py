@@ -49,7 +49,9 @@ async def test_sending_waits_for_the_client_to_read(autojump_clock: trio.testing
     assert body.sent == len(CHUNKS)
 
 
-async def test_a_spurious_wakeup_does_not_end_the_wait(autojump_clock: trio.testing.MockClock) -> None:
+async def test_sending_stays_paused_after_a_drain_notification_if_the_client_has_read_nothing(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     link, body, reply = stalled_response()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reply.send, body, iter(CHUNKS), trio.lowlevel.checkpoint)

@@ -24,7 +24,7 @@ class Stream:
         self.ended_with.append(error)
 
 
-async def test_a_watch_ends_with_the_member_and_a_snapshot_does_not() -> None:
+async def test_shutdown_ends_open_watches_and_refuses_new_ones_but_leaves_snapshots_running() -> None:
     async def serve(stream: Any) -> None:
         await trio.sleep_forever()
 

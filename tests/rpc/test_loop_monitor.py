@@ -25,6 +25,7 @@ class FakeLoop:
 
 
 def test_the_longest_recent_iteration_is_reported() -> None:
+    """An event-loop iteration stays in the metric for one to two periods of `LONGEST_OF_SECONDS`."""
     loop = FakeLoop()
     loop.iterate(5.0)  # iterations before `begin` are ignored
     loop.monitor.begin()

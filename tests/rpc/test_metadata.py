@@ -72,7 +72,7 @@ def test_the_first_of_several_fields_with_one_name_is_used() -> None:
     assert CallMetadata(((b"a", b"1"), (b"a", b"2"))).get("a") == "1"
 
 
-def test_metadata_is_read_once_per_head() -> None:
+def test_parsed_metadata_is_cached_on_the_request_head() -> None:
     head = grpc_head(b"/a/b")
     assert metadata_of(head) is metadata_of(head)
 

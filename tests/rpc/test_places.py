@@ -13,7 +13,8 @@ from dualmode.rpc.step_scheduler import Places
 
 
 @pytest.mark.parametrize(("connections", "share"), [(1, 8), (16, 12)])
-async def test_a_client_that_stalls_leaves_places_for_others(connections: int, share: int) -> None:
+async def test_a_stalled_user_cannot_take_all_slots_of_the_fair_semaphore(connections: int, share: int) -> None:
+    """Of 16 slots, one connection may hold 8 and one user 12."""
     places, entered, release = Places(16), Counter[str](), trio.Event()
 
     async def stall(party: Party) -> None:

@@ -8,7 +8,8 @@ from dualmode.errors import RpcError
 from dualmode.rpc.reserve import Reserve
 
 
-def test_a_clients_share_of_the_reserve_is_returned_as_the_queue_drains() -> None:
+def test_a_client_regains_its_overflow_slots_as_the_full_queue_drains() -> None:
+    """A queue of 128 has 2 overflow slots per client. `take` is passed how far the queue is over its limit."""
     reserve = Reserve(128)
     for excess, client in enumerate("aab"):
         reserve.take(client, excess)
@@ -19,7 +20,8 @@ def test_a_clients_share_of_the_reserve_is_returned_as_the_queue_drains() -> Non
         reserve.take("a", 3)
 
 
-def test_the_reserve_is_bounded_for_any_number_of_clients() -> None:
+def test_the_overflow_slots_of_a_full_queue_are_limited_for_any_number_of_clients() -> None:
+    """A queue of 128 has 32 overflow slots. `take` is passed how far the queue is over its limit."""
     reserve = Reserve(128)
     for excess in range(32):
         reserve.take(str(excess), excess)

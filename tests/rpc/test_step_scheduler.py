@@ -32,7 +32,7 @@ async def test_one_step_runs_per_iteration_and_no_task_starves() -> None:
     assert done[0] == "modest"
 
 
-async def test_a_cancelled_task_passes_its_turn_on() -> None:
+async def test_a_task_cancelled_while_it_waits_for_a_step_does_not_block_later_steps() -> None:
     scheduler, party = StepScheduler(places=1), Party("", "")
     with trio.fail_after(20):
         for _ in range(3):
@@ -43,7 +43,7 @@ async def test_a_cancelled_task_passes_its_turn_on() -> None:
         await scheduler.step(party)
 
 
-async def test_the_before_step_hook_runs_while_the_turn_is_held() -> None:
+async def test_no_other_step_starts_while_the_before_step_callback_is_awaited() -> None:
     events: list[str] = []
 
     async def before_step() -> None:
@@ -69,7 +69,7 @@ async def test_the_before_step_hook_runs_while_the_turn_is_held() -> None:
         await scheduler.step(Party("", ""))
 
 
-async def test_concurrency_is_limited_to_the_number_of_places() -> None:
+async def test_concurrent_jobs_are_limited_and_cancelled_jobs_release_their_slots() -> None:
     scheduler, active, max_active = StepScheduler(places=2), 0, 0
 
     async def hold_place(number: int) -> None:

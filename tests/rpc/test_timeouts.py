@@ -29,7 +29,7 @@ class FakeCall:
         self.is_over = True
 
 
-def test_a_parked_call_expires_after_its_deadline_and_never_before() -> None:
+def test_a_pending_call_expires_after_its_deadline_and_never_before() -> None:
     deadlines = Deadlines()
     deadlines.tick(100.0)
     call, other = FakeCall(), FakeCall()

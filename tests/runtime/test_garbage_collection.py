@@ -8,13 +8,13 @@ import pytest
 from dualmode.runtime.garbage_collection import collect_all_garbage, collector_paused
 
 
-def test_the_collector_is_enabled_again_afterwards():
+def test_the_collector_is_enabled_again_after_a_pause():
     with collector_paused():
         assert not gc.isenabled()
     assert gc.isenabled()
 
 
-def test_the_collector_does_not_scan_imported_objects() -> None:
+def test_objects_created_during_a_pause_leave_the_youngest_generation_without_staying_frozen() -> None:
     gc.unfreeze()  # a server in an earlier test may have frozen the existing objects
     with collector_paused():
         kept: list[list[int]] = [[] for _ in range(10 * gc.get_threshold()[0])]

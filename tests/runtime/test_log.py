@@ -146,7 +146,9 @@ def any_format(request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str
 
 
 @pytest.mark.parametrize("value", ["x" * 10**6, b"x" * 10**6, ["x"] * 10**5, {"k": "x" * 10**6}], ids=type)
-def test_every_field_is_bounded(value: Any, any_format: Callable[[], None], capsys: pytest.CaptureFixture[str]) -> None:
+def test_oversized_messages_fields_and_tracebacks_are_truncated(
+    value: Any, any_format: Callable[[], None], capsys: pytest.CaptureFixture[str]
+) -> None:
     any_format()
     log.get("test").error(f"about {value}", field=value, exc_info=ValueError(value), short="kept")
     text = capsys.readouterr().err
@@ -195,6 +197,7 @@ def test_a_file_that_cannot_be_reopened_stays_in_use(tmp_path: Path) -> None:
 
 
 def test_repeated_tracebacks_are_limited_without_hiding_other_lines(capsys: pytest.CaptureFixture[str]) -> None:
+    """The same traceback is logged 3 times. The `untold` field of the next one counts the 97 that were suppressed."""
     log.configure()
     logger = log.get("test")
     for number in range(100):

@@ -36,7 +36,9 @@ def fail_in_a_finalizer() -> None:
 
 
 @pytest.mark.parametrize("report", [warn, log_in_a_library, fail_in_a_thread, fail_in_a_finalizer])
-def test_a_report_is_one_json_line(report: Callable[[], None], capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_warning_library_log_record_or_unhandled_exception_becomes_one_json_line(
+    report: Callable[[], None], capsys: pytest.CaptureFixture[str]
+) -> None:
     log.configure()
     before = warnings.showwarning
     with python_reports.logged():

@@ -78,7 +78,7 @@ async def test_a_waiting_task_is_woken_once(nursery: trio.Nursery) -> None:
     nursery.cancel_scope.cancel()
 
 
-def test_no_module_replaces_an_event_to_reset_it() -> None:
+def test_no_module_resets_a_trio_event_by_replacing_it() -> None:
     """Replacing an event loses any wake-up in between, and strands its other waiters."""
     offenders = []
     for path in Path(dualmode.__file__).parent.rglob("*.py"):
@@ -99,7 +99,9 @@ def test_no_module_replaces_an_event_to_reset_it() -> None:
 
 
 @pytest.mark.parametrize("deadlines", [(5,), (2, 5), (9, 5), (2, math.inf, 5)])
-async def test_an_alarm_rings_once_at_its_last_deadline(deadlines, nursery, autojump_clock) -> None:
+async def test_an_alarm_wakes_its_waiter_once_at_the_most_recently_set_deadline(
+    deadlines, nursery, autojump_clock
+) -> None:
     alarm, rang_at = Alarm(), []
 
     async def listen() -> None:

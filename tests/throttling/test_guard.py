@@ -121,6 +121,6 @@ def test_keep_alive_and_cluster_requests_are_exempt(head: RequestHead) -> None:
 @pytest.mark.parametrize(
     "path", [b"/etcdserverpb.Auth/Authenticate", b"/etcdserverpb.Watch/Watch", b"/later.Service/New"]
 )
-def test_expensive_requests_count_toward_the_limit(path: bytes) -> None:
+def test_authenticate_watch_and_unknown_methods_count_toward_the_limit(path: bytes) -> None:
     guard = GuardHarness(requests_per_second=1)
     assert [guard.is_served(grpc_head(path)) for _ in range(2)] == [True, False]

@@ -33,7 +33,7 @@ async def test_watch_requests_above_the_rate_are_delayed(autojump_clock: trio.te
     assert times == [0.0] * 11 + [0.1, 0.2], "the first request is counted with the call itself"
 
 
-def test_other_streams_are_not_paced() -> None:
+def test_lease_keep_alive_streams_are_not_delayed() -> None:
     limits = ClientLimits(RateSettings(10, 0), lambda metadata, peer: "a", trio.current_time)
     method = Method("etcdserverpb.Lease", "LeaseKeepAlive", Kind.BIDI, None, None, lambda stream: None)
     assert paced(method, limits) is method

@@ -8,6 +8,7 @@ from dualmode.throttling.guard import RefusalLog
 
 
 def test_suppressed_lines_are_counted_per_client() -> None:
+    """Each client gets 3 lines per minute. The `untold` field counts its lines that were suppressed."""
     clock = [0.0]
     refusal_log = RefusalLog("met", lambda: clock[0])
     with capture_logs() as lines:

@@ -46,6 +46,7 @@ def test_a_large_response_delays_later_requests() -> None:
 
 
 def test_reservations_are_spaced_at_the_rate() -> None:
+    """`reserve` returns how many seconds a request must wait, instead of refusing it."""
     buckets = TokenBuckets(10, 0)
     assert [buckets.reserve("a", 0.0) for _ in range(12)] == pytest.approx([0.0] * 10 + [0.1, 0.2])
     assert TokenBuckets(0, 10).reserve("a", 0.0) == 0.0

@@ -52,9 +52,10 @@ def test_invalid_chains_are_rejected(name: str, certs: Certificates, tmp_path: P
 
 
 @pytest.mark.parametrize("name", DIFFERENT)
-async def test_a_difference_is_explained_in_the_handshake_at_start_and_by_certs_show(
+async def test_a_certificate_that_etcd_accepts_but_openssl_rejects_is_explained(
     name: str, certs: Certificates, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    """The explanation appears in the handshake error, in the log at startup, and in the output of `certs show`."""
     shape = shapes()[name]
     with pytest.raises(PeerError, match=shape.difference):
         connect(shape, certs, tmp_path)

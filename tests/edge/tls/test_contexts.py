@@ -128,7 +128,7 @@ def test_a_refused_certificate_is_explained_at_both_ends(certs: Certificates, tm
         server.receive(client.take_output())
 
 
-def test_a_wrong_name_is_refused(certs: Certificates) -> None:
+def test_a_server_certificate_for_another_host_name_is_refused(certs: Certificates) -> None:
     client, server = session_pair(certs, client=client_settings(certs, server_name="elsewhere.example.org"))
     client.start()
     with pytest.raises(PeerError, match="certificate verify failed"):
@@ -264,7 +264,9 @@ def test_host_names_match_as_clients_match_them(certs: Certificates, host: str, 
         ({"allowed_hostnames": ("db.example.org",)}, "allowed hostnames"),
     ],
 )
-def test_allowed_names_are_checked(certs: Certificates, more: dict[str, object], message: str | None) -> None:
+def test_a_client_certificate_must_match_the_allowed_common_names_or_hostnames(
+    certs: Certificates, more: dict[str, object], message: str | None
+) -> None:
     server_tls = ServerTls(server_settings(certs, trusted_ca_file=certs.ca, **more), print)
     client = ClientTls(client_settings(certs, cert_file=certs.client_cert, key_file=certs.client_key)).session(
         0.0, "localhost"
@@ -279,7 +281,7 @@ def test_allowed_names_are_checked(certs: Certificates, more: dict[str, object],
             server_tls.check_client(server, 0.0)
 
 
-def test_allowed_names_need_a_certificate(certs: Certificates) -> None:
+def test_a_client_without_a_certificate_is_refused_if_common_names_are_restricted(certs: Certificates) -> None:
     server_tls = ServerTls(server_settings(certs, allowed_common_names=("alice",)), print)
     client, server = ClientTls(client_settings(certs)).session(0.0, "localhost"), server_tls.session(0.0)
     client.start()
@@ -328,7 +330,7 @@ def test_every_cipher_name_is_known_to_openssl() -> None:
         tls_version("TLS1.1")
 
 
-def test_files_that_cannot_be_used_are_named(certs: Certificates, tmp_path: Path) -> None:
+def test_unusable_tls_files_and_settings_are_named_in_the_start_error(certs: Certificates, tmp_path: Path) -> None:
     junk = tmp_path / "junk.pem"
     junk.write_text("not a certificate")
     missing = str(tmp_path / "missing.pem")
@@ -428,8 +430,8 @@ def served_certificate(server_tls: ServerTls, certs: Certificates, now: float) -
 
 def test_changed_files_are_used_at_the_next_handshake(tmp_path: Path) -> None:
     certs = certificates.make(tmp_path)
-    told: list[str] = []
-    server_tls = ServerTls(server_settings(certs), told.append)
+    reports: list[str] = []
+    server_tls = ServerTls(server_settings(certs), reports.append)
     first = served_certificate(server_tls, certs, 0.0)
     before = os.stat(certs.cert)
     certificates.write_pair(certs.authority.issue_cert("localhost", common_name="server"), certs.cert, certs.key)
@@ -437,8 +439,8 @@ def test_changed_files_are_used_at_the_next_handshake(tmp_path: Path) -> None:
     assert served_certificate(server_tls, certs, 0.5) == first  # last checked less than a second ago
     second = served_certificate(server_tls, certs, 1.0)
     assert second != first
-    assert [text for text in told if "were loaded" in text] == told
-    assert len(told) == 1
+    assert [text for text in reports if "were loaded" in text] == reports
+    assert len(reports) == 1
 
 
 def test_files_that_do_not_load_leave_the_old_ones_in_use(tmp_path: Path) -> None:
@@ -464,7 +466,7 @@ def test_files_that_do_not_load_leave_the_old_ones_in_use(tmp_path: Path) -> Non
     assert "were loaded" in reports[2]
 
 
-def test_the_ca_can_be_rotated_too(tmp_path: Path) -> None:
+def test_a_ca_added_to_the_trusted_bundle_takes_effect_without_a_restart(tmp_path: Path) -> None:
     certs = certificates.make(tmp_path / "a")
     server_tls = ServerTls(server_settings(certs, trusted_ca_file=certs.ca), print)
     newer = trustme.CA()

@@ -54,7 +54,7 @@ def test_matching_hosts_are_accepted(name, host):
         ("", ""),
     ],
 )
-def test_other_hosts_are_refused(name, host):
+def test_hosts_that_do_not_match_the_certificate_are_refused(name, host):
     with pytest.raises(ssl.SSLCertVerificationError, match="mismatch, certificate is not valid for"):
         check_host(certificate(name), host)
 
@@ -66,7 +66,7 @@ def test_the_common_name_counts_only_without_dns_names():
 
 
 @pytest.mark.parametrize(("host", "is_valid"), [("m1.test", True), ("m2.test", False), (None, False)])
-def test_a_context_that_wraps_a_socket_checks_the_host_too(tmp_path, host, is_valid):
+def test_a_client_context_checks_the_host_name_when_used_with_wrap_socket(tmp_path, host, is_valid):
     ca, server_context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     ca.issue_cert("m1.test").configure_cert(server_context)
     ca.cert_pem.write_to_path(tmp_path / "ca.pem")
@@ -97,7 +97,7 @@ def test_a_context_that_wraps_a_socket_checks_the_host_too(tmp_path, host, is_va
         ("10.0.0.1", "10.0.0.1.", False),
     ],
 )
-def test_a_trailing_dot_is_checked_but_not_sent(tmp_path, name, host, is_valid):
+def test_a_host_with_a_trailing_dot_is_verified_and_sent_in_sni_without_the_dot(tmp_path, name, host, is_valid):
     ca, server_context, sent = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
     ca.issue_cert(name).configure_cert(server_context)
     server_context.sni_callback = lambda _connection, server_name, _context: sent.append(server_name)

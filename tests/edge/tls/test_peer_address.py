@@ -43,6 +43,7 @@ def names(*sans: str) -> tuple[tuple[str, str], ...]:
 def test_a_certificate_is_checked_against_the_peer_address(
     sans: list[str], host: str, expected: tuple[str, ...] | None
 ) -> None:
+    """`expected` holds the DNS names that remain to be resolved, or is None if the certificate is refused."""
     certificate = {"subjectAltName": names(*sans)}
     if expected is not None:
         assert names_to_verify(certificate, host) == expected
@@ -135,7 +136,7 @@ async def test_a_member_is_served_only_from_an_address_in_its_certificate(
 
 
 async def test_other_peers_are_served_while_a_dns_lookup_hangs(certs: Certificates, tmp_path: Path) -> None:
-    """The waiting peer is served when DNS responds, or disconnected at the handshake timeout."""
+    """The peer that needs the lookup is served once DNS responds."""
     lookup_started, may_resolve = trio.Event(), threading.Event()
     token = trio.lowlevel.current_trio_token()
 

@@ -99,13 +99,16 @@ def handshake(client: TlsSession, server: TlsSession) -> None:
 def test_a_revocation_list_applies_to_the_certificates_of_its_issuer(
     tmp_path: Path, revoked: bytes, alice: str, bob: str
 ) -> None:
+    """`alice` and `bob` match each client's refusal. Alice and her CA have serial number 1000, and Bob has 1001."""
     server_files = TlsServerFiles(tmp_path, revoked)
     assert re.search(alice, server_files.refusal(ALICE, ISSUING))
     assert re.search(bob, server_files.refusal(BOB))
 
 
 @pytest.mark.parametrize("name", [LATIN_1, EDI_PARTY], ids=["Latin-1", "EDI party"])
-def test_unusual_ca_certificates_do_not_affect_the_checks(tmp_path: Path, name: x509.ExtensionType) -> None:
+def test_revocation_works_with_a_ca_whose_alternative_name_cannot_be_decoded(
+    tmp_path: Path, name: x509.ExtensionType
+) -> None:
     unusual = issue("old", None, IS_CA, name)
     server_files = TlsServerFiles(tmp_path, crl(ISSUING, 1000) + crl(unusual, 5), unusual)
     assert server_files.refusal(BOB, unusual) == ""
@@ -121,7 +124,7 @@ def test_a_client_certificate_that_cannot_be_decoded_is_refused(tmp_path: Path) 
         assert "none of the allowed hostnames" in server_files.refusal(issue("carol", ISSUING, name))
 
 
-def test_a_sent_certificate_that_no_parser_reads_is_ignored(tmp_path: Path) -> None:
+def test_an_unparsable_extra_certificate_in_the_clients_chain_is_ignored(tmp_path: Path) -> None:
     der = issue("old", None, LATIN_1).certificate.public_bytes(serialization.Encoding.DER)
     version_9 = ssl.DER_cert_to_PEM_cert(der.replace(b"\xa0\x03\x02\x01\x02", b"\xa0\x03\x02\x01\x08", 1))
     unreadable: Any = SimpleNamespace(pem=version_9.encode())
@@ -181,7 +184,7 @@ def test_a_damaged_certificate_does_not_delay_a_revocation(tmp_path: Path) -> No
     assert "revoked" in server_files.refusal(ALICE, now=1.0)
 
 
-def test_reloading_does_not_wait_for_the_next_check(tmp_path: Path) -> None:
+def test_an_explicit_reload_applies_a_new_revocation_list_immediately(tmp_path: Path) -> None:
     server_files = TlsServerFiles(tmp_path, crl(ISSUING))
     assert server_files.refusal(ALICE) == ""
     server_files.write("crl_file", crl(ISSUING, 1000))

@@ -91,7 +91,7 @@ def nested(*operations: pb.RequestOp, **fields: Any) -> pb.RequestOp:
     return pb.RequestOp(request_txn=pb.TxnRequest(success=operations, **fields))
 
 
-def test_a_full_ordinary_transaction_is_listed_completely(transport: str) -> None:
+def test_a_transaction_at_the_default_limit_of_128_operations_is_recorded_completely(transport: str) -> None:
     keys = [b"/registry/pods/%0200d" % number for number in range(128)]
     puts = list(map(put, keys))
     txn = pb.TxnRequest(compare=[{"key": key} for key in keys], success=puts, failure=puts)
@@ -118,7 +118,9 @@ def test_a_refused_transaction_has_a_small_record_with_its_first_key(transport: 
     ],
     ids=["comparisons", "unknown outcome", "range limit", "other branch"],
 )
-def test_padding_does_not_hide_a_write(transport: str, padding: dict[str, Any], response: Any) -> None:
+def test_a_write_is_recorded_even_if_its_transaction_is_padded_with_other_operations(
+    transport: str, padding: dict[str, Any], response: Any
+) -> None:
     call, txn = AuditedCall(transport, "KV/Txn", None), pb.TxnRequest(success=[nested(put(b"hidden"))], **padding)
     audited: Any = call.route.serve(call.link, 1, call.head, call.body(txn))
     FixedResponseRoute(response, call.is_grpc, 0).serve(audited, 1, call.head, b"")
@@ -128,7 +130,9 @@ def test_padding_does_not_hide_a_write(transport: str, padding: dict[str, Any], 
 
 
 @pytest.mark.parametrize(("end", "covered_to"), [(b"", "z\0"), (b"zz", "zz"), (b"\0", "\0")])
-def test_writes_beyond_the_budget_are_covered_by_a_range(transport: str, end: bytes, covered_to: str) -> None:
+def test_writes_that_do_not_fit_in_a_record_are_summarized_as_a_count_and_a_key_range(
+    transport: str, end: bytes, covered_to: str
+) -> None:
     writes = [put(b"k%04d" % number) for number in range(APPLIED.operations + 9)]
     writes.append(pb.RequestOp(request_delete_range={"key": b"z", "range_end": end}))
     record = AuditedCall(transport, "KV/Txn", APPLIED_TXN).send(pb.TxnRequest(success=writes))
@@ -143,7 +147,7 @@ def test_long_keys_and_names_cannot_enlarge_a_record(transport: str) -> None:
     assert len(record["operations"]) + record["other_writes"]["count"] == 100
 
 
-def test_a_write_that_only_the_fast_path_parses_is_named() -> None:
+def test_the_key_of_a_write_that_protobuf_cannot_parse_is_still_recorded() -> None:
     """Members accept a length that is padded to six bytes, as etcd does, but the protobuf library does not."""
     padded = b"\x12\x11\x12\x0f\x0a\x86\x80\x80\x80\x80\x00hidden\x12\x00"
     body = frame(padded + pb.TxnRequest(success=[put(b"second")]).SerializeToString())
@@ -152,13 +156,13 @@ def test_a_write_that_only_the_fast_path_parses_is_named() -> None:
     assert record["unreadable"]
 
 
-def test_a_forwarded_write_beyond_the_size_limit_is_named(transport: str) -> None:
+def test_the_key_of_a_forwarded_write_above_the_size_limit_is_recorded(transport: str) -> None:
     call = AuditedCall(transport, "KV/Put", pb.PutResponse(), WHOLE_OR_STREAMED)
     record = call.send(pb.PutRequest(key=b"large", value=bytes(call.route.limit_bytes)))
     assert (record["key"], record["unreadable"], record["result"]) == ("large", True, "OK")
 
 
-def test_no_key_is_taken_from_a_malformed_value() -> None:
+def test_a_key_field_nested_in_a_malformed_json_value_is_not_recorded() -> None:
     body = b'{"value": {"key": "%b"}}' % base64.b64encode(b"secret")
     assert "key" not in AuditedCall("json", "KV/Put", errors.EMPTY_KEY()).send(body)
 

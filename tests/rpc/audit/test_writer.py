@@ -70,7 +70,7 @@ async def test_write_errors_are_counted_and_logged_once(tmp_path: Path, nursery:
     assert [line["event"] for line in lines] == ["cannot write the audit log; records are dropped"]
 
 
-def test_a_destination_that_cannot_be_opened_stops_the_start(tmp_path: Path) -> None:
+def test_an_audit_log_that_cannot_be_opened_is_a_start_error(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "unread")
     for name in ("unread", "missing/audit.log"):
         with pytest.raises(StartError, match="cannot open --audit-log"):

@@ -64,7 +64,7 @@ def test_an_empty_body_is_an_empty_message() -> None:
     assert call(echo_key_and_lease, b"").response().body == b'{"header":{},"prev_kv":{}}'
 
 
-def test_every_method_of_etcd_has_its_paths_under_three_prefixes() -> None:
+def test_every_method_but_range_stream_has_json_paths_under_v3_v3beta_and_v3alpha() -> None:
     def nothing(*_: Any) -> None:
         pass
 
@@ -93,7 +93,7 @@ def test_a_method_may_name_its_own_paths() -> None:
 
 
 @pytest.mark.parametrize("code", [code for code in Code if code is not Code.OK])
-def test_errors_have_the_fields_of_both_gateway_versions(code: Code) -> None:
+def test_errors_have_the_json_fields_of_grpc_gateway_v1_and_v2(code: Code) -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         raise RpcError(code, 'say "why"')
 
@@ -127,7 +127,7 @@ def test_a_malformed_response_is_an_internal_error() -> None:
     assert response.field(b":status") == b"500"
 
 
-def test_only_the_first_response_counts() -> None:
+def test_replies_and_failures_after_the_first_reply_are_ignored() -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         call.reply(b"")
         call.reply(b"")
@@ -160,7 +160,8 @@ def test_a_request_above_the_receive_limit_is_refused_with_429() -> None:
 
 
 @pytest.mark.parametrize(("announced", "size"), [(b"99", 99), (b"7", 13), (b"x", 13), (None, 13)])
-def test_the_error_for_a_dropped_body_states_its_size(announced: bytes | None, size: int) -> None:
+def test_the_error_for_an_oversized_body_states_its_size(announced: bytes | None, size: int) -> None:
+    """Without a Content-Length above the limit of 12 bytes, the size is reported as the limit plus one."""
     fields = () if announced is None else ((b"content-length", announced),)
     error = refusal_of_size(json_head(b"/v3/kv/put", *fields), 12)
     assert error.message == f"grpc: received message larger than max ({size} vs. 12)"
@@ -203,7 +204,7 @@ def test_the_timeout_is_parsed_as_by_etcds_gateway(timeout, seconds, refusal) ->
     assert (error and (error.code, error.message)) == (refusal and (Code.INVALID_ARGUMENT, refusal))
 
 
-def test_invalid_metadata_or_the_hook_refuses_a_call() -> None:
+def test_invalid_metadata_or_an_error_from_the_before_call_check_refuses_a_call() -> None:
     def refuse(metadata: object, method: Method) -> None:
         raise errors.NO_LEADER
 
@@ -212,7 +213,7 @@ def test_invalid_metadata_or_the_hook_refuses_a_call() -> None:
     assert call(handler, b"{}", shared=Shared(before_call=refuse)).response().field(b":status") == b"503"
 
 
-def test_a_parked_call_times_out() -> None:
+def test_a_call_whose_handler_never_replies_times_out_with_504() -> None:
     shared = Shared()
     link = call(lambda call, message: None, b"{}", (b"grpc-timeout", b"1S"), shared=shared)
     shared.deadlines.tick(100.0)

@@ -121,7 +121,9 @@ async def test_the_handshake_response_accepts_the_upgrade(nursery: trio.Nursery)
 
 
 @pytest.mark.parametrize("chunk_bytes", range(1, 40))
-async def test_each_message_is_a_request_and_each_line_a_response(nursery: trio.Nursery, chunk_bytes: int) -> None:
+async def test_fragmented_text_and_binary_messages_each_get_a_response_for_any_chunk_size(
+    nursery: trio.Nursery, chunk_bytes: int
+) -> None:
     client = WebSocketClient(FakeLink(nursery), upgrade_head())
     half = TextMessage(data=A[:7], message_finished=False)
     rest = TextMessage(data=A[7:])
@@ -133,6 +135,7 @@ async def test_each_message_is_a_request_and_each_line_a_response(nursery: trio.
 
 async def test_the_end_of_the_call_closes_the_socket(nursery: trio.Nursery) -> None:
     client = WebSocketClient(FakeLink(nursery), upgrade_head())
+    # Watch ID 9 makes the handler return.
     client.send(TextMessage(data=watch_request("QQ==", 9)), TextMessage(data=A))
     await settle()
     assert client.close_codes() == [1000]
@@ -141,6 +144,7 @@ async def test_the_end_of_the_call_closes_the_socket(nursery: trio.Nursery) -> N
 
 async def test_an_error_is_the_last_message(nursery: trio.Nursery) -> None:
     client = WebSocketClient(FakeLink(nursery), upgrade_head())
+    # Watch ID 8 makes the handler fail.
     client.send(TextMessage(data=A), TextMessage(data=watch_request("QQ==", 8)))
     await settle()
     responses = client.texts()
@@ -182,7 +186,7 @@ async def test_a_close_frame_without_a_code_closes_the_socket(nursery: trio.Nurs
     assert client.link.response().is_ended
 
 
-async def test_a_connection_that_is_lost_cancels_the_call(nursery: trio.Nursery) -> None:
+async def test_nothing_is_sent_after_the_connection_is_lost(nursery: trio.Nursery) -> None:
     client = WebSocketClient(FakeLink(nursery), upgrade_head())
     assert client.sink is not None
     client.sink.on_reset(ErrorCode.CANCEL)
@@ -257,6 +261,7 @@ async def test_a_client_that_floods_is_not_read_from(nursery: trio.Nursery) -> N
     client.link.unsent = 0
     assert client.sink is not None
     client.sink.on_drained()
+    # Each ping frame has a header of 6 bytes.
     assert client.link.acknowledged_bytes == 100 * 106
 
 
@@ -342,7 +347,7 @@ def test_the_token_is_taken_from_the_handshake(fields: tuple[tuple[bytes, bytes]
     assert head.get(b"sec-websocket-key") is None
 
 
-async def test_the_bearer_subprotocol_is_echoed(nursery: trio.Nursery) -> None:
+async def test_the_bearer_subprotocol_is_echoed_and_its_token_reaches_the_handler(nursery: trio.Nursery) -> None:
     seen: list[CallMetadata] = []
 
     async def record_metadata(stream: ServerStream) -> None:

@@ -103,7 +103,7 @@ def test_the_result_for_arbitrary_bytes_does_not_depend_on_the_split(parts: list
     assert outcome([wire[:split], wire[split:]]) == outcome([wire])
 
 
-def test_chunks_of_whole_messages_are_unframed_directly() -> None:
+def test_the_fast_path_unframes_only_chunks_of_complete_uncompressed_messages_within_the_limit() -> None:
     wire = frame(b"") + frame(b"four") + frame(b"")
     assert Unframer(None, 4).whole(wire) == [b"", b"four", b""]
     assert Unframer(None, 4).whole(b"") == []
@@ -152,7 +152,7 @@ def test_known_encodings_are_accepted() -> None:
         (b"", "larger than max (101 vs. 100)"),
     ],
 )
-def test_the_size_error_is_derived_from_the_start_of_a_dropped_body(start: bytes, text: str) -> None:
+def test_the_error_for_an_oversized_body_is_derived_from_its_length_prefix(start: bytes, text: str) -> None:
     assert text in refusal_of_size(start, LIMIT).message
 
 
@@ -173,6 +173,7 @@ def test_messages_that_differ_only_in_their_middle_are_framed_together(
 def test_a_shared_message_matches_individually_framed_ones(
     head: bytes, audiences: list[list[bytes]], tail: bytes
 ) -> None:
+    """Messages with a common head and tail are framed once for each list of middles, and the result is cached."""
     shared = framing.SharedMessage(head, tail)
     for middles in audiences:
         alike = framing.by_length(middles)
@@ -183,6 +184,7 @@ def test_a_shared_message_matches_individually_framed_ones(
 
 @pytest.mark.parametrize(("following", "is_lent"), [(b"", True), (frame(b""), False), (b"\0", False)])
 def test_a_large_message_that_fills_the_buffer_is_lent_without_a_copy(following: bytes, is_lent: bool) -> None:
+    """`lend(1000)` returns a message only if it is that large, is complete, and has nothing buffered after it."""
     unframer, large = Unframer(None, 1 << 20), bytes(range(256)) * 4
     data = frame(large)
     for start in range(0, len(data), 100):

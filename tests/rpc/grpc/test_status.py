@@ -34,7 +34,7 @@ def test_a_malformed_percent_encoding_is_kept_verbatim(wire: bytes) -> None:
     assert decode_message(wire).encode() == wire
 
 
-def test_an_error_without_messages_is_one_header_block() -> None:
+def test_an_error_without_messages_is_a_trailers_only_response() -> None:
     fields = error_only(errors.EMPTY_KEY())
     assert fields.pairs == (
         (b":status", b"200"),

@@ -61,7 +61,8 @@ async def test_messages_go_both_ways_until_the_client_ends(nursery: trio.Nursery
     assert (counters.received_bytes, counters.sent_bytes) == (8, 8)
 
 
-async def test_a_message_handled_inline_does_not_wake_the_task(nursery: trio.Nursery) -> None:
+async def test_messages_that_the_inline_callback_handles_do_not_reach_the_handler_task(nursery: trio.Nursery) -> None:
+    """The callback handles messages up to the first b"no". The task receives that one and all later ones, in order."""
     received: list[bytes] = []
     offered: list[list[bytes]] = []
 
@@ -99,7 +100,7 @@ async def test_a_message_handled_inline_does_not_wake_the_task(nursery: trio.Nur
 
 @pytest.mark.parametrize("split", range(1, 16))
 async def test_split_messages_are_received_in_order(nursery: trio.Nursery, split: int) -> None:
-    """Nothing is offered while a message is incomplete, and nothing overtakes it."""
+    """A message that spans two reads bypasses the inline callback, and later messages do not overtake it."""
 
     async def handler(stream: ServerStream) -> None:
         stream.respond_immediately(lambda messages: (stream.send_now(b"at once"), len(messages))[1])
@@ -113,11 +114,12 @@ async def test_split_messages_are_received_in_order(nursery: trio.Nursery, split
         sink.on_data(part, len(part))
         await settle()
     sink.on_data(frame(b"last"), 9)
+    # The first frame is 8 bytes long, so only that split leaves both messages intact.
     assert link.response().messages == ([b"at once"] * 3 if split == 8 else [b"one", b"two", b"at once"])
     assert link.acknowledged_bytes == len(wire) + 9
 
 
-async def test_a_stream_without_responses_ends_with_one_header_block(nursery: trio.Nursery) -> None:
+async def test_a_stream_without_messages_ends_with_a_trailers_only_response(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     sink = present(route_of(echo).serve(link, 1, grpc_head(PATH), b""))
     sink.on_end(())
@@ -280,7 +282,7 @@ async def test_sending_waits_above_the_high_water_mark(nursery: trio.Nursery) ->
     assert link.response().is_ended
 
 
-async def test_a_pushing_handler_is_notified_of_each_drain(nursery: trio.Nursery) -> None:
+async def test_the_on_drained_callback_runs_each_time_the_send_buffer_drains(nursery: trio.Nursery) -> None:
     drains: list[int] = []
 
     async def handler(stream: ServerStream) -> None:
@@ -297,7 +299,7 @@ async def test_a_pushing_handler_is_notified_of_each_drain(nursery: trio.Nursery
     sink.on_end(())
 
 
-async def test_a_stream_may_be_ended_from_outside(nursery: trio.Nursery) -> None:
+async def test_another_task_can_end_a_stream_with_or_without_an_error(nursery: trio.Nursery) -> None:
     streams: list[ServerStream] = []
 
     async def handler(stream: ServerStream) -> None:
@@ -327,7 +329,9 @@ async def test_a_deadline_ends_the_stream(nursery: trio.Nursery, autojump_clock:
 
 
 @pytest.mark.parametrize("fields", [(), ((b"grpc-timeout", b"?"),)])
-async def test_the_hook_and_bad_metadata_refuse_before_a_task(fields: tuple[tuple[bytes, bytes], ...]) -> None:
+async def test_a_stream_refused_by_the_before_call_check_or_for_bad_metadata_starts_no_handler_task(
+    fields: tuple[tuple[bytes, bytes], ...],
+) -> None:
     def refuse(metadata: object, method: Method) -> None:
         raise errors.NOT_SUPPORTED_FOR_LEARNER
 

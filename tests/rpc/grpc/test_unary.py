@@ -74,7 +74,7 @@ def test_a_handler_may_respond_after_it_has_returned() -> None:
     assert link.response().messages == [b"done"]
 
 
-def test_only_the_first_outcome_counts() -> None:
+def test_replies_and_failures_after_the_first_reply_are_ignored() -> None:
     link = FakeLink()
     handler = ParkingHandler()
     route = route_of(handler)
@@ -171,7 +171,7 @@ def test_an_oversized_request_is_refused() -> None:
     assert route.entry.counters.handled(Code.RESOURCE_EXHAUSTED) == route.entry.counters.started == 1
 
 
-def test_the_hook_runs_before_the_handler() -> None:
+def test_an_error_from_the_before_call_check_refuses_the_call_without_running_its_handler() -> None:
     def refuse(metadata: object, method: Method) -> None:
         raise RpcError(Code.UNAVAILABLE, f"not now, {method.name}")
 
@@ -182,7 +182,7 @@ def test_the_hook_runs_before_the_handler() -> None:
     assert handler.calls == []
 
 
-def test_a_parked_call_times_out() -> None:
+def test_a_call_without_a_reply_times_out_and_a_late_reply_is_ignored() -> None:
     link = FakeLink()
     handler = ParkingHandler()
     shared = Shared()
