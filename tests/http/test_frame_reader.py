@@ -44,7 +44,7 @@ def test_a_frame_in_many_chunks_is_joined_once() -> None:
     found = []
     for offset in range(0, len(encoded), 100):
         found += reader.frames(encoded[offset : offset + 100], 0.0)
-        assert len(reader._chunks) <= len(encoded) // 100 + 1
+        assert found or len(reader._chunks) == offset // 100 + 1, "chunks stay separate until the frame is complete"
     assert [len(payload) for _, _, _, payload in found] == [1 << 20]
 
 

@@ -58,6 +58,7 @@ async def test_sending_stays_paused_after_a_drain_notification_if_the_client_has
         await trio.sleep(1)
         reply.on_drained()
         await trio.sleep(1)
+        assert body.sent == 1
         link.unsent = 0
         reply.on_drained()
     assert body.sent == len(CHUNKS)

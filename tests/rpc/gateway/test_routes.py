@@ -93,7 +93,7 @@ def test_a_method_may_name_its_own_paths() -> None:
 
 
 @pytest.mark.parametrize("code", [code for code in Code if code is not Code.OK])
-def test_errors_have_the_json_fields_of_grpc_gateway_v1_and_v2(code: Code) -> None:
+def test_errors_have_the_json_fields_of_both_etcd_3_5_and_3_6(code: Code) -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         raise RpcError(code, 'say "why"')
 

@@ -356,3 +356,5 @@ async def test_the_bearer_subprotocol_is_echoed_and_its_token_reaches_the_handle
     head = upgrade_head((b"sec-websocket-protocol", b"Bearer, secret"))
     client = WebSocketClient(FakeLink(nursery), head, routes(record_metadata)[b"/v3/watch"])
     assert client.link.response().field(b"sec-websocket-protocol") == b"Bearer"
+    await settle()
+    assert [metadata.token for metadata in seen] == ["secret"]
