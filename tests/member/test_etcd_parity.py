@@ -285,7 +285,9 @@ def put_with_a_short_lease(client: Client, lease_id: int, *keys: bytes) -> None:
 
 
 @pytest.mark.parametrize("scenario", SCRIPTS, ids=lambda script: script.__name__)
-def test_responses_match_etcd(clients: tuple[Client, Client], scenario: Script) -> None:
+def test_watch_and_lease_responses_match_etcd_at_every_step_of_a_scenario(
+    clients: tuple[Client, Client], scenario: Script
+) -> None:
     start = reset_servers(*clients)
     watches = [WatchCall(client) for client in clients]
     try:

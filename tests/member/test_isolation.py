@@ -62,6 +62,7 @@ async def put_large_value(member: MemberServer) -> None:
 async def test_a_burst_of_reads_is_queued_and_another_client_overtakes_it(
     tmp_path: Path, method: str, message: bytes
 ) -> None:
+    """About 10 of the 1 ms responses are served immediately, and the rest are queued fairly by client."""
     async with running_member(tmp_path) as member:
         await put_large_value(member)
         served: list[str] = []
@@ -77,7 +78,7 @@ async def test_a_burst_of_reads_is_queued_and_another_client_overtakes_it(
 
 
 @pytest.mark.slow
-async def test_reads_wait_while_their_connection_is_not_reading(tmp_path: Path) -> None:
+async def test_reads_wait_while_their_client_has_too_many_unread_response_bytes(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         await put_large_value(member)
         served: list[str] = []
@@ -107,7 +108,7 @@ async def test_an_exception_in_a_waiting_read_fails_only_that_read() -> None:
 
 
 @pytest.mark.slow
-async def test_nesting_cannot_multiply_operations_without_limit(tmp_path: Path) -> None:
+async def test_nested_transactions_cannot_multiply_operations_without_limit(tmp_path: Path) -> None:
     request = pb.TxnRequest()
     for _ in range(13):
         request = pb.TxnRequest(success=[{"request_txn": request}], failure=[{"request_txn": request}])
@@ -118,7 +119,7 @@ async def test_nesting_cannot_multiply_operations_without_limit(tmp_path: Path) 
 
 
 @pytest.mark.slow
-async def test_client_api_versions_are_limited(tmp_path: Path) -> None:
+async def test_client_api_version_labels_are_limited_and_the_excess_is_counted_as_other(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         calls = ClientCalls(member.replica)
         for version in (b"3" * 100, b"3.5", *(b"%d" % number for number in range(100)), b"3.5"):

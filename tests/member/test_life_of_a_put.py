@@ -10,7 +10,7 @@ STEP = re.compile(r"^\d+\. `(dualmode/[\w/]+\.py)` `([\w.]+)`", re.MULTILINE)
 
 
 @pytest.mark.parametrize("heading", ["The path of a request", "The life of a Put in a cluster"])
-def test_every_named_function_exists(heading: str) -> None:
+def test_every_function_named_in_the_architecture_page_exists(heading: str) -> None:
     page = (ROOT / "docs" / "architecture.md").read_text()
     steps = STEP.findall(page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0])
     assert steps

@@ -30,7 +30,7 @@ async def put_many(member: object, first: int, last: int) -> None:
 
 
 @pytest.mark.slow
-async def test_a_copy_is_a_separate_cluster_with_all_the_data(tmp_path: Path) -> None:
+async def test_a_copied_data_dir_is_a_separate_cluster_with_all_the_data(tmp_path: Path) -> None:
     """The source member was killed, had peers, and replays its log from a log snapshot."""
     live_dir, killed_dir, copy = tmp_path / "running", tmp_path / "killed", tmp_path / "copy"
     datadir.claim(live_dir, Mode.MEMBER)

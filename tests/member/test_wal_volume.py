@@ -21,7 +21,7 @@ def test_a_member_starts_and_restarts_on_a_new_volume(tmp_path: Path, place: str
     assert (tmp_path / place / "lost+found").is_dir()
 
 
-def test_the_directory_is_kept_and_an_interrupted_attempt_is_discarded(tmp_path: Path) -> None:
+def test_creating_a_wal_reuses_the_mount_point_and_discards_an_interrupted_attempt(tmp_path: Path) -> None:
     WriteAheadLog.create(tmp_path / "other", b"old", 0).close()
     volume = tmp_path / "volume"
     (volume / "lost+found").mkdir(parents=True)
@@ -33,8 +33,8 @@ def test_the_directory_is_kept_and_an_interrupted_attempt_is_discarded(tmp_path:
     assert (recovered.metadata, volume.stat().st_ino) == (b"new", inode)
 
 
-def test_a_directory_with_other_files_is_refused(tmp_path: Path) -> None:
-    (tmp_path / "synced").touch()
+def test_a_wal_is_not_created_in_a_directory_with_other_files(tmp_path: Path) -> None:
+    (tmp_path / "synced").touch()  # the error lists this file name
     with pytest.raises(StorageError, match="it has synced"):
         WriteAheadLog.create(tmp_path, b"new", 0)
     assert [file.name for file in tmp_path.iterdir()] == ["synced"]

@@ -203,7 +203,7 @@ def test_a_damaged_block_is_an_error_and_never_a_partial_result(tmp_path: Path) 
     backend.close()
 
 
-def test_corruption_that_a_reader_finds_reaches_the_owner_of_the_store(tmp_path: Path) -> None:
+def test_corruption_found_in_another_thread_is_raised_by_the_next_recovery_check(tmp_path: Path) -> None:
     backend = open_damaged_store(tmp_path / "store")
     assert backend.has_recovered
     with ThreadPoolExecutor(1) as pool:
@@ -213,7 +213,7 @@ def test_corruption_that_a_reader_finds_reaches_the_owner_of_the_store(tmp_path:
     backend.close()
 
 
-def test_corruption_that_a_compaction_finds_is_not_a_full_disk(tmp_path: Path) -> None:
+def test_corruption_found_by_a_rocksdb_compaction_is_not_mistaken_for_a_full_disk(tmp_path: Path) -> None:
     backend = open_damaged_store(tmp_path / "store")
     for operation in (lambda: backend.compact(b"", b"R"), lambda: backend.has_recovered, backend.flush):
         with pytest.raises(CorruptionError, match=largest_table(tmp_path / "store").name):
@@ -231,7 +231,7 @@ def test_no_store_is_created_over_the_table_files_of_another(tmp_path: Path) -> 
     assert sorted(os.listdir(tmp_path / "store")) == before
 
 
-def test_a_missing_blob_file_is_detected_immediately(tmp_path: Path) -> None:
+def test_a_missing_blob_file_is_detected_when_the_store_is_opened(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     put_rows(backend, {b"R1": bytes(20_000)})
     backend.close()
@@ -295,7 +295,8 @@ def test_table_files_are_copied_where_they_cannot_be_linked(backend: Backend, tm
     assert not table.paths[0].exists()
 
 
-def test_values_are_the_same_with_and_without_row_of(tmp_path: Path) -> None:
+def test_the_fast_path_of_values_returns_the_same_as_the_plain_scan(tmp_path: Path) -> None:
+    """`row_of` derives a row's key from its value, which enables the fast path."""
     backend = Backend.open(tmp_path / "store")
     rows = {b"%02d" % number: b"%02d" % number for number in range(20)}
     put_rows(backend, rows)
@@ -306,7 +307,7 @@ def test_values_are_the_same_with_and_without_row_of(tmp_path: Path) -> None:
     backend.close()
 
 
-def test_a_missing_file_is_detected_immediately(tmp_path: Path) -> None:
+def test_a_missing_sst_file_is_detected_when_the_store_is_opened(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     put_rows(backend, {b"a": b"1"})
     backend.flush()

@@ -62,7 +62,7 @@ def test_both_families_are_consistent_after_any_kill(tmp_path: Path) -> None:
     assert revision > KILLS
 
 
-def test_a_new_store_has_all_its_records_in_their_family() -> None:
+def test_the_records_column_family_starts_at_the_prefix_of_revision_rows() -> None:
     assert RECORDS_FROM == rows.REVISION
 
 

@@ -26,14 +26,16 @@ from dualmode.storage.failures import CORRUPTION_MARKER, FailureLatch, classify
         (Exception("IO error: No such file or directory: 7.blob"), CorruptionError, "restore the newest backup"),
     ],
 )
-def test_an_error_has_a_kind_and_a_remedy(error: Exception, kind: type[StorageError], remedy: str) -> None:
+def test_rocksdb_and_os_errors_map_to_an_exception_type_and_a_suggested_remedy(
+    error: Exception, kind: type[StorageError], remedy: str
+) -> None:
     failure = classify("read the store in", Path("/data"), error)
     assert type(failure) is kind
     assert remedy in str(failure)
     assert "/data" in str(failure)
 
 
-def test_transient_errors_are_not_latched(tmp_path: Path) -> None:
+def test_transient_errors_are_not_recorded_as_fatal(tmp_path: Path) -> None:
     latch = FailureLatch(tmp_path)
     for text in ("IO error: Too many open files", "IO error: No space left on device"):
         latch.record("read", Exception(text))
@@ -48,7 +50,7 @@ def test_an_unreadable_device_is_fatal(tmp_path: Path) -> None:
         latch.check()
 
 
-def test_the_first_corruption_is_latched_and_written_to_the_marker(tmp_path: Path) -> None:
+def test_the_first_corruption_is_raised_by_later_checks_and_written_to_the_marker_file(tmp_path: Path) -> None:
     latch = FailureLatch(tmp_path)
     latch.report_corruption("first")
     latch.report_corruption("second")

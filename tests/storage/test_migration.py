@@ -74,12 +74,16 @@ def format_of(directory: Path) -> int:
 
 
 @pytest.mark.parametrize("write", [write_single_family, write_mixed, write_past_boundary])
-def test_all_records_move_to_their_family(tmp_path: Path, content: Rows, write: Writer) -> None:
+def test_opening_an_old_store_moves_all_records_to_the_records_column_family(
+    tmp_path: Path, content: Rows, write: Writer
+) -> None:
     write(tmp_path, content)
     assert_migrates_to(tmp_path, content)
 
 
-def test_copies_of_records_that_were_compacted_in_the_meantime_do_not_return(tmp_path: Path, content: Rows) -> None:
+def test_a_record_copied_by_an_interrupted_migration_and_compacted_since_does_not_reappear(
+    tmp_path: Path, content: Rows
+) -> None:
     write_mixed(tmp_path, content)
     families = open_families(tmp_path, read_only=False)
     families.records.put(rows.revision_row(1, 0), b"copied by an interrupted migration")

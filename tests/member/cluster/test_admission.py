@@ -28,7 +28,7 @@ def make_applicant(name: str, host: str, size: int = 3) -> Applicant:
         (make_applicant("m3", "m3", size=5), WITH_LEARNER, {1, 2}, 4),
     ],
 )
-def test_an_applicant_is_admitted_and_matched_to_its_former_identity(
+def test_a_member_without_data_is_admitted_and_matched_to_its_former_identity(
     applicant: Applicant, listed: Any, connected: set[int], former_id: int | None
 ) -> None:
     former = former_identity(applicant, listed)
@@ -60,6 +60,8 @@ def test_an_unsafe_admission_is_refused_with_its_reason(
         (True, b"[]", 400),
     ],
 )
-async def test_untrusted_and_malformed_requests_never_reach_the_log(is_trusted: bool, body: bytes, status: int) -> None:
+async def test_untrusted_and_malformed_admission_requests_are_refused_before_the_raft_log(
+    is_trusted: bool, body: bytes, status: int
+) -> None:
     unusable: Any = None
     assert (await Admissions(unusable, unusable, is_trusted).handle(unusable, body))[0] == status

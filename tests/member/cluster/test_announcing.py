@@ -62,7 +62,7 @@ def delayed_announcer(member: MemberServer, peer_release: str | None) -> Announc
 async def test_a_new_cluster_checks_peer_versions_before_announcing(
     tmp_path: Path, peer_release: str, uses_legacy_format: bool, version: str | None
 ) -> None:
-    """etcd 3.4 exits on requests in the new format, and 3.7 on requests in the old one."""
+    """The legacy format is a v2 request to /attributes. etcd 3.4 exits on the new format, and 3.7 on the old one."""
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         leader.replica.applier.membership.cluster_version = version  # 3.0 means that some member versions were unknown
@@ -86,7 +86,7 @@ async def test_a_new_cluster_checks_peer_versions_before_announcing(
         ("3.5.0", None, False),
     ],
 )
-async def test_peers_are_queried_while_the_cluster_version_is_undecided(
+async def test_etcd_3_4_members_are_detected_by_the_cluster_version_or_else_by_querying_peers(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     cluster_version: str | None,
@@ -104,7 +104,7 @@ async def test_peers_are_queried_while_the_cluster_version_is_undecided(
 
 @pytest.mark.slow
 async def test_a_joining_member_waits_for_the_membership_before_announcing_itself(tmp_path: Path) -> None:
-    """A joining member knows neither that the cluster version is 3.4 nor which members it has."""
+    """Only the membership shows that this is a 3.4 cluster, which needs the legacy request to /attributes."""
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         await leader.announcer.announce_version("3.4.0")
@@ -188,7 +188,10 @@ async def test_a_name_with_special_characters_is_announced_intact(tmp_path: Path
 
 
 @pytest.mark.slow
-async def test_leadership_confirmation_requires_a_quorum_and_expires(tmp_path: Path) -> None:
+async def test_a_leadership_confirmation_is_refused_to_followers_and_ends_with_time_or_a_transfer(
+    tmp_path: Path,
+) -> None:
+    """The last argument of `ClusterLeader` is how many seconds a confirmation stays valid."""
     async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
         cluster_leader = ClusterLeader(leader.replica, PeerClient(None), 1000.0)

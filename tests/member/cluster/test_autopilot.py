@@ -35,13 +35,15 @@ def decisions_at(
 
 
 def test_a_learner_is_promoted_once_it_has_been_ready_for_long_enough() -> None:
+    """Three voters (V) and a learner (L) are evaluated at three times; the promotion delay is 10 s."""
     assert decisions_at(Autopilot(SETTINGS), "VVVL", set(), [0.0, 9.0, 10.0]) == [None, None, Promotion(4)]
 
 
 @pytest.mark.parametrize(
     ("kinds", "dead", "lagging"), [("VVVL", {4}, set()), ("VVVL", set(), {4}), ("VVVn", set(), set())]
 )
-def test_a_learner_that_is_not_ready_is_not_promoted(kinds: str, dead: set[int], lagging: set[int]) -> None:
+def test_a_dead_lagging_or_unstarted_learner_is_not_promoted(kinds: str, dead: set[int], lagging: set[int]) -> None:
+    """V is a voter, L a learner, and n a learner that has not started."""
     assert decisions_at(Autopilot(SETTINGS), kinds, dead, [0.0, 50.0], lagging) == [None, None]
 
 
@@ -50,7 +52,7 @@ def test_a_learner_that_is_not_ready_is_not_promoted(kinds: str, dead: set[int],
     st.text("VLn", min_size=1, max_size=7),
     st.lists(st.tuples(st.sets(st.integers(2, 7)), st.sets(st.integers(2, 7))), min_size=1, max_size=6),
 )
-def test_fault_tolerance_is_never_reduced(kinds: str, failures: list[tuple[set[int], set[int]]]) -> None:
+def test_no_promotion_or_removal_reduces_fault_tolerance(kinds: str, failures: list[tuple[set[int], set[int]]]) -> None:
     autopilot, kinds = Autopilot(SETTINGS), "V" + kinds  # the first member is the leader
     for step, (dead, lagging) in enumerate(failures):
         listed = members(kinds)
@@ -65,7 +67,7 @@ def test_fault_tolerance_is_never_reduced(kinds: str, failures: list[tuple[set[i
             assert len(after) >= min(3, len(voters))
 
 
-def test_an_interruption_restarts_the_promotion_delay() -> None:
+def test_a_learner_that_disconnects_restarts_its_10_second_promotion_delay() -> None:
     autopilot = Autopilot(SETTINGS)
     decisions_at(autopilot, "VVVL", set(), [0.0, 9.0])
     decisions_at(autopilot, "VVVL", {4}, [9.5])
@@ -73,15 +75,16 @@ def test_an_interruption_restarts_the_promotion_delay() -> None:
 
 
 def test_a_dead_voter_is_removed_if_all_others_are_healthy() -> None:
+    """Member 4 of four voters (V) is dead, and the removal delay is 100 s."""
     assert decisions_at(Autopilot(SETTINGS), "VVVV", {4}, [0.0, 99.0, 100.0]) == [None, None, Removal(4)]
 
 
 @pytest.mark.parametrize(("kinds", "dead"), [("VVV", {3}), ("VV", {2}), ("VVVVV", {4, 5}), ("VVVV", {2, 3})])
-def test_a_dead_voter_is_kept_if_removing_it_is_unsafe(kinds: str, dead: set[int]) -> None:
+def test_a_dead_voter_is_kept_if_fewer_than_three_would_remain_or_another_is_dead(kinds: str, dead: set[int]) -> None:
     assert decisions_at(Autopilot(SETTINGS), kinds, dead, [0.0, 1000.0]) == [None, None]
 
 
-def test_a_dead_learner_is_removed() -> None:
+def test_a_dead_learner_is_removed_after_the_removal_delay() -> None:
     assert decisions_at(Autopilot(SETTINGS), "VVL", {3}, [0.0, 100.0]) == [None, Removal(3)]
 
 
@@ -90,7 +93,7 @@ def test_a_learner_that_has_not_started_is_not_removed() -> None:
     assert decisions_at(Autopilot(SETTINGS), "VVVn", {4}, [0.0, 1000.0]) == [None, None]
 
 
-def test_a_new_leadership_term_resets_the_timers() -> None:
+def test_a_reset_for_a_new_term_restarts_the_100_second_removal_delay() -> None:
     autopilot = Autopilot(SETTINGS)
     decisions_at(autopilot, "VVVV", {4}, [0.0])
     autopilot.reset()

@@ -138,7 +138,7 @@ async def test_a_different_hash_raises_the_alarm_and_stops_writes(cluster: Clust
 
 
 @pytest.mark.slow
-async def test_a_compaction_is_compared_after_the_next_write(cluster: Cluster) -> None:
+async def test_the_hashes_of_a_compaction_are_compared_only_after_the_next_write(cluster: Cluster) -> None:
     await submit(cluster.leader, pb.CompactionRequest(revision=2))
     cluster.peers.tampered[cluster.follower] = corrupt_hash
     await cluster.checks.check_compaction()
@@ -149,7 +149,7 @@ async def test_a_compaction_is_compared_after_the_next_write(cluster: Cluster) -
     assert cluster.alarmed == [cluster.follower]
 
 
-async def test_an_inconsistent_member_does_not_start(cluster: Cluster) -> None:
+async def test_a_member_whose_hash_differs_from_its_reachable_peers_does_not_start(cluster: Cluster) -> None:
     others = set(cluster.group.members.values()) - {cluster.follower}
     cluster.peers.tampered = dict.fromkeys(others, corrupt_hash)
     with pytest.raises(StartError, match="data inconsistency with peers"):
@@ -180,7 +180,7 @@ async def test_a_starting_member_queries_a_second_peer_only_if_the_first_does_no
         assert remaining == ([second] if first == "same" else [])
 
 
-async def test_a_follower_without_a_hash_is_reported(cluster: Cluster) -> None:
+async def test_a_follower_that_fails_to_return_a_hash_is_logged_without_an_alarm(cluster: Cluster) -> None:
     def fail(found: KvHash) -> KvHash:
         raise PeerError("500 block checksum mismatch")
 
@@ -196,7 +196,9 @@ async def test_a_follower_without_a_hash_is_reported(cluster: Cluster) -> None:
 
 
 @pytest.mark.slow
-async def test_an_incomplete_check_is_repeated_early(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_check_that_missed_a_member_is_retried_with_backoff_before_the_next_interval(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     delays: list[float] = []
 
     async def sleep(seconds: float) -> None:
@@ -242,7 +244,7 @@ async def test_a_different_auth_revision_is_detected(cluster: Cluster, is_etcd: 
 
 
 @pytest.mark.slow
-async def test_metrics_of_another_server_are_not_compared(cluster: Cluster) -> None:
+async def test_an_auth_revision_is_not_compared_if_the_metrics_come_from_another_member(cluster: Cluster) -> None:
     cluster.peers.etcd_members.add(cluster.follower)
     await cluster.leader.announcer.announce_version("3.5.0")
     await cluster.follower.announcer.publish("etcd", ["http://localhost:2379"])
@@ -273,9 +275,10 @@ def kv_hash(value: int, compacted: int = 5) -> KvHash:
         (kv_hash(1), {2: kv_hash(1), 3: kv_hash(8), 4: kv_hash(9), 5: kv_hash(1)}, 5, [3, 4]),
     ],
 )
-def test_members_with_differing_hashes_are_identified(
+def test_members_whose_hash_differs_from_the_majority_are_identified(
     own: KvHash, others: dict[int, KvHash], count: int, expected: list[int]
 ) -> None:
+    """`own` is the hash of member 1 of `count`. Without a majority, the result is UNKNOWN_MEMBER."""
     assert differing_members(1, own, others, count) == expected
 
 
@@ -289,6 +292,6 @@ def test_the_majority_is_never_reported_as_corrupt(same: int, other: int) -> Non
         assert 1 in differing or differing == [UNKNOWN_MEMBER]
 
 
-def test_members_ahead_of_the_leader_are_identified() -> None:
+def test_members_ahead_of_the_leaders_revision_or_compacted_revision_are_identified() -> None:
     others = {2: KvHash(11, 0, 5), 3: KvHash(10, 0, 6), 4: KvHash(10, 0, 5), 5: KvHash(3, 0, -1)}
     assert members_ahead(others, 10, 5) == [2, 3]

@@ -49,11 +49,14 @@ BEFORE_3_6 = PERMISSIONS_UNDER_ALARM | RANGES
         ("3.8.0", 0, None),
     ],
 )
-def test_missing_checks_and_minimum_patch_of_each_release(release: str, missing: int, minimum: str | None) -> None:
+def test_each_etcd_release_maps_to_the_checks_it_omits_and_its_minimum_patch_release(
+    release: str, missing: int, minimum: str | None
+) -> None:
+    """`missing` has a bit for each validation that the release omits when it applies log entries."""
     assert (missing_in(release), minimum_release(release)) == (missing, minimum)
 
 
-def test_a_check_is_missing_if_any_member_lacks_it() -> None:
+def test_a_validation_check_counts_as_missing_if_any_etcd_release_omits_it() -> None:
     assert missing_in_any([]) == 0
     assert missing_in_any(["3.7.1", "3.7.0", "3.6.14"]) == NESTED_SPACE | RANGES
 
@@ -105,7 +108,7 @@ class FakeCluster:
         self.version_responses[member] = {"etcdserver": release} | ({"dualmode": "1.0"} if is_dualmode else {})
 
 
-async def test_dualmode_members_have_no_missing_checks() -> None:
+async def test_no_validation_check_is_disabled_for_dualmode_peers() -> None:
     cluster = FakeCluster()
     cluster.set_release(2, "3.6.0", is_dualmode=True)
     cluster.set_release(3, "3.6.0", is_dualmode=True)
@@ -113,9 +116,7 @@ async def test_dualmode_members_have_no_missing_checks() -> None:
     assert cluster.proposed == []
 
 
-async def test_missing_checks_of_an_etcd_member_are_recorded_and_logged_once(
-    caplog: pytest.LogCaptureFixture, capsys: Any
-) -> None:
+async def test_checks_that_an_outdated_etcd_member_omits_are_proposed_and_logged_once(capsys: Any) -> None:
     cluster = FakeCluster()
     cluster.set_release(2, "3.6.13")
     assert await cluster.monitor.check()
@@ -127,7 +128,7 @@ async def test_missing_checks_of_an_etcd_member_are_recorded_and_logged_once(
     assert "3.6.14" in warnings[0]
 
 
-async def test_checks_are_restored_once_all_members_report_them() -> None:
+async def test_a_disabled_check_is_enabled_again_once_every_member_is_known_to_have_it() -> None:
     cluster = FakeCluster()
     cluster.set_release(2, "3.6.13")
     cluster.set_release(3, "3.6.14")
@@ -147,7 +148,7 @@ async def test_checks_are_restored_once_all_members_report_them() -> None:
     assert cluster.proposed[2:] == [0]
 
 
-async def test_missing_checks_are_recorded_again_after_a_snapshot_without_them() -> None:
+async def test_the_checks_that_etcd_members_omit_are_proposed_again_after_a_snapshot_without_them() -> None:
     cluster = FakeCluster()
     cluster.set_release(2, "3.6.14")
     cluster.set_release(3, "3.6.14")

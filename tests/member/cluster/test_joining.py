@@ -170,7 +170,7 @@ async def test_a_former_member_without_data_gets_instructions_to_rejoin(
         await join("new", {"old": old.peer_urls, "new": own.peer_urls}, PeerClient(None))
 
 
-async def test_a_member_that_lost_its_data_cannot_bootstrap_again(
+async def test_a_member_that_lost_its_data_cannot_bootstrap_again_if_a_peer_knows_that_it_has_run(
     peer: PeerNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     urls = ("http://new:1",)

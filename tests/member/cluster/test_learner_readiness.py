@@ -39,7 +39,7 @@ async def promote_by_autopilot(leader: MemberServer) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("promote", [promote_by_request, promote_by_autopilot])
-async def test_a_learner_needs_90_of_100_entries(tmp_path: Path, promote) -> None:
+async def test_a_learner_is_promoted_only_once_it_has_90_percent_of_the_leaders_log(tmp_path: Path, promote) -> None:
     async with running_member(tmp_path) as leader:
         node, added = leader.replica.node, AwaitableReply()
         learner = Member(LEARNER, ("http://learner:2380",), "learner", is_learner=True)

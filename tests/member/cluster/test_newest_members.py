@@ -39,7 +39,8 @@ async def cluster_version(leader: MemberServer, highest: str, *others: str | Non
 
 
 @pytest.mark.slow
-async def test_the_version_rises_with_all_members_and_falls_only_by_downgrade(tmp_path: Path) -> None:
+async def test_the_cluster_version_rises_with_all_members_and_falls_only_by_downgrade(tmp_path: Path) -> None:
+    """`cluster_version` takes the leader's highest version, then the releases of its two peers."""
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         assert await cluster_version(leader, "3.6", "3.7.1", "3.7.1") == "3.6.0", "the leader itself reports 3.6"

@@ -54,7 +54,7 @@ async def rejection_of(member: MemberServer, request: Any, token: str = "") -> R
     return caught.value
 
 
-async def test_a_nested_put_is_rejected_under_a_nospace_alarm(member: MemberServer) -> None:
+async def test_a_nested_put_under_a_nospace_alarm_is_rejected_before_the_raft_log(member: MemberServer) -> None:
     await txn(member, NESTED_PUT)
     await submit(member, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
     assert await rejection_of(member, NESTED_PUT) == errors.NO_SPACE
@@ -73,7 +73,7 @@ async def log_in(member: MemberServer, name: str) -> str:
     return str(pb.AuthenticateResponse.FromString(response).token)
 
 
-async def test_a_nested_put_without_permission_is_rejected(member: MemberServer) -> None:
+async def test_a_nested_put_without_permission_is_rejected_before_the_raft_log(member: MemberServer) -> None:
     for kind, fields in (
         (requests.AUTH_USER_ADD, {"name": "root", "hashedPassword": password_hash("pw")}),
         (requests.AUTH_USER_GRANT_ROLE, {"user": "root", "role": "root"}),
@@ -90,6 +90,7 @@ async def test_a_nested_put_without_permission_is_rejected(member: MemberServer)
 
 
 async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member: MemberServer) -> None:
+    """A range at an explicit revision is logged inside a nested Txn, so that etcd members treat it the same way."""
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"x"))
 
     def with_range(revision: int) -> Any:
@@ -109,7 +110,7 @@ async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member:
 
 
 @pytest.mark.plain
-async def test_a_lagging_member_rechecks_before_rejecting(member: MemberServer) -> None:
+async def test_a_lagging_member_catches_up_before_it_rejects_a_write_because_of_an_alarm(member: MemberServer) -> None:
     """The member may not have applied the entry that disarms the alarm yet."""
     alarms, pending = member.replica.applier.alarms, member.replica.pending
     await submit(member, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))

@@ -48,6 +48,7 @@ def error_from(check: object, *arguments: object) -> RpcError | None:
 def test_adding_a_voter_requires_a_healthy_quorum(
     kinds: str, connected: dict[int, float], expected: RpcError | None
 ) -> None:
+    """`kinds`: S is a started voter, n an unstarted one, l a learner. `connected` maps IDs to connection times."""
     assert error_from(check_addition, members(kinds), 1, connected.get, 10.0) == expected
 
 
@@ -67,6 +68,7 @@ def test_adding_a_voter_requires_a_healthy_quorum(
 def test_adding_a_learner_requires_connected_voters(
     kinds: str, connected: dict[int, float], expected: RpcError | None
 ) -> None:
+    """`kinds`: S is a started voter and l a learner. `connected` maps IDs to connection times."""
     assert error_from(check_learner_addition, members(kinds), 1, connected.get, 10.0) == expected
 
 
@@ -87,6 +89,7 @@ def test_adding_a_learner_requires_connected_voters(
 def test_removing_a_member_must_leave_a_healthy_quorum(
     kinds: str, removed: int, connected: dict[int, float], expected: RpcError | None
 ) -> None:
+    """`kinds`: S is a started voter, n an unstarted one, l a learner. `connected` maps IDs to connection times."""
     assert error_from(check_removal, members(kinds), removed, 1, connected.get, 10.0) == expected
 
 
@@ -97,4 +100,5 @@ def test_removing_a_member_must_leave_a_healthy_quorum(
 def test_promoting_a_learner_requires_enough_started_voters(
     kinds: str, promoted: int, expected: RpcError | None
 ) -> None:
+    """`kinds`: S is a started voter, n an unstarted one, l a learner."""
     assert error_from(check_promotion, members(kinds), promoted) == expected

@@ -67,7 +67,7 @@ async def test_a_read_on_any_member_sees_all_acknowledged_writes(tmp_path: Path)
                 assert mvccpb.KeyValue.FromString(found).value == b"%d" % number
 
 
-async def test_a_hundred_reads_on_a_follower_cost_few_messages(tmp_path: Path) -> None:
+async def test_concurrent_reads_on_a_follower_share_a_few_read_index_requests(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         follower = await group.follower()
         await follower.replica.pending.wait_until_readable()
@@ -86,7 +86,7 @@ async def test_a_hundred_reads_on_a_follower_cost_few_messages(tmp_path: Path) -
         assert 1 <= read_requests <= 4
 
 
-async def test_a_read_is_retried_if_its_response_is_lost(tmp_path: Path) -> None:
+async def test_a_read_index_request_is_retried_if_its_response_is_lost(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         follower = await group.follower()
         lost = 0
@@ -125,7 +125,7 @@ async def test_a_partitioned_leader_serves_no_reads_and_loses_uncommitted_writes
         assert former.store.get(b"new4") is not None
 
 
-async def test_a_new_leader_counts_as_one_change_after_any_leaderless_period(tmp_path: Path) -> None:
+async def test_the_leader_change_counter_counts_new_leaders_but_not_the_loss_of_one(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         former, follower = await group.leader(), await group.follower()
         leadership = follower.replica.leadership
@@ -141,7 +141,7 @@ async def test_a_new_leader_counts_as_one_change_after_any_leaderless_period(tmp
         assert follower.counters.leader_changes == before + len(new_leaders)
 
 
-async def test_a_leader_transfer_during_batches_loses_no_acknowledged_write(tmp_path: Path) -> None:
+async def test_leader_transfers_under_write_load_lose_no_acknowledged_write(tmp_path: Path) -> None:
     """Every acknowledged write is stored, and no definitely rejected write is."""
     async with running_group(tmp_path) as group:
         acknowledged: list[bytes] = []
@@ -204,7 +204,7 @@ async def test_invalid_membership_changes_have_no_effect_and_block_nothing(tmp_p
         await change_membership(leader, remove_change(22, 77))
         with pytest.raises(RpcError) as caught:
             await change_membership(leader, add_change(23, learner))
-        assert caught.value == errors.MEMBER_NOT_FOUND  # its id is never used again
+        assert caught.value == errors.MEMBER_NOT_FOUND  # the ID of a removed member is never reused
         await submit(follower, put(b"a"))
         await group.assert_converged()
 
@@ -224,7 +224,7 @@ async def test_concurrent_membership_changes_are_serialized(tmp_path: Path) -> N
         await group.assert_converged()
 
 
-async def test_refused_changes_are_refused_again_after_a_restart(tmp_path: Path) -> None:
+async def test_a_refused_membership_change_is_not_applied_after_a_restart(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         with pytest.raises(RpcError):

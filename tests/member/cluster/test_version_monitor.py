@@ -21,7 +21,7 @@ from dualmode.member.cluster.version_monitor import (
         ({1: "3.6.0", 2: "nonsense"}, "2.0.0"),
     ],
 )
-def test_the_cluster_version_is_derived_from_member_versions(
+def test_the_cluster_version_is_the_lowest_minor_version_if_all_members_are_known(
     versions: dict[int, str | None], expected: str | None
 ) -> None:
     assert cluster_version_of(versions) == expected
@@ -40,7 +40,7 @@ def test_the_cluster_version_is_derived_from_member_versions(
 def test_the_reported_release_follows_the_option_and_the_cluster_version(
     highest: str, cluster_version: str | None, expected: str
 ) -> None:
-    """A cluster version above the option takes precedence, because etcd never lowers it below its members."""
+    """`highest` is the configured limit. A higher cluster version overrides it, as etcd never lowers that."""
     assert reported_release(highest, cluster_version) == expected
 
 
@@ -70,4 +70,5 @@ def test_a_downgrade_completes_when_all_members_run_the_target_version() -> None
 def test_the_cluster_version_falls_only_during_a_downgrade(
     current: str | None, decided: str | None, downgrade: str, expected: str | None
 ) -> None:
+    """`decided` is the lowest version of the members, and `expected` the version to propose (None: no change)."""
     assert next_version(current, decided, downgrade) == expected

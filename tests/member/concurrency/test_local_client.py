@@ -54,7 +54,7 @@ async def test_errors_keep_their_message_and_get_code_unknown(fails_asynchronous
     local_client(handler).start_txn(pb.TxnRequest())  # the result is discarded
 
 
-async def test_a_session_uses_the_given_lease_or_grants_one() -> None:
+async def test_a_session_uses_the_given_lease_or_grants_one_for_lease_id_0() -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         assert pb.LeaseGrantRequest.FromString(message) == pb.LeaseGrantRequest(TTL=60)
         call.reply(pb.LeaseGrantResponse(ID=9, TTL=60).SerializeToString())

@@ -1,6 +1,8 @@
 """The Lock service: one holder at a time, in arrival order, skipping departed callers and expired leases."""
 
 import pytest
+import trio
+import trio.testing
 
 from dualmode import errors
 from dualmode.errors import Code, RpcError
@@ -62,7 +64,7 @@ async def test_a_canceled_waiter_does_not_unblock_later_waiters(client: MemberCl
 
 
 @pytest.mark.parametrize(("method", "release_method"), [("Lock", "Unlock"), ("Campaign", "DeleteRange")])
-async def test_the_lock_is_not_granted_to_a_departed_caller(
+async def test_the_lock_is_not_granted_to_a_client_that_has_disconnected(
     client: MemberClient, method: str, release_method: str
 ) -> None:
     """An HTTP/1.1 connection may still be half open after the client has left, so the call keeps running."""
@@ -82,14 +84,19 @@ async def test_the_lock_is_not_granted_to_a_departed_caller(
 
 
 async def test_a_caller_canceled_while_enqueuing_leaves_no_key(client: MemberClient) -> None:
-    call = client.start_call("Lock", name=b"m")
-    call.disconnect()
-    await client.wait_for_keys(0)
-    with_lease = client.start_call("Lock", name=b"m")
-    while len((await client.call("LeaseLeases")).leases) < 1:
-        pass
-    with_lease.disconnect()
-    await client.wait_for_keys(0)
+    client.start_call("Lock", name=b"m").disconnect()  # before it has a lease
+    holder = await client.call("Lock", name=b"m")
+    await client.call("LeaseGrant", ID=7, TTL=60)
+    store, pending = client.member.store, client.member.replica.pending
+    before = store.revision
+    call = client.start_call("Lock", name=b"m", lease=7)
+    with trio.fail_after(20):
+        while not pending.pending_proposals and store.revision == before:
+            await trio.lowlevel.checkpoint()
+        call.disconnect()
+        while store.revision < before + 2:  # its key is created, then deleted
+            await trio.testing.wait_all_tasks_blocked()
+    assert await client.keys() == [holder.key]
 
 
 async def test_a_waiter_fails_if_its_lease_expires(client: MemberClient) -> None:

@@ -43,18 +43,21 @@ def test_the_revision_is_sampled_ten_times_per_hour_or_per_shorter_retention(
 
 
 def test_a_retention_of_an_hour_compacts_hourly() -> None:
+    """`run_plan` returns each compaction as (hour, revision), for a store that gains one revision per minute."""
     assert run_plan(PeriodicPlan(HOUR, 0.0), 4.5) == [(1, 1), (2, 55), (3, 115), (4, 175)]
 
 
 def test_a_long_retention_waits_one_full_period_then_compacts_hourly() -> None:
+    """`run_plan` returns each compaction as (hour, revision), for a store that gains one revision per minute."""
     assert run_plan(PeriodicPlan(5 * HOUR, 0.0), 8.5) == [(5, 1), (6, 55), (7, 115), (8, 175)]
 
 
 def test_a_short_retention_compacts_once_per_period() -> None:
+    """`run_plan` returns each compaction as (hour, revision), for a store that gains one revision per minute."""
     assert run_plan(PeriodicPlan(HOUR / 2, 0.0), 2) == [(0.5, 1), (1, 28), (1.5, 58), (2, 88)]
 
 
-def test_a_retention_is_rounded_to_whole_intervals() -> None:
+def test_a_retention_is_rounded_up_to_whole_sampling_intervals() -> None:
     # 100 minutes contain 16 whole 6-minute intervals, so 17 samples are kept and the oldest is 102 minutes old.
     assert run_plan(PeriodicPlan(100 * 60, 0.0), 3) == [(1.7, 1), (2.7, 61)]
 
@@ -71,7 +74,7 @@ def test_an_idle_store_is_compacted_once() -> None:
     assert targets == [7]
 
 
-def test_a_failure_is_retried_in_the_next_interval() -> None:
+def test_a_compaction_that_was_not_marked_done_is_due_again_in_the_next_interval() -> None:
     plan = PeriodicPlan(HOUR, 0.0)
     for _ in range(11):
         plan.sample(7)
@@ -90,7 +93,7 @@ def test_revision_mode_retains_a_number_of_revisions() -> None:
     assert plan.due(0, 1500) == 500
 
 
-def test_options_select_the_plan() -> None:
+def test_the_mode_selects_periodic_or_revision_compaction_and_zero_retention_disables_it() -> None:
     assert make_plan("periodic", 0, 0, 0.0) is None
     assert make_plan("revision", 0, 0, 0.0) is None
     by_age, by_count = make_plan("periodic", HOUR, 0, 0.0), make_plan("revision", 0, 10, 0.0)
@@ -133,6 +136,7 @@ async def run_compactor(
 
 
 async def test_a_due_compaction_is_proposed_once(autojump_clock: MockClock) -> None:
+    """The store is at revision 1500 and retains 1000 revisions."""
     assert await run_compactor(RevisionPlan(1000), FakeStore(), 1000) == [500]
 
 
@@ -150,7 +154,7 @@ async def test_a_follower_proposes_nothing_until_it_leads(autojump_clock: MockCl
 @pytest.mark.parametrize(
     ("error", "proposed"), [(errors.TIMEOUT, [500, 500, 500]), (errors.COMPACTED, [500]), (errors.NO_LEADER, [500] * 3)]
 )
-async def test_a_failed_compaction_is_retried(
+async def test_a_failed_compaction_is_retried_unless_the_revision_is_already_compacted(
     autojump_clock: MockClock, error: type[RpcError], proposed: list[int]
 ) -> None:
     store = FakeStore()

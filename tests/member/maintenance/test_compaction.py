@@ -19,7 +19,9 @@ from tests.member.harness import running_member, submit
 from tests.rpc.calling import call_unary
 
 
-async def test_a_physical_compaction_during_a_pause_completes_before_responding(tmp_path: Path) -> None:
+async def test_a_physical_compaction_requested_while_the_compactor_pauses_responds_after_the_deletion(
+    tmp_path: Path,
+) -> None:
     async with running_member(tmp_path, compaction_pause_seconds=0.05) as member:
         store, compactor = member.store, member.compactor
         for _ in range(3):
@@ -58,14 +60,14 @@ async def test_compaction_hashes_match_etcd(tmp_path: Path) -> None:
 
 @pytest.mark.plain
 @pytest.mark.parametrize(("steps", "busy_share"), [(100, 0.25), pytest.param(3000, 0.44, marks=pytest.mark.slow)])
-async def test_a_long_compaction_takes_a_larger_share_of_the_time(
+async def test_a_long_compaction_pauses_less_than_a_short_one(
     tmp_path: Path,
     autojump_clock: trio.testing.MockClock,
     monkeypatch: pytest.MonkeyPatch,
     steps: int,
     busy_share: float,
 ) -> None:
-    """Of 6 s of work, the first 4.5 s pause for 4.5 s, the next 1 s for 1.65 s, and the last 0.5 s for 1.5 s."""
+    """`busy_share` is the fraction of the elapsed time spent in compaction steps; a backlog shortens the pauses."""
     with closing(Backend.open(tmp_path / "store")) as backend:
         store = Store(backend)
         store.begin_batch()

@@ -14,7 +14,7 @@ from dualmode.member.maintenance.compaction import (
 TARGET_SECONDS = COMPACTION_STEP_SECONDS
 
 
-def test_fast_steps_grow_to_the_maximum() -> None:
+def test_the_rows_per_step_grow_to_the_maximum_while_steps_are_fast() -> None:
     pace = CompactionPace(1000, 0.002)
     assert pace.rows == 100
     assert pace.pause_seconds(TARGET_SECONDS / 2) == TARGET_SECONDS / 2 * COMPACTION_PAUSE_FACTOR
@@ -24,7 +24,7 @@ def test_fast_steps_grow_to_the_maximum() -> None:
     assert pace.rows == 1000
 
 
-def test_slow_steps_shrink_to_a_minimum() -> None:
+def test_the_rows_per_step_halve_down_to_a_minimum_while_steps_are_slow() -> None:
     pace = CompactionPace(1000, 0.0)
     assert pace.pause_seconds(1.0) == COMPACTION_MAX_PAUSE_SECONDS
     assert pace.rows == 50
@@ -56,7 +56,7 @@ def test_a_backlog_shortens_pauses_but_does_not_change_the_step_size(backlog: fl
     assert pace.rows == 100
 
 
-def test_the_backlog_estimate_within_one_large_revision_equals_the_time_spent() -> None:
+def test_the_remaining_time_is_estimated_as_the_time_spent_while_no_revision_has_been_completed() -> None:
     backlog = Backlog()
     for _ in range(1000):
         backlog.note(0.002, 0)

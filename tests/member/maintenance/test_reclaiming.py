@@ -41,7 +41,7 @@ async def run_inline(work: Callable[[], None]) -> None:
 
 
 @pytest.mark.parametrize(("garbage_bytes", "values_on_disk"), [(10 * VALUE_BYTES, 1), (20 * VALUE_BYTES, 20)])
-async def test_files_are_rewritten_only_above_the_garbage_limit(
+async def test_blob_files_are_rewritten_only_if_compacted_values_exceed_the_garbage_limit(
     backend: Backend, autojump_clock: trio.testing.MockClock, garbage_bytes: int, values_on_disk: int
 ) -> None:
     store = Store(backend, compaction_bounds=CompactionBounds(garbage_bytes=garbage_bytes))
@@ -59,7 +59,7 @@ async def test_files_are_rewritten_only_above_the_garbage_limit(
     assert store.hash_by_revision() == expected
 
 
-def test_files_are_not_rewritten_without_space_for_the_copy(backend: Backend) -> None:
+def test_blob_files_are_not_rewritten_without_disk_space_for_the_copy(backend: Backend) -> None:
     compaction = Store(backend, compaction_bounds=CompactionBounds(garbage_bytes=0)).compaction
     assert compaction.wants_rewrite(free_bytes=lambda: 3 * VALUE_BYTES)
     assert not compaction.wants_rewrite(free_bytes=lambda: VALUE_BYTES)
@@ -68,7 +68,7 @@ def test_files_are_not_rewritten_without_space_for_the_copy(backend: Backend) ->
 @pytest.mark.parametrize(
     ("written_rows", "backlog_seconds", "steps"), [(200, 0.1, 1), (0, 9, 1), (-50, 9, 1), (200, 9, 4), (10**6, 9, 10)]
 )
-def test_with_a_backlog_the_steps_of_a_turn_outpace_the_writes(
+def test_a_compaction_with_a_backlog_takes_more_steps_between_pauses_to_outpace_writes(
     written_rows: int, backlog_seconds: float, steps: int
 ) -> None:
     pace = CompactionPace(1000, 0)
@@ -76,8 +76,8 @@ def test_with_a_backlog_the_steps_of_a_turn_outpace_the_writes(
     assert pace.steps(written_rows, backlog_seconds) == steps
 
 
-def test_second_copies_from_format_1_do_not_count_as_garbage(backend: Backend) -> None:
-    """A rewrite of the records does not remove them, so it would be repeated after every compaction."""
+def test_values_that_store_format_1_stored_twice_do_not_count_as_garbage(backend: Backend) -> None:
+    """A rewrite of the blob files does not remove them, so it would be repeated after every compaction."""
     store = Store(backend, compaction_bounds=CompactionBounds(garbage_bytes=0))
     batch = backend.new_batch()
     batch.put(rows.HEAD + b"key", store.get(b"key") or b"")

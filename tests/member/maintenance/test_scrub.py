@@ -35,7 +35,7 @@ def write_store(directory: Path, prefix: bytes, value_bytes: int, suffix: str, i
     ("prefix", "value_bytes", "suffix"), [(b"H", 500, "sst"), (b"R", 500, "sst"), (b"R", 20_000, "blob")]
 )
 @pytest.mark.parametrize("is_damaged", [False, True])
-async def test_a_scrub_detects_damage_in_every_kind_of_file(
+async def test_a_background_scrub_detects_a_flipped_bit_in_sst_and_blob_files(
     tmp_path: Path, autojump_clock: object, prefix: bytes, value_bytes: int, suffix: str, is_damaged: bool
 ) -> None:
     write_store(tmp_path, prefix, value_bytes, suffix, is_damaged)

@@ -108,7 +108,7 @@ async def test_a_batch_that_exceeds_the_quota_is_applied_but_returns_no_space(tm
                 await trio.testing.wait_all_tasks_blocked()
 
 
-async def test_without_a_quota_nothing_is_refused(tmp_path: Path) -> None:
+async def test_without_a_quota_a_put_succeeds_and_status_reports_a_quota_of_minus_one(tmp_path: Path) -> None:
     async with running_member(tmp_path, quota_bytes=None) as member:
         await call(member, "Put", key=b"a")
         assert (await call(member, "Status")).dbSizeQuota == -1
@@ -152,7 +152,7 @@ async def test_hash_and_its_header_share_one_revision(member: MemberServer) -> N
     assert (response.hash, response.header.revision) == (5, 1)
 
 
-async def test_defragmentation_is_announced_and_preserves_data(member: MemberServer) -> None:
+async def test_defragmentation_reports_its_start_and_end_and_preserves_data(member: MemberServer) -> None:
     notifications: list[bool] = []
     member.maintenance.on_defragmentation = notifications.append
     await call(member, "Put", key=b"a", value=b"1")
@@ -162,7 +162,7 @@ async def test_defragmentation_is_announced_and_preserves_data(member: MemberSer
     assert (await call(member, "Range", key=b"a")).kvs[0].value == b"1"
 
 
-async def test_move_leader_in_a_single_member_cluster(member: MemberServer) -> None:
+async def test_move_leader_in_a_single_member_cluster_accepts_only_its_own_id(member: MemberServer) -> None:
     own_id = member.opened.member_id
     assert await expect_error(member, "MoveLeader", targetID=own_id + 1) == errors.BAD_LEADER_TRANSFEREE
     assert await expect_error(member, "MoveLeader") == errors.BAD_LEADER_TRANSFEREE

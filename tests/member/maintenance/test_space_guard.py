@@ -57,7 +57,7 @@ def test_a_request_within_the_quota_is_admitted(guard: SpaceGuard, log: FakeLog)
     assert log.alarms == []
 
 
-def test_only_one_alarm_proposal_is_in_flight(guard: SpaceGuard, log: FakeLog) -> None:
+def test_puts_over_the_quota_share_one_nospace_alarm_proposal(guard: SpaceGuard, log: FakeLog) -> None:
     assert_put_is_rejected(guard)
     assert_put_is_rejected(guard)
     (alarm,) = log.alarms

@@ -53,7 +53,7 @@ async def test_a_client_that_fills_a_queue_does_not_block_other_clients(
 
 
 @pytest.mark.slow
-async def test_the_bytes_of_a_connections_waiting_writes_are_limited(tmp_path: Path) -> None:
+async def test_the_bytes_of_pending_large_writes_are_limited_per_connection(tmp_path: Path) -> None:
     message = pb.PutRequest(key=b"a", value=bytes(100_000)).SerializeToString()
     async with running_group(tmp_path) as group:
         member = await group.leader()

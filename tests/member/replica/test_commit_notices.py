@@ -31,20 +31,21 @@ def after_two_writes(gap_seconds: float = 0.5) -> CommitNotices:
     return notices
 
 
-def test_a_notice_is_sent_immediately_if_writes_are_sparse():
+def test_a_new_commit_index_is_sent_immediately_if_writes_are_infrequent():
     notices = after_two_writes(gap_seconds=1.5)
     assert notices.filter([append(2, 2)], True, 10) == [append(2, 2)]
     assert notices.deadline == math.inf
 
 
-def test_the_next_append_supersedes_a_notice():
+def test_an_append_with_entries_replaces_a_delayed_commit_notice():
+    """A commit notice is an append without entries that only advances a follower's commit index."""
     notices = after_two_writes()
     assert notices.filter([append(2, 2)], True, 10) == []
     assert notices.filter([append(2, 2, entries=1)], False, 10.5) == [append(2, 2, entries=1)]
     assert (notices.deadline, notices.release()) == (math.inf, [])
 
 
-def test_a_later_notice_does_not_extend_the_deadline():
+def test_a_later_commit_notice_replaces_a_delayed_one_without_extending_the_delay():
     notices = after_two_writes()
     assert notices.filter([append(2, 2)], True, 10) + notices.filter([append(2, 3)], True, 10.9) == []
     assert (notices.deadline, notices.release()) == (11, [append(2, 3)])
@@ -52,14 +53,15 @@ def test_a_later_notice_does_not_extend_the_deadline():
 
 
 @pytest.mark.parametrize("kind", [MessageType.READ_INDEX_RESPONSE, MessageType.HEARTBEAT, MessageType.TIMEOUT_NOW])
-def test_a_held_commit_notice_is_sent_with_any_other_message(kind):
+def test_a_delayed_commit_notice_is_sent_before_any_other_message_to_its_follower(kind):
     notices = after_two_writes()
     notices.filter([append(2, 2), append(3, 2)], True, 10)
     assert notices.filter([Message(kind, to=2)], False, 10) == [append(2, 2), Message(kind, to=2)]
     assert notices.release() == [append(3, 2)]
 
 
-def test_notices_to_a_follower_are_not_held_until_its_forwarded_write_is_committed():
+def test_commit_notices_are_not_delayed_while_a_follower_waits_for_its_forwarded_write():
+    """Follower 2 has forwarded the write at index 3; follower 3 is not waiting for anything."""
     notices = after_two_writes()
     notices.note_forwarded(2, 3)
     sent = [notices.filter([append(2, commit), append(3, commit)], True, 10) for commit in (2, 3, 4)]
@@ -94,7 +96,7 @@ async def without_heartbeats(directory: Path, delay_seconds: float) -> AsyncIter
         nursery.cancel_scope.cancel()
 
 
-async def test_clients_of_a_follower_never_wait_for_a_held_notice(tmp_path):
+async def test_clients_of_a_follower_never_wait_for_a_delayed_commit_notice(tmp_path):
     async with without_heartbeats(tmp_path, delay_seconds=1000) as (group, leader):
         reader, writer = (member for member in group.members.values() if member is not leader)
         assert reader.store.revision < leader.store.revision == 4
@@ -104,12 +106,12 @@ async def test_clients_of_a_follower_never_wait_for_a_held_notice(tmp_path):
         assert pb.PutResponse.FromString(await submit(writer, PUT)).header.revision == 5
 
 
-async def test_followers_apply_the_last_write_after_the_delay(tmp_path):
+async def test_followers_apply_the_last_write_after_the_commit_notice_delay_without_heartbeats(tmp_path):
     async with without_heartbeats(tmp_path, delay_seconds=0.1) as (group, _):
         await group.assert_converged()
 
 
-async def test_followers_learn_immediately_of_anything_but_key_value_writes(tmp_path):
+async def test_the_commit_notice_of_a_lease_grant_is_not_delayed(tmp_path):
     async with without_heartbeats(tmp_path, delay_seconds=1000) as (group, leader):
         await submit(leader, pb.LeaseGrantRequest(ID=7, TTL=60))
         await group.assert_converged()

@@ -38,7 +38,7 @@ async def test_let_finish_waits_for_the_sync_thread() -> None:
     assert order == ["thread", "others"]
 
 
-async def test_waiting_for_a_slow_disk_is_time_limited(autojump_clock: trio.testing.MockClock) -> None:
+async def test_let_finish_waits_only_briefly_for_a_busy_sync_thread(autojump_clock: trio.testing.MockClock) -> None:
     sync = DiskSync(lambda _: None)
     sync._is_busy = True
     began = trio.current_time()
@@ -48,7 +48,9 @@ async def test_waiting_for_a_slow_disk_is_time_limited(autojump_clock: trio.test
 
 
 @pytest.mark.parametrize(("processor_wait_seconds", "is_quick"), [(0, False), (3600, True)])
-def test_waiting_for_a_processor_does_not_make_the_disk_slow(processor_wait_seconds: int, is_quick: bool) -> None:
+def test_time_spent_waiting_for_a_cpu_does_not_count_as_disk_latency(
+    processor_wait_seconds: int, is_quick: bool
+) -> None:
     waited_seconds = itertools.count(step=processor_wait_seconds)
     waits = SimpleNamespace(seconds=lambda: float(next(waited_seconds)), close=lambda: None)
     disk = DiskSync(lambda _: None, quick_seconds=1e-9, processor_waits=waits)
@@ -59,7 +61,9 @@ def test_waiting_for_a_processor_does_not_make_the_disk_slow(processor_wait_seco
 
 
 @pytest.mark.parametrize(("sync_seconds", "is_quick"), [(0.0, True), (0.008, False)])
-async def test_a_slow_disk_is_tried_inline_only_once_the_thread_finds_it_fast(monkeypatch, sync_seconds, is_quick):
+async def test_syncs_return_to_the_event_loop_only_once_they_are_fast_in_the_sync_thread(
+    monkeypatch, sync_seconds, is_quick
+):
     now = 1.0
 
     def sync_for(seconds):

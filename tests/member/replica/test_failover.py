@@ -83,10 +83,10 @@ async def test_a_write_that_was_forwarded_during_a_transfer_succeeds(tmp_path: P
 @pytest.mark.parametrize(
     "leader_changes", [["failure"], ["transfer"], ["restart"], ["transfer", "failure"], ["restart"] * 2]
 )
-async def test_a_delayed_write_is_applied_once_and_before_its_response(
+async def test_a_forwarded_write_delayed_across_leader_changes_is_applied_exactly_once(
     tmp_path: Path, leader_changes: list[str]
 ) -> None:
-    """All forwarded copies are held up until leadership has moved, and reach their recipients after a newer write."""
+    """The first copy of the proposal is delivered only after the write has succeeded and been overwritten."""
     async with running_group(tmp_path) as group:
         follower, delayed = await group.follower(), list[Message]()
         await submit(follower, PUT)
@@ -131,7 +131,7 @@ async def move_leadership(group: Group, leader_change: str, follower: MemberServ
 
 
 @pytest.mark.slow
-async def test_a_write_that_arrives_in_a_snapshot_is_not_repeated(tmp_path: Path) -> None:
+async def test_a_forwarded_write_that_a_snapshot_includes_times_out_and_is_not_applied_twice(tmp_path: Path) -> None:
     async with running_group(tmp_path, snapshot_count=5, snapshot_catch_up_entries=1) as group:
         leader, follower = await group.leader(), await group.follower()
         await submit(follower, PUT)

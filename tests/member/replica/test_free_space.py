@@ -23,7 +23,7 @@ def test_has_space_tracks_the_free_disk_space(tmp_path: Path) -> None:
     assert reported == [False]
 
 
-def test_the_store_must_resume_before_writes_are_accepted(tmp_path: Path) -> None:
+def test_free_disk_space_counts_only_while_the_store_is_writable(tmp_path: Path) -> None:
     store_is_writable = iter((True, False, True))
     space = FreeSpace([tmp_path], 10, lambda _: disk(500, 50), lambda: next(store_is_writable))
     has_space = []
@@ -39,7 +39,7 @@ def test_free_space_is_read_from_the_real_file_system(tmp_path: Path) -> None:
     assert space.has_space
 
 
-def test_either_of_two_disks_may_be_full() -> None:
+def test_space_is_short_if_either_of_two_disks_is_full() -> None:
     free_blocks = {"/": 50, "/proc": 50}
     space = FreeSpace(map(Path, free_blocks), 10, lambda path: disk(500, free_blocks[str(path)]))
     has_space = []
@@ -50,7 +50,7 @@ def test_either_of_two_disks_may_be_full() -> None:
     assert has_space == [True, False, True, False, True]
 
 
-def test_a_small_disk_has_a_small_reserve_and_small_segments(tmp_path: Path) -> None:
+def test_a_small_disk_has_a_smaller_space_reserve_and_smaller_wal_segments(tmp_path: Path) -> None:
     assert [reserve_bytes(size, 160) for size in (0, 200, 1600, 9999)] == [0, 20, 160, 160]
     sizes = (10_000_000, 200_000_000, 10**12)
     wal_dir = tmp_path / "not" / "made" / "yet"

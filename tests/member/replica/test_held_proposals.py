@@ -10,7 +10,7 @@ def proposal(data: bytes) -> Message:
     return Message(MessageType.PROPOSAL, sender=3, to=1, entries=[Entry(data=data)])
 
 
-def test_held_proposals_are_ordered_and_bounded() -> None:
+def test_proposals_waiting_for_a_leader_are_limited_and_retried_in_order_after_a_tick() -> None:
     held = HeldProposals(ticks=5, limit=2)
     assert [held.hold(proposal(data)) for data in (b"a", b"b", b"c")] == [True, True, False]
     assert not held.may_be_tried
@@ -20,7 +20,7 @@ def test_held_proposals_are_ordered_and_bounded() -> None:
     assert len(held) == 0
 
 
-def test_held_proposals_expire_individually() -> None:
+def test_proposals_waiting_for_a_leader_expire_individually() -> None:
     held = HeldProposals(ticks=2)
     held.hold(proposal(b"a"))
     held.tick()
@@ -29,7 +29,7 @@ def test_held_proposals_expire_individually() -> None:
     assert [one.entries[0].data for one in held.take_all()] == [b"b"]
 
 
-def test_a_proposal_that_is_refused_again_keeps_its_expiry() -> None:
+def test_a_proposal_that_is_queued_again_keeps_its_original_expiry() -> None:
     held = HeldProposals(ticks=3)
     held.hold(Message(MessageType.PROPOSAL, entries=[Entry(data=b"late")]))
     for _ in range(3):

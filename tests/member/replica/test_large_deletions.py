@@ -126,7 +126,7 @@ async def test_an_interrupted_deletion_completes_after_a_restart(tmp_path: Path,
 
 
 @pytest.mark.plain  # It replaces a method of a compiled class.
-async def test_a_deletion_does_not_time_out_while_it_is_prepared(tmp_path: Path) -> None:
+async def test_a_large_deletion_does_not_time_out_between_its_incremental_steps(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         await fill(member)
         deletions = member.replica.applying.large_deletions
@@ -166,7 +166,7 @@ async def test_members_converge_and_watchers_receive_every_deletion(tmp_path: Pa
 
 @pytest.mark.slow
 @pytest.mark.plain  # It replaces a method of a compiled class.
-async def test_a_leader_snapshot_cancels_a_deletion_being_prepared(tmp_path: Path) -> None:
+async def test_a_snapshot_from_the_leader_cancels_an_unfinished_large_deletion(tmp_path: Path) -> None:
     """The snapshot already includes the deletion, and the log continues after it."""
     async with running_group(tmp_path, snapshot_count=10, snapshot_catch_up_entries=1) as group:
         leader, follower = await group.leader(), await group.follower()

@@ -34,6 +34,7 @@ def make_leadership(is_connected: bool = True) -> tuple[FakeNode, Leadership, li
 
 
 def test_each_leader_change_is_reported_once() -> None:
+    """`notifications` gets the ID of each new leader, and a bool when this node (1) gains or loses leadership."""
     node, leadership, notifications = make_leadership()
     assert not leadership.update(0.0)
     node.leader, node.term = 1, 2
@@ -80,9 +81,10 @@ def test_a_dropped_proposal_blocks_proposals_until_the_next_tick_or_leader() -> 
         ([], False, errors.TIMEOUT),
     ],
 )
-def test_the_timeout_error_reflects_the_cause(
+def test_a_timeout_error_names_a_leader_failure_or_lost_connection_during_the_request(
     leaders: list[tuple[float, int]], is_connected: bool, expected: RpcError
 ) -> None:
+    """`leaders` lists (time, leader ID or 0 for none). The request begins at time 5."""
     node, leadership, _ = make_leadership(is_connected)
     for now, leader in leaders:
         node.leader = leader

@@ -79,6 +79,7 @@ async def test_the_log_is_not_compacted_below_both_thresholds(tmp_path: Path) ->
     ("budget_bytes", "last"), [(0, 14), (9, 14), (10, 13), (25, 12), (30, 11), (49, 10), (50, 9), (1000, 9)]
 )
 def test_the_newest_entries_within_the_budget_are_retained_for_followers(budget_bytes: int, last: int) -> None:
+    """Entries 10 to 14 have 10 bytes each, and `last` is the last index that may be discarded."""
     entries = [Entry(EntryType.NORMAL, 1, index, b"d" * 10) for index in range(10, 15)]
     assert index_before_tail(entries, budget_bytes) == last
 

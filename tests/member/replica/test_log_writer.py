@@ -78,7 +78,9 @@ async def test_a_writer_stopped_during_a_snapshot_does_not_write_an_older_hard_s
 @pytest.mark.parametrize(
     ("first_replaced", "terms"), [(2, [1, 2]), (3, [1, 1, 2]), (4, [1, 1, 1, 2]), (5, [1, 1, 1, 1, 2])]
 )
-async def test_merged_writes_replace_entries_in_order(tmp_path: Path, first_replaced: int, terms: list[int]) -> None:
+async def test_a_later_queued_write_replaces_the_conflicting_entries_of_an_earlier_one(
+    tmp_path: Path, first_replaced: int, terms: list[int]
+) -> None:
     async with running_writer(tmp_path / "wal") as writer:
         writer.submit(write_of(1, [1, 2], 0))
         await writer.drain()
@@ -90,7 +92,7 @@ async def test_merged_writes_replace_entries_in_order(tmp_path: Path, first_repl
     assert recovered(tmp_path / "wal") == (list(enumerate(terms, 1)), (2, 0, first_replaced))
 
 
-async def test_only_the_commit_of_a_membership_change_is_written_immediately(tmp_path: Path) -> None:
+async def test_a_new_commit_index_is_written_immediately_only_if_it_commits_a_membership_change(tmp_path: Path) -> None:
     entries = [Entry(term=1, index=1), Entry(EntryType.CONF_CHANGE, term=1, index=2), Entry(term=1, index=3)]
     found = []
     async with running_writer(tmp_path / "wal") as writer:

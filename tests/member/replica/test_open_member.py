@@ -76,7 +76,9 @@ def assert_refused_twice(member_dir: Path, message: str) -> None:
         assert data_files() == before
 
 
-async def test_a_member_that_had_a_store_never_creates_one(tmp_path: Path) -> None:
+async def test_a_member_whose_store_is_missing_refuses_to_start_instead_of_creating_an_empty_one(
+    tmp_path: Path,
+) -> None:
     member_dir = await run_once(tmp_path)
     (member_dir / "store" / "CURRENT").unlink()
     assert_refused_twice(member_dir, "CURRENT: the file is missing")
@@ -106,7 +108,7 @@ def test_a_restored_store_is_not_rolled_back_by_a_truncated_manifest(tmp_path: P
     assert_refused_twice(tmp_path, "the store ends at entry 0 but had reached entry 1")
 
 
-async def test_a_former_store_is_kept_while_the_current_one_does_not_open(tmp_path: Path) -> None:
+async def test_the_previous_store_is_not_deleted_if_the_newest_store_directory_fails_to_open(tmp_path: Path) -> None:
     member_dir = await run_once(tmp_path)
     (member_dir / f"store-{2:016x}").mkdir()
     assert_refused_twice(member_dir, "the store is missing")
@@ -135,7 +137,7 @@ async def test_corruption_stops_the_member_and_later_starts_until_the_file_is_re
 
 
 @pytest.mark.slow
-def test_a_member_that_lost_acknowledged_entries_continues_only_without_its_peers(tmp_path: Path) -> None:
+def test_a_member_that_lost_acknowledged_entries_starts_only_with_force_new_cluster(tmp_path: Path) -> None:
     member_dir, bootstrap = tmp_path / "member", Bootstrap("one", URLS, "token")
     member_dir.mkdir()
     opened = open_member(member_dir, member_dir / "wal", bootstrap)
@@ -156,7 +158,9 @@ def test_a_member_that_lost_acknowledged_entries_continues_only_without_its_peer
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_applied", [False, True])
-async def test_a_new_cluster_is_not_forced_on_a_removed_member(tmp_path: Path, is_applied: bool) -> None:
+async def test_force_new_cluster_is_refused_on_a_removed_member_but_its_data_can_be_exported(
+    tmp_path: Path, is_applied: bool
+) -> None:
     member_dir = await run_once(tmp_path / "data")
     opened = open_member(member_dir, member_dir / "wal", BOOTSTRAP)
     index, term = opened.wal.last_index + 1, opened.store.applied_term

@@ -80,7 +80,7 @@ def message(kind: MessageType = MessageType.HEARTBEAT, sender: int = 2, to: int 
     return Message(kind, sender=sender, to=to)
 
 
-def test_incoming_messages_are_queued_until_the_next_iteration() -> None:
+def test_incoming_messages_and_reports_reach_raft_only_when_take_in_is_called() -> None:
     peers, node, woken = make_peer_messages()
     assert not peers.has_arrived
     first, second = message(), message(sender=3)
@@ -96,7 +96,8 @@ def test_incoming_messages_are_queued_until_the_next_iteration() -> None:
     assert not peers.has_arrived
 
 
-def test_only_a_dualmode_member_is_replaced_early() -> None:
+def test_raft_is_notified_that_a_peer_is_down_only_if_it_runs_dualmode() -> None:
+    """Member 2 runs dualmode and 3 etcd. An etcd leader may still be renewing leases, so it is not replaced early."""
     peers, node, _ = make_peer_messages()
     peers.report_down(2)
     peers.report_down(3)
@@ -104,7 +105,7 @@ def test_only_a_dualmode_member_is_replaced_early() -> None:
     assert node.received == [("down", 2)]
 
 
-def test_a_rejected_message_does_not_block_later_messages() -> None:
+def test_a_message_from_an_unknown_peer_does_not_block_later_messages() -> None:
     peers, node, _ = make_peer_messages()
     peers.receive(message(sender=9))
     peers.receive(message())
@@ -114,7 +115,7 @@ def test_a_rejected_message_does_not_block_later_messages() -> None:
 
 @pytest.mark.parametrize(("leader", "remedy"), [(8, REPLACE), (1, "start 8 once with --force-new-cluster")])
 def test_the_data_loss_error_depends_on_which_member_leads(leader: int, remedy: str) -> None:
-    """If the leader lacks the data, the member that is ahead may have the only copy, which must not be deleted."""
+    """The fake node's log contradicts member 8. If this node (1) leads, member 8 may have the only copy of the data."""
     peers, node, _ = make_peer_messages()
     node.leader = leader
     peers.receive(message(sender=8))
@@ -158,7 +159,7 @@ def test_a_proposal_of_another_member_waits_until_there_is_a_leader() -> None:
     assert not peers.has_arrived
 
 
-def test_local_proposals_are_returned_to_their_clients() -> None:
+def test_undelivered_proposals_are_returned_if_local_and_retried_if_from_another_member() -> None:
     returned: list[tuple[int, Sequence[Entry]]] = []
     peers, node, _ = make_peer_messages(take_back=lambda term, entries: returned.append((term, entries)))
     own, foreign = Entry(data=b"ours"), Entry(data=b"theirs")
@@ -170,7 +171,7 @@ def test_local_proposals_are_returned_to_their_clients() -> None:
     assert [message.entries for message in node.received] == [[foreign]]
 
 
-def test_an_abandoned_proposal_is_not_forwarded() -> None:
+def test_a_proposal_that_waited_too_long_for_a_leader_is_dropped() -> None:
     peers, node, _ = make_peer_messages(proposal_ticks=3)
     node.takes_proposals = False
     peers.receive(proposal(b"a"))
@@ -182,7 +183,7 @@ def test_an_abandoned_proposal_is_not_forwarded() -> None:
     assert not peers.has_arrived
 
 
-def test_duplicate_reports_are_merged_within_an_iteration() -> None:
+def test_repeated_unreachable_reports_reach_raft_once_per_iteration() -> None:
     snapshots = FakeSnapshots()
     peers, node, _ = make_peer_messages(snapshots=snapshots)
     for _ in range(1000):
@@ -216,7 +217,7 @@ def acknowledgement(index: int, *, reject: bool = False) -> Message:
     return Message(MessageType.APPEND_RESPONSE, sender=1, to=2, term=3, index=index, reject=reject)
 
 
-def test_a_commit_only_append_gets_no_duplicate_acknowledgement() -> None:
+def test_an_append_that_only_advances_the_commit_index_is_not_acknowledged_again() -> None:
     transport = FakeTransport()
     peers, _, _ = make_peer_messages(transport)
     peers.send([acknowledgement(5)])

@@ -16,7 +16,7 @@ def proposal(deadline: float = 10.0, request_id: int = 0) -> Proposal:
     return Proposal(b"data", None, IgnoredReply(), deadline, request_id=request_id)
 
 
-def test_a_proposal_is_found_once_at_its_index_and_term() -> None:
+def test_a_waiting_proposal_is_taken_once_by_its_log_index_and_term() -> None:
     waiting, one, two = WaitingProposals(), proposal(), proposal()
     waiting.enter(7, 3, [one, two])
     assert waiting.take(8, 3) is two
@@ -32,7 +32,8 @@ def test_an_entry_of_another_term_displaces_a_proposal() -> None:
     assert waiting.displaced(7) is None
 
 
-def test_only_the_proposal_of_a_prepared_entry_is_kept_for_it() -> None:
+def test_keep_reserves_the_proposal_with_the_entrys_request_id_not_an_overwritten_one_at_its_index() -> None:
+    """`keep(index, term, request_id)` exempts a proposal from its timeout while its entry is applied in steps."""
     waiting, replaced, forwarded = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
     waiting.enter(7, 3, [replaced])
     waiting.enter_forwarded(4, [forwarded])
@@ -70,7 +71,7 @@ def test_a_forwarded_proposal_is_lost_once_a_later_term_is_applied() -> None:
     assert waiting.all() == [new]
 
 
-def test_a_proposal_that_a_snapshot_may_include_is_not_repeated() -> None:
+def test_a_forwarded_proposal_that_a_snapshot_may_include_is_abandoned_instead_of_retried() -> None:
     waiting, forwarded, prepared = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
     waiting.enter_forwarded(2, [forwarded, prepared])
     waiting.keep(9, 2, 2)
@@ -79,7 +80,7 @@ def test_a_proposal_that_a_snapshot_may_include_is_not_repeated() -> None:
     assert waiting.take_abandoned(3) == [forwarded, prepared]
 
 
-def test_a_late_report_of_an_earlier_attempt_does_not_return_a_repeated_proposal() -> None:
+def test_a_delivery_failure_from_an_earlier_term_does_not_affect_a_proposal_forwarded_again() -> None:
     waiting, one = WaitingProposals(), proposal(request_id=1)
     waiting.enter_forwarded(2, [one])
     waiting.enter_forwarded(3, waiting.take_lost(3))
@@ -114,7 +115,7 @@ def incoming(*proposals: Proposal, **limits: int) -> IncomingProposals:
     return queue
 
 
-def test_a_batch_is_bounded_by_number() -> None:
+def test_a_batch_is_limited_by_the_number_of_proposals() -> None:
     proposals = [proposal() for _ in range(5)]
     waiting = incoming(*proposals, per_batch=2)
     assert waiting.take_batch() == proposals[:2]

@@ -19,7 +19,7 @@ def change(number: int) -> ConfChange:
     return ConfChange(ConfChangeType.ADD_NODE, number, id=number)
 
 
-def test_a_change_is_proposed_once_and_its_reply_is_taken_once() -> None:
+def test_a_membership_change_is_proposed_once_and_its_reply_is_taken_once() -> None:
     changes, reply, proposed = ProposedChanges(), IgnoredReply(), []
     changes.add(change(1), reply, 5.0)
     assert changes.are_waiting_to_enter
@@ -30,7 +30,7 @@ def test_a_change_is_proposed_once_and_its_reply_is_taken_once() -> None:
     assert changes.take(1) is None
 
 
-def test_a_dropped_change_keeps_its_queue_position() -> None:
+def test_a_membership_change_that_raft_drops_keeps_its_queue_position() -> None:
     changes, proposed = ProposedChanges(), []
 
     def only_first(one: ConfChange) -> None:
@@ -48,7 +48,7 @@ def test_a_dropped_change_keeps_its_queue_position() -> None:
     assert proposed == [change(1), change(2), change(3)]
 
 
-def test_an_abandoned_change_is_not_proposed() -> None:
+def test_a_membership_change_is_not_retried_after_its_client_has_left() -> None:
     changes, reply, proposed = ProposedChanges(retry_seconds=1), IgnoredReply(), []
     changes.add(change(1), reply, 9.0)
     changes.enter(proposed.append, 0.0)
@@ -59,7 +59,7 @@ def test_an_abandoned_change_is_not_proposed() -> None:
     assert not changes.are_waiting_to_enter
 
 
-def test_a_change_is_proposed_again_if_its_entry_does_not_arrive() -> None:
+def test_a_membership_change_is_proposed_again_if_its_entry_does_not_arrive() -> None:
     changes, replies, proposed = ProposedChanges(retry_seconds=1), [IgnoredReply() for _ in range(3)], []
     for number, reply in enumerate(replies, 1):
         changes.add(change(number), reply, 9.0)
@@ -82,7 +82,7 @@ def test_a_peer_url_update_is_not_retried() -> None:
     assert not changes.retry(5.0)
 
 
-def test_overdue_changes_expire_in_any_state() -> None:
+def test_overdue_membership_changes_expire_whether_proposed_or_still_queued() -> None:
     changes = ProposedChanges()
     for number, deadline in ((1, 1.0), (2, 9.0)):
         changes.add(change(number), IgnoredReply(), deadline)

@@ -41,7 +41,7 @@ def context(number: int) -> bytes:
     return number.to_bytes(8, "big")
 
 
-def test_reads_that_come_during_a_round_wait_for_the_next_one() -> None:
+def test_reads_that_arrive_during_a_read_index_round_wait_for_the_next_one() -> None:
     rounds, first, second = reads(), read(Client()), read(Client())
     assert rounds.begin(0.0) is None
     rounds.add(first)
@@ -58,7 +58,7 @@ def test_reads_that_come_during_a_round_wait_for_the_next_one() -> None:
     assert len(rounds) == 0
 
 
-def test_a_round_without_a_response_is_retried_with_a_new_context() -> None:
+def test_a_read_index_request_without_a_response_is_retried_with_a_new_context() -> None:
     rounds, one = reads(), read(Client())
     rounds.add(one)
     assert rounds.begin(0.0) == context(1)
@@ -100,6 +100,7 @@ class OldLeader:
 
 
 def test_a_late_response_to_the_first_attempt_confirms_no_other_members_read() -> None:
+    """Up to etcd 3.6, confirming a read index context also confirms all earlier ones, so a retry needs a new one."""
     rounds, leader = reads(), OldLeader()
     rounds.add(read(Client()))
     first = rounds.begin(0.0)
@@ -113,7 +114,7 @@ def test_a_late_response_to_the_first_attempt_confirms_no_other_members_read() -
     assert leader.on_heartbeat_response(3, first) == []
 
 
-def test_duplicate_and_foreign_responses_are_ignored() -> None:
+def test_duplicate_read_index_responses_and_those_with_an_unknown_context_are_ignored() -> None:
     rounds, one = reads(), read(Client())
     rounds.add(one)
     rounds.begin(0.0)
@@ -131,7 +132,7 @@ def test_a_read_error_is_returned_to_its_client() -> None:
     assert client.results == [errors.PERMISSION_DENIED]
 
 
-def test_overdue_reads_expire_in_any_state() -> None:
+def test_overdue_reads_expire_whether_queued_awaiting_a_read_index_or_awaiting_the_apply() -> None:
     rounds = reads()
     late = [read(Client(), 1.0) for _ in range(3)]
     kept = [read(Client(), 9.0) for _ in range(3)]
@@ -162,7 +163,7 @@ def test_reads_that_expire_without_a_leader_count_as_slow_and_failed() -> None:
 
 @pytest.mark.slow
 @given(st.lists(st.sampled_from(("add", "begin", "index", "apply")), max_size=60))
-def test_every_read_is_served_once_and_never_before_its_round(steps: list[str]) -> None:
+def test_every_read_is_served_once_and_only_after_a_later_read_index_is_applied(steps: list[str]) -> None:
     rounds = reads()
     index = applied = begun = 0
     waiting: dict[int, int] = {}  # read -> the lowest applied index at which it may be served

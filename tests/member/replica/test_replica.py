@@ -75,7 +75,9 @@ async def test_a_restart_reads_the_log_from_its_last_snapshot_only(tmp_path: Pat
 
 @pytest.mark.slow
 @pytest.mark.parametrize("snapshot_count", [2, 10_000])
-async def test_a_change_that_was_refused_stays_refused(tmp_path: Path, snapshot_count: int) -> None:
+async def test_a_refused_membership_change_stays_refused_when_the_log_is_replayed(
+    tmp_path: Path, snapshot_count: int
+) -> None:
     """Each change has a member's ID, or the URL of a member that is removed before the restart.
 
     Applying it during replay would add a voter that does not exist.
@@ -163,7 +165,7 @@ async def test_an_uncommitted_proposal_times_out(tmp_path: Path, autojump_clock:
         assert trio.current_time() >= 7
 
 
-async def test_a_write_to_a_full_disk_waits_for_space(tmp_path: Path) -> None:
+async def test_a_write_proposed_from_a_socket_read_waits_for_disk_space(tmp_path: Path) -> None:
     disk, settings = FaultyDisk(), {"disk_full_retry_seconds": 0.01}
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **settings) as member:
         await trio.testing.wait_all_tasks_blocked()
@@ -189,7 +191,7 @@ def propose(member: MemberServer, request: Any, is_from_read: bool) -> Awaitable
 async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_later(
     tmp_path: Path, is_from_read: bool
 ) -> None:
-    """With a file system quota, the lack of space is unknown until a store write fails."""
+    """`is_from_read` proposes from a socket read, not a task. A disk quota shows only when a store write fails."""
     async with running_member(tmp_path, environment=QUICK_DISK) as member:
         await submit(member, put(b"a"))
         store, free_space = member.store, member.replica.free_space
@@ -220,7 +222,9 @@ def test_a_member_survives_a_disk_that_has_space_but_cannot_create_files(tmp_pat
 
 
 @pytest.mark.parametrize("is_from_read", [True, False])
-async def test_a_write_is_not_published_while_its_log_sync_lacks_space(tmp_path: Path, is_from_read: bool) -> None:
+async def test_a_write_reaches_neither_client_nor_watchers_while_its_wal_sync_lacks_space(
+    tmp_path: Path, is_from_read: bool
+) -> None:
     disk, settings = FaultyDisk(), {"disk_full_retry_seconds": 0.01}
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **settings) as member:
         await submit(member, put(b"a"))
@@ -248,7 +252,7 @@ async def test_a_write_is_not_published_while_its_log_sync_lacks_space(tmp_path:
 
 
 @pytest.mark.plain  # It replaces a method of a compiled class.
-async def test_a_former_leaders_own_proposals_are_not_forwarded_to_its_successor(tmp_path: Path) -> None:
+async def test_leader_only_proposals_are_not_forwarded_to_the_next_leader(tmp_path: Path) -> None:
     """The successor may have renewed a lease that the former leader considers expired."""
     async with running_member(tmp_path) as member:
         node, pending = member.replica.node, member.replica.pending

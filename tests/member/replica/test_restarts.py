@@ -176,7 +176,7 @@ def entries(first: int, count: int) -> list[Entry]:
     ]
 
 
-async def test_a_follower_stopped_on_a_full_disk_acknowledges_no_unwritten_entries(tmp_path: Path) -> None:
+async def test_a_follower_stopped_with_entries_that_did_not_fit_on_disk_restarts_without_them(tmp_path: Path) -> None:
     """The test acts as the leader: it sends entries that fit on the disk, then entries that do not."""
     urls = {f"m{number}": (f"http://127.0.0.1:{number}",) for number in range(1, 4)}
     bootstrap, disk = Bootstrap("m1", urls, "t"), FaultyDisk()
@@ -203,7 +203,7 @@ async def test_a_follower_stopped_on_a_full_disk_acknowledges_no_unwritten_entri
 # --- Concurrency -----------------------------------------------------------------------------------------------
 
 
-async def test_no_other_log_operation_overlaps_a_sync(tmp_path: Path) -> None:
+async def test_no_other_wal_operation_overlaps_a_sync(tmp_path: Path) -> None:
     """Concurrent syncs of a file share one error, so the sync that misses it would treat its entries as durable."""
     in_flight = max_in_flight = 0
 

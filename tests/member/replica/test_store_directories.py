@@ -75,17 +75,17 @@ def selected_at_start(member_dir: Path) -> tuple[Path, int]:
     return found, applied_index(found)
 
 
-def test_without_a_snapshot_nothing_changes(member_dir: Path) -> None:
+def test_without_a_snapshot_a_start_selects_the_original_store(member_dir: Path) -> None:
     assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
-def test_a_partially_loaded_store_is_dropped(member_dir: Path) -> None:
+def test_a_start_deletes_a_partially_loaded_snapshot_store(member_dir: Path) -> None:
     make_store(store_directories.loading(member_dir), INDEX)
     assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
 @pytest.mark.slow
-def test_a_store_that_the_log_has_not_recorded_is_dropped(member_dir: Path) -> None:
+def test_a_start_deletes_a_received_store_without_a_snapshot_record_in_the_wal(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
@@ -100,14 +100,14 @@ def test_a_partially_written_snapshot_record_is_ignored(member_dir: Path) -> Non
     assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
-def test_a_store_recorded_in_the_log_is_installed(member_dir: Path) -> None:
+def test_a_start_installs_a_received_store_with_a_snapshot_record_in_the_wal(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     record_snapshot(member_dir)
     assert selected_at_start(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
 @pytest.mark.slow
-def test_the_newest_recorded_store_is_installed(member_dir: Path) -> None:
+def test_a_start_installs_the_newest_received_store_that_has_a_snapshot_record(member_dir: Path) -> None:
     for index in (8, INDEX, 0x30):
         make_store(store_directories.incoming(member_dir, index), index)
     record_snapshot(member_dir, 8)
@@ -123,7 +123,7 @@ def test_the_former_store_is_removed_after_an_install(member_dir: Path) -> None:
     assert selected_at_start(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
-def test_a_former_store_that_is_half_removed_is_removed(member_dir: Path) -> None:
+def test_a_start_finishes_deleting_a_half_deleted_former_store(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     record_snapshot(member_dir)
     store_directories.take(member_dir, INDEX)
@@ -131,7 +131,7 @@ def test_a_former_store_that_is_half_removed_is_removed(member_dir: Path) -> Non
     assert selected_at_start(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
-def test_a_second_snapshot_follows_the_first(member_dir: Path) -> None:
+def test_a_start_selects_the_later_of_two_installed_snapshots(member_dir: Path) -> None:
     for index in (INDEX, 0x40):
         make_store(store_directories.incoming(member_dir, index), index)
         record_snapshot(member_dir, index)
@@ -145,7 +145,7 @@ def test_an_old_snapshot_does_not_replace_a_newer_store(member_dir: Path) -> Non
     assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
-def test_only_older_incoming_stores_are_dropped(member_dir: Path) -> None:
+def test_received_stores_are_deleted_only_up_to_the_given_index(member_dir: Path) -> None:
     for index in (3, 5, 9):
         store_directories.incoming(member_dir, index).mkdir()
     store_directories.drop_older(member_dir, 5)

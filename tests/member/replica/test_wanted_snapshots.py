@@ -16,7 +16,7 @@ def no_progress(member_id: int) -> int:
     return 0
 
 
-def test_the_log_is_retained_until_the_member_catches_up() -> None:
+def test_the_log_after_a_snapshot_is_retained_until_its_recipient_catches_up() -> None:
     clock = Clock()
     wanted = WantedSnapshots(clock, hold_seconds=30)
     assert wanted.needed_index(no_progress) is None
@@ -31,7 +31,7 @@ def test_the_log_is_retained_until_the_member_catches_up() -> None:
     assert wanted.needed_index({2: 0, 3: 401}.__getitem__) == 500
 
 
-def test_log_retention_for_a_member_times_out() -> None:
+def test_log_retention_for_a_snapshot_recipient_ends_after_a_timeout_or_a_failed_transfer() -> None:
     clock = Clock()
     wanted = WantedSnapshots(clock, hold_seconds=30)
     wanted.begin(2, 500)
@@ -47,7 +47,7 @@ def test_log_retention_for_a_member_times_out() -> None:
     assert wanted.needed_index(no_progress) is None
 
 
-def test_a_member_gets_one_snapshot_at_a_time() -> None:
+def test_a_new_snapshot_request_for_a_member_replaces_the_pending_one() -> None:
     woken: list[None] = []
     wanted = WantedSnapshots(Clock(), lambda: woken.append(None))
     for term in (1, 2):

@@ -80,7 +80,7 @@ async def test_a_failed_sync_stops_the_member_and_applies_nothing(tmp_path: Path
         await reply.result()
 
 
-async def test_a_round_of_writes_shares_one_sync_that_precedes_the_responses(tmp_path: Path) -> None:
+async def test_writes_read_in_one_loop_iteration_share_one_sync_that_precedes_the_responses(tmp_path: Path) -> None:
     disk, replies = FaultyDisk(), [AwaitableReply() for _ in range(5)]
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
         await submit(member, PUT)
@@ -263,6 +263,7 @@ async def lead_with_fast_followers(member: MemberServer, peers: RecordingPeers) 
 async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
     tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
+    """Lease 1 is renewed during the sync. Lease 2 is unknown, so its result waits for the unapplied entries."""
     disk, peers, results = HeldDisk(), RecordingPeers(), {}
 
     async def renew(lease_id: int) -> None:
@@ -293,7 +294,7 @@ async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
 
 
 @pytest.mark.parametrize("is_forwarded", [False, True])
-async def test_a_leader_appends_no_proposals_while_its_backlog_is_full(
+async def test_a_leader_appends_no_proposals_while_too_many_bytes_wait_for_the_disk(
     tmp_path: Path, mock_clock: trio.testing.MockClock, is_forwarded: bool
 ) -> None:
     disk, put = HeldDisk(), pb.PutRequest(key=b"a", value=bytes(1 << 20))

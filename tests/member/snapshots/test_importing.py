@@ -61,7 +61,9 @@ async def test_an_imported_member_starts_with_its_identity_and_data(
 
 
 @pytest.mark.slow
-async def test_a_data_dir_of_the_newest_etcd_is_imported(etcd: EtcdDir, target: Path) -> None:
+async def test_a_data_dir_of_etcd_3_7_is_imported_with_its_cluster_and_storage_versions(
+    etcd: EtcdDir, target: Path
+) -> None:
     """The `meta` bucket also has a storage version, and the cluster keeps its own version."""
     etcd.write(10, 11, 10, 8)
     etcd.write_database(10, version=b"3.7.0")
@@ -119,7 +121,7 @@ def test_a_log_that_ends_before_the_database_is_refused(etcd: EtcdDir, target: P
     assert not target.exists()
 
 
-def test_a_compacted_log_requires_its_snapshot_file(etcd: EtcdDir, target: Path) -> None:
+def test_a_missing_snap_file_does_not_fail_the_import_while_the_log_is_complete(etcd: EtcdDir, target: Path) -> None:
     etcd.write(10, 10, 10, 8)
     path = etcd.write_snap(8)
     # Without the file, the log is read from its first entry, which still exists.

@@ -133,7 +133,7 @@ async def test_concurrent_snapshots_are_loaded_sequentially(tmp_path: Path, monk
         }
 
 
-async def test_a_snapshot_that_is_sent_again_after_a_failed_sync_is_synced(
+async def test_the_directory_sync_is_repeated_when_a_snapshot_is_resent_after_it_failed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The log will refer to the incoming store, so its name must survive a power failure."""
@@ -155,7 +155,9 @@ async def test_a_snapshot_that_is_sent_again_after_a_failed_sync_is_synced(
 
 
 @pytest.mark.plain
-async def test_uninstalled_stores_do_not_accumulate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_new_snapshot_deletes_an_outdated_one_that_was_received_but_never_installed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with running_member(tmp_path) as member:
         monkeypatch.setattr(member.replica.peer_messages, "receive", lambda message: None)  # keep it from Raft
         message = await make_snapshot(member, tmp_path / "db")

@@ -61,7 +61,7 @@ async def put(member: MemberServer, key: bytes, value: bytes) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 100_000, 1_400_000])
-async def test_blobs_count_down_and_the_hash_comes_last(tmp_path: Path, size: int) -> None:
+async def test_remaining_bytes_count_down_to_zero_and_the_sha256_comes_last(tmp_path: Path, size: int) -> None:
     stream = FakeSnapshotStream()
     async with running_member(tmp_path) as member:
         await put(member, b"k", b"v" * size)
@@ -110,7 +110,7 @@ def with_views(member: MemberServer, view: Callable[[tuple[bytes, bytes]], Any])
     return SimpleNamespace(conf_state=replica.conf_state, store=store, applier=replica.applier)
 
 
-async def test_a_client_disconnect_releases_all_resources(tmp_path: Path) -> None:
+async def test_a_client_disconnect_closes_the_store_view(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         await put(member, b"k", bytes(100_000))
         views: list[View] = []
@@ -128,7 +128,7 @@ async def test_a_client_disconnect_releases_all_resources(tmp_path: Path) -> Non
             opened_view.get(b"")
 
 
-async def test_one_chunk_is_produced_at_a_time(tmp_path: Path) -> None:
+async def test_concurrent_snapshot_streams_produce_one_chunk_at_a_time(tmp_path: Path) -> None:
     active = peak = calls = 0
 
     async def run(function: Callable[..., Any], *arguments: Any) -> Any:

@@ -26,7 +26,7 @@ from tests.member.unattended.reports import empty_report, members, restarting_re
 LEADER = running_report(1, is_leader=True)
 
 
-def test_the_first_of_the_empty_members_founds_the_cluster() -> None:
+def test_the_lowest_numbered_empty_member_bootstraps_the_cluster() -> None:
     assert decide(empty_report(2), Survey((empty_report(10), empty_report(9)))) == Found(
         frozenset({"run2", "run9", "run10"})
     )
@@ -76,7 +76,9 @@ def test_a_member_without_usable_data_joins_the_latest_leader(state: State) -> N
         (restarting_report(0, members=members(1)), Survey((), ("m1", "m2")), "no response from m1, m2"),
     ],
 )
-def test_a_member_waits_rather_than_guesses(own_report: Report, survey: Survey, reason: str) -> None:
+def test_a_starting_member_waits_while_peer_reports_are_missing_or_contradictory(
+    own_report: Report, survey: Survey, reason: str
+) -> None:
     decision = decide(own_report, survey)
     assert isinstance(decision, Wait)
     assert reason in decision.reason
@@ -95,11 +97,14 @@ def test_a_member_waits_rather_than_guesses(own_report: Report, survey: Survey, 
         (restarting_report(0, 1, removed=frozenset({2})), (restarting_report(1, reached={1: 99}, term=7),)),
     ],
 )
-def test_a_member_with_enough_witnesses_starts(own_report: Report, others: tuple[Report, ...]) -> None:
+def test_a_restarting_member_starts_once_enough_peers_have_reported(
+    own_report: Report, others: tuple[Report, ...]
+) -> None:
     assert decide(own_report, Survey(others)) == Start(VoteFloor(2, LogEnd(2, 50)))
 
 
-def test_the_vote_floor_has_the_latest_term_and_log_of_the_witnesses() -> None:
+def test_the_vote_floor_has_the_latest_term_and_log_that_any_peer_reports() -> None:
+    """The vote floor is the term and log position below which a restarted member takes no part in elections."""
     survey = Survey(
         (running_report(1, term=5, log_end=LogEnd(2, 90)), running_report(2, term=3, log_end=LogEnd(3, 60)))
     )
@@ -107,7 +112,9 @@ def test_the_vote_floor_has_the_latest_term_and_log_of_the_witnesses() -> None:
 
 
 @pytest.mark.parametrize(("voters", "last_index"), [(2, 60), (3, 50)])
-def test_the_log_of_a_learner_counts_only_if_it_may_have_the_only_copy(voters: int, last_index: int) -> None:
+def test_a_learners_log_raises_the_minimum_log_for_a_vote_only_if_it_may_be_the_only_copy(
+    voters: int, last_index: int
+) -> None:
     listed = (*members(voters), replace(members(voters + 1)[-1], is_learner=True))
     others = [restarting_report(number, members=listed) for number in range(1, voters)]
     learner = restarting_report(voters, members=listed, log_end=LogEnd(2, 60))
@@ -117,11 +124,12 @@ def test_the_log_of_a_learner_counts_only_if_it_may_have_the_only_copy(voters: i
 
 
 def test_the_vote_floor_ignores_entries_that_only_a_learner_kept_in_a_power_failure() -> None:
+    """The vote floor is the term and log position below which a restarted member takes no part in elections."""
     survey = Survey((restarting_report(1), restarting_report(2, term=3, log_end=LogEnd(2, 51), is_only_learner=True)))
     assert decide(restarting_report(0), survey) == Start(VoteFloor(3, LogEnd(2, 50)))
 
 
-def test_the_operator_can_limit_the_wait_for_witnesses() -> None:
+def test_a_member_starts_without_enough_peer_reports_after_the_witness_timeout() -> None:
     assert isinstance(decide(restarting_report(0), Survey((running_report(1),)), is_overdue=True), Start)
 
 
@@ -135,14 +143,18 @@ def test_the_operator_can_limit_the_wait_for_witnesses() -> None:
         (restarting_report(0, log_end=LogEnd(), cluster_id=8), LEADER, State.REMOVED),
     ],
 )
-def test_obsolete_data_is_abandoned(own_report: Report, other: Report, state: State) -> None:
+def test_a_member_abandons_its_data_if_it_was_rolled_back_or_the_member_was_removed(
+    own_report: Report, other: Report, state: State
+) -> None:
     decision = decide(own_report, Survey((other,)), is_overdue=True)
     assert isinstance(decision, Abandon)
     assert decision.state is state
 
 
 @pytest.mark.parametrize(("alarmed", "expected"), [([1], True), ([2], False), ([1, 2], False), ([0], False)])
-def test_only_a_minority_is_replaced_after_a_corruption_alarm(alarmed: list[int], expected: bool) -> None:
+def test_a_member_with_a_corruption_alarm_is_replaced_only_if_a_quorum_has_none(
+    alarmed: list[int], expected: bool
+) -> None:
     assert is_outvoted(running_report(0), alarmed) is expected
 
 
@@ -150,7 +162,10 @@ def test_only_a_minority_is_replaced_after_a_corruption_alarm(alarmed: list[int]
     ("name", "host", "expected"),
     [("etcd-3", "etcd-3.etcd.ns", True), ("etcd-2", "etcd-2.etcd.ns", False), ("node-3", "node-3.example", False)],
 )
-def test_only_the_ordinals_of_pods_are_compared_with_the_size(name: str, host: str, expected: bool) -> None:
+def test_only_a_statefulset_pod_is_excluded_for_an_ordinal_beyond_the_cluster_size(
+    name: str, host: str, expected: bool
+) -> None:
+    """The cluster size is 3, so the ordinals 0 to 2 are valid."""
     own_report = empty_report(0, name=name, peer_urls=(f"https://{host}:2380",))
     assert is_beyond_size(own_report, [Url("https", "etcd.ns", 2380)]) is expected
 
@@ -165,7 +180,9 @@ def test_only_the_ordinals_of_pods_are_compared_with_the_size(name: str, host: s
         ((running_report(1, members=()),), False),
     ],
 )
-def test_a_cluster_that_can_elect_a_leader_needs_no_forcing(others: tuple[Report, ...], expected: bool) -> None:
+def test_peers_have_a_quorum_if_one_leads_or_a_majority_of_voters_is_running(
+    others: tuple[Report, ...], expected: bool
+) -> None:
     assert has_quorum(Survey(others)) is expected
 
 

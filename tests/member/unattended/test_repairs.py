@@ -14,12 +14,15 @@ from dualmode.storage.directory_lock import lock_if_exists
 @pytest.mark.parametrize(
     ("ages", "expected"), [((), 0), ((4,), 6), ((4, 100), 36), ((0,) * 999, 3600), ((90_000, 20), 0), ((-500,), 0)]
 )
-def test_repairs_back_off(ages: tuple[float, ...], expected: float) -> None:
+def test_the_delay_before_a_repair_grows_with_the_number_of_recent_repairs(
+    ages: tuple[float, ...], expected: float
+) -> None:
+    """`ages` are the seconds since each earlier repair, and `expected` is the remaining delay in seconds."""
     assert repairs.delay_seconds([1e6 - age for age in ages], 1e6) == expected
 
 
 @pytest.mark.parametrize("wal", ["member/wal", "elsewhere"])
-def test_only_the_last_copy_is_kept(tmp_path: Path, wal: str) -> None:
+def test_moving_data_aside_replaces_the_previous_member_old_directory(tmp_path: Path, wal: str) -> None:
     for name in ("first", "second"):
         for directory in (tmp_path / "member" / "store", tmp_path / wal):
             directory.mkdir(parents=True, exist_ok=True)
@@ -36,7 +39,7 @@ def test_data_in_use_is_not_moved(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", [b"", b"[]", b'{"reached": 1, "repairedAt": [[]]}', b"\xff", b"[" * 100_000])
-def test_damaged_records_are_ignored(tmp_path: Path, damage: bytes) -> None:
+def test_damaged_repair_history_and_progress_files_are_read_as_empty(tmp_path: Path, damage: bytes) -> None:
     repairs.write_repairs(tmp_path, [1.5])
     progress_record.write_progress(tmp_path, {2**63: 7})
     assert (repairs.read_repairs(tmp_path), progress_record.read_progress(tmp_path)) == ([1.5], {2**63: 7})

@@ -33,6 +33,7 @@ def test_a_restore_location_that_names_a_single_backup_is_rejected(name: str, tm
 
 
 def test_a_later_restore_bumps_the_revision_beyond_all_writes_since_an_earlier_one() -> None:
+    """`revision_bump` takes the backup's age in seconds. The test assumes 50,000 writes per second for 60 s."""
     writes = 60 * 50_000
     assert revision_bump(660.0) > revision_bump(600.0) + writes
     assert revision_bump(-600.0) == revision_bump(0.0) == 1_000_000_000

@@ -36,7 +36,7 @@ async def survey(responses: dict[str, Any]) -> Survey:
     return await Surveyor([Url("https", "etcd.ns", 2380)], hosts, hosts.resolve).survey(empty_report(0), ())
 
 
-async def test_each_other_member_is_reported_once() -> None:
+async def test_a_survey_omits_the_member_itself_and_lists_a_dual_stack_peer_once() -> None:
     own, other = empty_report(0).to_json(), empty_report(1).to_json()
     assert await survey({"10.0.0.1": own, "10.0.0.2": other, "fd00::2": other}) == Survey((empty_report(1),))
 
@@ -46,7 +46,7 @@ async def test_a_stale_address_counts_as_unresponsive_but_an_unused_address_fami
     assert await survey(responses) == Survey((), ("stale",))
 
 
-async def test_hosts_that_may_hold_data_are_not_overlooked() -> None:
+async def test_unresolved_foreign_and_unrecognized_hosts_count_as_unresponsive_or_unknown() -> None:
     assert (await survey({})).silent == ("etcd.ns (the name has no address)",)
     found = await survey({"10.0.0.1": empty_report(1, token="other").to_json(), "10.0.0.2": {}, "10.0.0.3": None})
     assert len(found.silent) == 2

@@ -29,7 +29,7 @@ from tests.member.unattended.reports import empty_report, members, running_repor
 def test_surplus_members_are_removed_when_the_cluster_size_shrinks(
     sizes: tuple[int | None, ...], absent_seconds: float, expected: Removal | None
 ) -> None:
-    """A size of None is an absent member, and 0 one that does not run unattended."""
+    """`sizes` has each member's --cluster-size: None if it is absent, and 0 if it does not run unattended."""
     own, *others = (
         running_report(number, len(sizes), size=size) for number, size in enumerate(sizes) if size is not None
     )
@@ -69,7 +69,7 @@ def test_members_that_swapped_addresses_are_updated_without_sharing_one() -> Non
     assert {member.id: member.peer_urls for member in listed.values()} == wanted
 
 
-def test_an_absent_member_gives_up_an_address_that_another_has_taken() -> None:
+def test_an_absent_member_gets_a_placeholder_url_when_another_has_taken_its_address() -> None:
     survey = Survey(
         (running_report(1, 5), running_report(2, 5), empty_report(3, peer_urls=("http://m4:2380",), size=5))
     )

@@ -163,7 +163,7 @@ def test_a_dump_records_the_cluster_and_storage_versions(
     assert dict(tree[b"meta"]).get(b"storageVersion") == storage  # type: ignore[arg-type]
 
 
-def test_compacted_revisions_are_in_meta(store: Store) -> None:
+def test_the_scheduled_and_finished_compaction_revisions_are_in_the_meta_bucket(store: Store) -> None:
     fill(store)
     store.begin_batch()
     store.compact(30)
@@ -242,7 +242,9 @@ def test_records_that_etcd_would_not_write_are_refused(tmp_path: Path, tree: Tre
 
 
 @pytest.mark.parametrize("lost", [(2, 3), (20, 45)])
-def test_a_store_that_lacks_records_yields_no_snapshot(store: Store, lost: tuple[int, int]) -> None:
+def test_dumping_a_store_with_missing_records_fails_and_leaves_no_valid_file(
+    store: Store, lost: tuple[int, int]
+) -> None:
     fill(store)
     batch = store.backend.new_batch()
     batch.delete_range(*(rows.revision_row(revision, 0) for revision in lost))
@@ -254,14 +256,14 @@ def test_a_store_that_lacks_records_yields_no_snapshot(store: Store, lost: tuple
         BboltFile(file.getvalue())
 
 
-def test_a_deletion_that_is_being_prepared_is_neither_dumped_nor_counted(store: Store) -> None:
+def test_an_unfinished_incremental_deletion_does_not_change_the_dump(store: Store) -> None:
     fill(store)
     before = dump_store(store)
     assert store.prepare_deletion(b"key", b"kez", False).step(1000)
     assert dump_store(store) == before
 
 
-def test_a_downgrade_above_the_declared_version_is_left_out(store: Store) -> None:
+def test_a_dump_marked_as_3_5_omits_a_pending_downgrade_to_3_6(store: Store) -> None:
     store.begin_batch()
     store.bucket_put(b"cluster", b"clusterVersion", b"3.6.0")
     store.bucket_put(b"cluster", b"downgrade", b'{"target-version":"3.6.0","enabled":true}')

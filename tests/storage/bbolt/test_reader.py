@@ -103,7 +103,7 @@ def test_a_branch_cycle_is_detected() -> None:
 
 def test_a_page_shared_by_two_buckets_is_detected() -> None:
     data = bytearray(written({b"a": {b"k": b"v" * 300}, b"b": {b"k": b"v" * 300}}, PAGE))
-    assert tree_or_error(bytes(data)) != ""
+    assert sorted(checked(bytes(data))) == [b"a", b"b"]
     root = BboltFile(bytes(data)).meta.root
     first = data.find(struct.pack("<QQ", 2, 0), root * PAGE)
     second = data.find(struct.pack("<QQ", 3, 0), root * PAGE)
@@ -139,8 +139,8 @@ def test_each_leaf_field_is_bounds_checked(offset: int, replacement: bytes, mess
 
 def test_child_keys_must_be_within_the_range_of_their_branch() -> None:
     data = bytearray(written({b"key": {b"%03d" % n: b"v" * 40 for n in range(30)}}, PAGE))
-    second_leaf = data.find(b"v%03d" % 0, 0)
-    assert second_leaf < 0
+    after_another_value = data.find(b"v%03d" % 0, 0)
+    assert after_another_value < 0  # key 000 is the first of its leaf
     offset = data.find(b"000" + b"v" * 40)
     data[offset : offset + 3] = b"\xff\xff\xff"
     with pytest.raises(StorageError, match=r"page 2: key [01] is out of order"):
@@ -241,7 +241,7 @@ def file_with_pages(*bodies: bytes) -> bytes:
     return b"".join((*metas, *bodies, top))
 
 
-def test_manually_built_pages_are_read() -> None:
+def test_a_branch_page_with_two_leaves_is_read_as_one_bucket() -> None:
     leaves = [leaf_page(3, [(b"a", b"1"), (b"b", b"2")]), leaf_page(4, [(b"c", b"3")])]
     assert checked(file_with_pages(branch_page(2, [(b"a", 3), (b"c", 4)]), *leaves)) == {
         b"b": {b"a": b"1", b"b": b"2", b"c": b"3"}

@@ -45,7 +45,9 @@ def load_runs(directory: Path, file: Path, runs: list[RunTables]) -> Store:
 
 
 @pytest.mark.parametrize("max_records", [1, 10, 100, 10_000])
-def test_any_run_length_restores_the_same_store(tmp_path: Path, max_records: int) -> None:
+def test_the_restored_store_is_the_same_however_many_records_each_table_file_run_holds(
+    tmp_path: Path, max_records: int
+) -> None:
     store = store_with_history(tmp_path / "store", Random(max_records))
     file, copy_dir = tmp_path / "snapshot", tmp_path / "copy"
     file.write_bytes(dump_store(store))
@@ -70,7 +72,7 @@ def mapped_bytes(file: Path) -> int:
 
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
-def test_converting_keeps_little_of_the_file_resident(tmp_path: Path) -> None:
+def test_converting_a_snapshot_to_table_files_keeps_little_of_it_in_memory(tmp_path: Path) -> None:
     rng = Random(1)
     records = {
         rows.revision_row(main, 0)[1:]: keyvalue.encode(rng.randbytes(8), main, main, 1, rng.randbytes(1900), 0)

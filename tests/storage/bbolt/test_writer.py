@@ -34,7 +34,7 @@ def test_any_tree_round_trips(tree: Tree, page_size: int, with_freelist: bool) -
 @pytest.mark.slow
 @given(st.dictionaries(KEYS, BUCKETS, max_size=8), st.integers(20, 50))
 @settings(max_examples=60, deadline=None)
-def test_a_file_of_a_given_size_has_its_meta_pages_first(tree: Tree, spare_pages: int) -> None:
+def test_a_file_with_a_preset_page_count_has_that_size_and_round_trips(tree: Tree, spare_pages: int) -> None:
     needed = len(written(tree)) // 4096
     data = written(tree, page_count=needed + spare_pages)
     assert len(data) == (needed + spare_pages) * 4096
@@ -117,6 +117,7 @@ def test_long_keys_still_leave_two_children_in_each_branch() -> None:
 
 
 def test_a_small_bucket_is_inlined_and_an_empty_top_level_is_one_leaf() -> None:
+    """`high_water` is the page count: two meta pages, the root, and one more for a bucket that is not inlined."""
     assert BboltFile(written({b"a": {}, b"b": {b"k": b"v" * 900}})).meta.high_water == 3
     assert BboltFile(written({b"a": {}, b"b": {b"k": b"v" * 1000}})).meta.high_water == 4
     assert checked(written({})) == {}

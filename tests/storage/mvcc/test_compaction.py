@@ -112,7 +112,7 @@ def test_pending_removals_are_written_at_the_byte_limit(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("flushed_bytes", "is_wanted"), [(2000, True), (10_000, False)])
-def test_a_compaction_that_removed_many_bytes_wants_one_flush_at_its_end(
+def test_a_compaction_that_removed_many_bytes_requests_one_memtable_flush_at_its_end(
     tmp_path: Path, flushed_bytes: int, is_wanted: bool
 ) -> None:
     store = ten_large_versions(tmp_path, flushed_bytes=flushed_bytes)

@@ -47,7 +47,7 @@ def test_hashes_match_etcd_regardless_of_compaction_progress(store: Store) -> No
     assert store.hash_by_revision(5) == (3184071396, 5, 5)
 
 
-def test_no_record_is_skipped_when_no_key_is_live(store: Store) -> None:
+def test_without_live_keys_the_hash_covers_the_versions_kept_at_the_compacted_revision(store: Store) -> None:
     store.begin_batch()
     store.put(b"a", b"1")
     store.put(b"a", b"2")
@@ -141,7 +141,7 @@ def test_random_histories_hash_as_the_model_does(store: Store, seed: int) -> Non
             store.backend.flush()
         oldest = max(1, model.compacted)
         runs = [
-            # A record count of 0 leaves so little memory that many verdicts are lost.
+            # A record count of 0 leaves so little memory that many records need a seek in the history.
             (HashRun(store.backend, revision, model.compacted, model.revision, count), model.hash(revision))
             for revision in (oldest, rng.randint(oldest, model.revision), model.revision)
             for count in (0, store.state.record_count)
@@ -154,7 +154,9 @@ def test_random_histories_hash_as_the_model_does(store: Store, seed: int) -> Non
 
 
 @pytest.mark.plain
-def test_compacted_records_rarely_need_a_seek(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hashing_rarely_seeks_in_the_history_to_decide_if_a_compacted_record_counts(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
     store.begin_batch()
     for first in (*range(0, 2000, 20), *range(0, 1000, 20)):
         store.put_all([(b"%d" % number, b"v") for number in range(first, first + 20)])
@@ -167,7 +169,7 @@ def test_compacted_records_rarely_need_a_seek(store: Store, monkeypatch: pytest.
     assert len(seeks) < store.state.record_count / 50
 
 
-def test_the_search_for_a_live_key_is_incremental(store: Store) -> None:
+def test_a_hash_searches_for_a_live_key_in_steps_when_most_keys_are_deleted(store: Store) -> None:
     store.begin_batch()
     store.put_all([(b"%d" % number, b"v") for number in range(1000)])
     store.delete_range(b"\0", b"\0")

@@ -57,7 +57,9 @@ def test_key_revision_and_lease_agrees_with_a_full_decode(
 
 @pytest.mark.slow
 @given(KEYS, REVISIONS, VALUES, INT64)
-def test_a_first_version_matches_protobuf(key: bytes, revision: int, value: bytes, lease: int) -> None:
+def test_the_encoding_of_a_keys_first_version_matches_protobuf(
+    key: bytes, revision: int, value: bytes, lease: int
+) -> None:
     first = keyvalue.encode_first(key, varint(revision), value, lease)
     assert first == protobuf(key, revision, revision, 1, value, lease)
 

@@ -55,6 +55,9 @@ def test_an_incremental_deletion_equals_a_direct_one(
     direct.begin_batch()
     removed = direct.delete_range(key, range_end)
     if not removed:  # an empty deletion creates no revision
+        empty = incremental.prepare_deletion(key, range_end, keeps_previous=True)
+        assert empty.step(7)
+        assert (empty.count, empty.previous) == (0, [])
         return
     direct.end_batch(61, 1)
     before = readable_state(incremental)
@@ -86,7 +89,7 @@ def test_an_incremental_deletion_equals_a_direct_one(
 
 
 @pytest.mark.parametrize("is_full", [False, True])
-def test_leased_keys_are_deleted_too(tmp_path: Path, is_full: bool) -> None:
+def test_an_incremental_deletion_of_a_leases_keys_equals_a_direct_one(tmp_path: Path, is_full: bool) -> None:
     direct, incremental = filled_store(tmp_path / "direct"), filled_store(tmp_path / "incremental")
     keys = direct.leases.keys_of(7)
     direct.begin_batch()

@@ -29,7 +29,7 @@ def values(store: Store, revision: int = 0) -> list[bytes]:
     return [keyvalue.value_of(kv) for kv in store.select(b"a", b"z", revision)]
 
 
-def test_the_head_row_is_small_and_reads_return_the_full_value(backend: Backend) -> None:
+def test_the_latest_version_row_of_a_large_value_is_a_small_reference_that_reads_resolve(backend: Backend) -> None:
     store = write(backend, (b"a", b"1"), (b"b", LARGE), (b"c", b"3"), (b"b", LARGE + b"2"))
     assert len(backend.get(b"Kb") or b"") < 100
     assert keyvalue.value_of(store.get(b"b") or b"") == LARGE + b"2"

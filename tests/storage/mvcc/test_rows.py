@@ -54,7 +54,7 @@ def test_a_short_revision_row_is_refused() -> None:
 
 
 @given(st.integers(-(1 << 63), (1 << 63) - 1), st.binary(max_size=3))
-def test_an_attachment_prefix_ends_before_the_next_lease(lease: int, key: bytes) -> None:
+def test_the_rows_that_attach_keys_to_a_lease_sort_before_those_of_the_next_lease(lease: int, key: bytes) -> None:
     prefix = rows.attachment_prefix(lease)
     assert prefix <= prefix + key < prefix_end(prefix)
     following = rows.attachment_prefix(lease + 1)

@@ -162,7 +162,7 @@ def test_a_historical_read_seeks_past_a_key_with_many_versions(store: Store) -> 
         assert [fields(kv) for kv in store.select(b"a", b"\x00", revision, limit=1)] == found[:1]
 
 
-def test_a_history_of_many_keys_is_fetched_in_chunks(store: Store) -> None:
+def test_a_historical_read_of_many_keys_returns_all_their_old_values(store: Store) -> None:
     store.begin_batch()
     for number in range(1200):
         store.put(b"%05d" % number, b"old")
@@ -308,7 +308,9 @@ def test_a_recent_revision_is_readable_and_later_changes_are_listed(store: Store
 
 
 @pytest.mark.parametrize("newer", [1, 30, 700])
-def test_a_historical_read_skips_irrelevant_versions(store: Store, newer: int) -> None:
+def test_changed_since_finds_the_old_values_among_many_versions_within_its_row_and_byte_limits(
+    store: Store, newer: int
+) -> None:
     """Three keys, one with a zero byte, have many versions before and after the revision; a fourth is newer."""
     keys = [b"a", b"a\0\xff", b"b"]
     for number in range(600):

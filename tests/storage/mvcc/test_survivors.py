@@ -5,7 +5,7 @@ from dualmode.storage.mvcc.survivors import ENTRY_OVERHEAD_BYTES, UNKNOWN, Survi
 VERSION = Survivor(b"R1", 10)
 
 
-def test_no_survivor_is_distinct_from_unknown() -> None:
+def test_a_key_cached_as_having_no_surviving_version_differs_from_an_uncached_key() -> None:
     survivors = Survivors(100_000)
     survivors.remember({b"a": VERSION, b"b": None})
     assert survivors.get(b"a") == VERSION

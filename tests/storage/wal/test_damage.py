@@ -229,7 +229,8 @@ def zero_sector(content: bytes, sector: int) -> bytes:
     return content[: sector * 512] + bytes(512) + content[(sector + 1) * 512 :]
 
 
-def test_a_zeroed_sector_before_a_later_sync_is_corruption_without_the_sync_mark(tmp_path: Path) -> None:
+def test_a_zeroed_sector_followed_by_later_synced_writes_is_corruption_not_a_torn_write(tmp_path: Path) -> None:
+    """The records alone show this, without the file that stores the last synced position."""
     write_synced(tmp_path / "wal", 40)
     content = only_segment(tmp_path / "wal").read_bytes()
     for sector in range(content.index(b"value 038") // 512):
@@ -255,7 +256,7 @@ def test_any_sector_of_one_large_last_write_can_be_torn(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", ["truncated", "zeroed", "deleted"])
-def test_the_loss_of_the_last_synced_write_is_refused_unless_it_is_accepted(tmp_path: Path, damage: str) -> None:
+def test_a_log_that_lost_its_last_synced_write_opens_only_with_accepts_lost_end(tmp_path: Path, damage: str) -> None:
     directory = tmp_path / "wal"
     write_synced(directory, 20, SEGMENT_BYTES)
     last = max(directory.glob("*.wal"))
@@ -281,6 +282,7 @@ def test_the_loss_of_the_last_synced_write_is_refused_unless_it_is_accepted(tmp_
 
 
 def test_a_damaged_sync_mark_is_ignored(tmp_path: Path) -> None:
+    """The sync mark is a file that stores how far the log has been synced."""
     write_synced(tmp_path / "wal", 3)
     mark = tmp_path / "wal" / SYNC_MARK_NAME
     mark.write_bytes(b"\x7f" + mark.read_bytes()[1:])

@@ -39,7 +39,7 @@ def reopen(directory: Path, index: int = 0, term: int = 0) -> tuple[list[LogEntr
     return recovered.entries, recovered.hard_state
 
 
-def test_a_new_log_is_empty_and_private(tmp_path: Path) -> None:
+def test_a_new_log_is_empty_and_readable_only_by_its_owner(tmp_path: Path) -> None:
     create(tmp_path / "wal").close()
     assert reopen(tmp_path / "wal") == ([], None)
     assert os.listdir(tmp_path) == ["wal"]
@@ -310,7 +310,7 @@ def test_an_empty_last_segment_is_reinitialized(tmp_path: Path) -> None:
     newest = max(directory.iterdir())
     for size in (0, 16, 30):
         os.truncate(newest, size)
-        (directory / SYNC_MARK_NAME).unlink(missing_ok=True)  # the head was never synced
+        (directory / SYNC_MARK_NAME).unlink(missing_ok=True)  # the segment header was never synced
         log, recovered = WriteAheadLog.open(directory, segment_bytes=SEGMENT_BYTES)
         assert recovered.entries == entries(1, last)
         assert recovered.hard_state == (1, 9, 50)

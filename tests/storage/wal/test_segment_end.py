@@ -22,7 +22,7 @@ def segment_end(
     return SegmentEnd(os.open(path, os.O_RDWR), 0, disk.calls, is_synced), disk
 
 
-def test_zero_filling_takes_few_writes(tmp_path: Path) -> None:
+def test_preallocated_space_is_zero_filled_ahead_of_the_records_in_few_writes(tmp_path: Path) -> None:
     end, disk = segment_end(tmp_path / "segment")
     records = PREALLOCATED_BYTES // len(RECORD)
     for _ in range(records):

@@ -84,7 +84,7 @@ def open_log(directory: Path) -> tuple[WriteAheadLog, list[LogEntry]]:
 
 @pytest.mark.parametrize("moves_commit", [False, True])
 @pytest.mark.parametrize("batches", [0, 1, 5])
-def test_data_lost_by_a_failed_sync_is_rewritten(
+def test_reopening_rewrites_the_pages_of_a_failed_sync_so_that_they_survive_a_power_failure(
     tmp_path: Path, disk: PageCacheDisk, batches: int, moves_commit: bool
 ) -> None:
     directory = tmp_path / "wal"
