@@ -1,9 +1,9 @@
 """Backups in Amazon S3 or a compatible server, Google Cloud Storage or Azure Blob Storage, through obstore.
 
-The large providers show an object only when it is complete, but a server that stores objects as files can be left with
-half of one. So an empty marker object declares a backup's size before its upload starts, and a backup whose size
-differs from its marker's is not listed. The marker is deleted afterwards. Nothing depends on that, so credentials that
-may not delete still work, and so do backups that another tool has copied into the bucket.
+The large providers show an object only when it is complete. A server that stores objects as files can be left with half
+of one, and may even report the final size while it is still writing. So an empty `uploading` marker precedes each
+upload, and hides the backup until the server has confirmed it. The marker is then deleted or, if the credentials may
+not delete, overruled by an `uploaded` marker. Backups that another tool has copied into the bucket need no marker.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from obstore.exceptions import BaseError
 from obstore.store import AzureStore, GCSStore, S3Store
@@ -47,7 +47,11 @@ _DOWNLOAD_CHUNK_BYTES: Final = 1 << 20
 _TIMEOUTS: Final[Any] = {"timeout": "24h", "read_timeout": "60s"}
 #: A server can be silent for minutes while it joins the parts of an upload, and a repeated request would then fail.
 _UPLOAD_TIMEOUTS: Final[Any] = _TIMEOUTS | {"read_timeout": "10min"}
-_MARKER: Final = re.compile(r"uploading-([0-9]+)-bytes-(.+)")
+_MARKER: Final = re.compile(r"upload(?:ing|ed)-([0-9]+)-bytes-(.+)")
+
+
+def _marker(state: Literal["uploading", "uploaded"], size_bytes: int, name: str) -> str:
+    return f"{state}-{size_bytes}-bytes-{name}"
 
 
 class Bucket:
@@ -76,8 +80,12 @@ class Bucket:
 
     def sizes(self) -> dict[str, int]:
         sizes = self._objects()
-        declared = {marker[2]: int(marker[1]) for marker in map(_MARKER.fullmatch, sizes) if marker}
-        return {name: size for name, size in sizes.items() if parse_name(name) and declared.get(name, size) == size}
+        marked = {marker[2] for marker in map(_MARKER.fullmatch, sizes) if marker}
+        return {
+            name: size
+            for name, size in sizes.items()
+            if parse_name(name) and (name not in marked or _marker("uploaded", size, name) in sizes)
+        }
 
     def _objects(self) -> dict[str, int]:
         with self._translated(f"list the backups in {self}"):
@@ -106,7 +114,6 @@ class Bucket:
     def store(self, source: Path, name: str, progress: Progress) -> None:
         size_bytes = source.stat().st_size
         part_bytes = max(_PART_BYTES, -(-size_bytes // _MAX_PARTS))
-        marker = f"uploading-{size_bytes}-bytes-{name}"
         operation = f"upload {self.address_of(name)}"
         with open(source, "rb") as file, self._translated(operation):
 
@@ -115,17 +122,19 @@ class Bucket:
                     yield part
                     progress("bytes uploaded", file.tell())
 
-            self._store.put(marker, b"")
+            self._store.put(_marker("uploading", size_bytes, name), b"")
             self._upload_store.put(name, parts(), chunk_size=part_bytes, max_concurrency=_CONCURRENT_PARTS)
-        with suppress(LocationError):
-            objects = self._objects()
-            if objects.get(name) == size_bytes:
-                # An interrupted attempt at the same name may have declared another size.
-                for found in filter(None, map(_MARKER.fullmatch, objects)):
-                    if found[2] == name:
-                        self.delete(found[0])
-        if self.sizes().get(name) != size_bytes:
+        objects = self._objects()
+        if objects.get(name) != size_bytes:
             raise LocationError(f"cannot {operation}: the server accepted it but does not list it; check the server")
+        try:
+            # An interrupted attempt at the same name may have declared another size.
+            for marker in filter(None, map(_MARKER.fullmatch, objects)):
+                if marker[2] == name:
+                    self.delete(marker[0])
+        except LocationError:
+            with self._translated(operation):
+                self._store.put(_marker("uploaded", size_bytes, name), b"")
 
     def delete(self, name: str) -> None:
         with self._translated(f"delete {self.address_of(name)}"):
@@ -134,11 +143,13 @@ class Bucket:
     def remove_abandoned(self, now: float) -> None:
         with suppress(LocationError):
             sizes = self._objects()
-            for marker in filter(None, map(_MARKER.fullmatch, sizes)):
+            # In this order `uploaded` markers go last, so that an interruption hides no backup.
+            for marker in filter(None, map(_MARKER.fullmatch, sorted(sizes, reverse=True))):
                 declared_bytes, name = int(marker[1]), marker[2]
                 parsed = parse_name(name)
                 if parsed and not parsed.extra_suffix and now - parsed.taken_at > ABANDONED_SECONDS:
-                    if sizes.get(name, declared_bytes) != declared_bytes:
+                    size_bytes = sizes.get(name, declared_bytes)
+                    if size_bytes != declared_bytes and _marker("uploaded", size_bytes, name) not in sizes:
                         self.delete(name)
                     self.delete(marker[0])
 

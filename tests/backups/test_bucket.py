@@ -133,11 +133,25 @@ def test_an_interrupted_upload_is_hidden_and_removed_a_day_later(s3, tmp_path):
         with pytest.raises(KeyboardInterrupt):
             location.store(tmp_path / "source", name, interrupt)
         (s3.files / name).write_bytes(stored)  # What a server may have written before it was killed.
-    assert newest_backup(location).name == complete
+    assert list_backups(location) == []  # A server can report the final size before it has written everything.
     location.remove_abandoned(now + 3600)
     assert (s3.files / partial).exists()
     location.remove_abandoned(now + 25 * 3600)
     assert [path.name for path in s3.files.iterdir()] == [complete]
+
+
+def test_a_backup_is_listed_although_the_credentials_may_not_delete(s3, tmp_path, monkeypatch):
+    def refuse(name):
+        raise LocationError("access denied")
+
+    location, name = open_location(s3.url), backup_name(1e9, 1, False)
+    (s3.files / f"uploading-99-bytes-{name}").touch()  # left by an interrupted attempt
+    (tmp_path / "source").write_bytes(b"0123456789")
+    monkeypatch.setattr(location, "delete", refuse)
+    location.store(tmp_path / "source", name, no_progress)
+    assert newest_backup(location).name == name
+    open_location(s3.url).remove_abandoned(time.time())
+    assert [path.name for path in s3.files.iterdir()] == [name]
 
 
 def test_an_interrupted_upload_does_not_hide_a_later_one_with_the_same_name(s3, tmp_path):
