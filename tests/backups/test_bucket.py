@@ -41,6 +41,7 @@ def test_an_encrypted_backup_is_listed_checked_and_restored(s3, member, tmp_path
 
 
 def test_errors_distinguish_no_backups_damage_and_an_unreachable_server(s3, member, tmp_path, capsys):
+    """`fetched` downloads and verifies a backup in `scratch`, and deletes the copy when the block ends."""
     location = open_location(s3.url)
     with pytest.raises(NoBackupsError):
         newest_backup(location)
@@ -100,6 +101,7 @@ def test_a_malformed_aws_variable_is_reported_in_one_line(s3, monkeypatch, capsy
 
 
 def test_a_multipart_upload_round_trips_under_a_prefix_with_special_characters(s3, tmp_path):
+    """The 17 MiB file is uploaded in parts of 8 MiB. The callback receives the number of bytes sent so far."""
     data = random.Random(1).randbytes((17 << 20) + 1)
     (tmp_path / "source").write_bytes(data)
     location, name, reports = open_location(f"{s3.url}/a b#c?é"), backup_name(0, 1, False), []
@@ -111,6 +113,7 @@ def test_a_multipart_upload_round_trips_under_a_prefix_with_special_characters(s
 
 
 def test_pruning_reads_every_page_and_deletes_only_backups(s3):
+    """Of four hourly backups the newest two are kept. S3 lists at most 1,000 objects per page."""
     others = [f"1-{number}" for number in range(1100)]  # They sort before the backups and fill the first page.
     others += [f"{backup_name(0, 1, False)}.sha256", f"nested/{backup_name(0, 1, False)}"]
     names = [backup_name(1e9 + 3600 * hour, hour, False) for hour in range(4)]
@@ -123,6 +126,11 @@ def test_pruning_reads_every_page_and_deletes_only_backups(s3):
 
 
 def test_an_interrupted_upload_is_hidden_and_removed_a_day_later(s3, tmp_path):
+    """An interrupted upload leaves a marker object that records the expected size and hides the backup.
+
+    After a day, `remove_abandoned(now)` deletes the marker, and also the backup if its size is wrong.
+    """
+
     def interrupt(stage, count):
         raise KeyboardInterrupt
 
@@ -141,6 +149,8 @@ def test_an_interrupted_upload_is_hidden_and_removed_a_day_later(s3, tmp_path):
 
 
 def test_a_backup_is_listed_although_the_credentials_may_not_delete(s3, tmp_path, monkeypatch):
+    """An `uploading-*` marker hides a backup. If `store` cannot delete it, it adds a marker that confirms it."""
+
     def refuse(name):
         raise LocationError("access denied")
 
@@ -155,6 +165,7 @@ def test_a_backup_is_listed_although_the_credentials_may_not_delete(s3, tmp_path
 
 
 def test_an_interrupted_upload_does_not_hide_a_later_one_with_the_same_name(s3, tmp_path):
+    """An `uploading-*` marker, left by an interrupted upload, hides its backup until a later upload succeeds."""
     location, name = open_location(s3.url), backup_name(0, 1, False)
     (s3.files / f"uploading-99-bytes-{name}").touch()
     (tmp_path / "source").write_bytes(b"0123456789")

@@ -38,6 +38,7 @@ def restored_value(tmp_path):
 
 @pytest.mark.slow
 def test_the_newest_backup_is_restored(member, tmp_path, capsys):
+    """`member` holds `a=1` at revision 2. `restored_value` starts a member on the restored data and reads `a`."""
     assert run_backup("take", tmp_path / "b", "--endpoints", member.url) == 0
     assert "verified" in capsys.readouterr().out
     assert run_backup("check", tmp_path / "b", "--max-age", "1h") == 0
@@ -50,6 +51,10 @@ def test_the_newest_backup_is_restored(member, tmp_path, capsys):
 
 @pytest.mark.slow
 def test_a_damaged_backup_is_reported_with_the_next_intact_one(member, tmp_path, capsys):
+    """Two newer backups are forged: the newest is truncated, and the other has one flipped bit.
+
+    Plain `check` examines only the newest one's structure, so finding the flipped bit takes `--read-all`.
+    """
     directory = tmp_path / "b"
     assert run_backup("take", directory, "--endpoints", member.url) == 0
     (intact,) = backups_in(directory)
@@ -73,6 +78,7 @@ def test_a_damaged_backup_is_reported_with_the_next_intact_one(member, tmp_path,
 
 @pytest.mark.slow
 def test_an_encrypted_backup_needs_its_key(member, tmp_path, capsys):
+    """Without a key `restore` exits with 128 (bad arguments), and with the wrong key with 1."""
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     secret, other = pyrage.x25519.Identity.generate(), pyrage.x25519.Identity.generate()
     key, wrong_key = tmp_path / "key", tmp_path / "wrong"
@@ -102,7 +108,7 @@ def test_a_wrong_key_is_distinguished_from_corruption(member, tmp_path, capsys):
     capsys.readouterr()
     assert run_backup("restore", directory, "--identity", wrong_key, "--data-dir", tmp_path / "r") == 1
     assert "was encrypted for another key" in capsys.readouterr().err
-    assert run_backup("check", directory, "--read-all") == 128
+    assert run_backup("check", directory, "--read-all") == 128  # bad arguments: no key was given
     assert run_backup("check", directory, "--read-all", "--identity", key) == 0
     original = path_of(newest).read_bytes()
     for content in (original[:-1000], original[:-1] + bytes([original[-1] ^ 1])):
@@ -114,6 +120,7 @@ def test_a_wrong_key_is_distinguished_from_corruption(member, tmp_path, capsys):
 
 
 def test_no_plaintext_is_written_to_the_backup_directory(member, tmp_path, monkeypatch):
+    """`take` has `save` write the unencrypted snapshot to a temporary directory, which it removes on failure."""
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     recipient = pyrage.x25519.Identity.generate().to_public()
     saved_paths = []
@@ -131,6 +138,7 @@ def test_no_plaintext_is_written_to_the_backup_directory(member, tmp_path, monke
 
 @pytest.mark.slow
 def test_a_new_backup_is_the_newest_despite_clock_skew(member, tmp_path, capsys):
+    """File names carry the time. A new backup sorts after one dated 2 minutes ahead; days ahead fails `check`."""
     future_backup = tmp_path / backup_name(time.time() + 120, 1, False)
     future_backup.write_bytes(b"x")
     assert run_backup("take", tmp_path, "--keep", "24h", "--endpoints", member.url) == 0
@@ -201,6 +209,7 @@ def test_an_unparsable_to_command_flag_is_refused_before_the_first_backup(tmp_pa
 
 
 def test_a_damaged_backup_is_discarded_and_nothing_is_pruned(tmp_path):
+    """The callback stands in for the snapshot download, and writes zeros that fail verification."""
     old = tmp_path / backup_name(time.time() - 1e7, 1, False)
     old.write_bytes(b"the one that there is")
     with pytest.raises(StorageError):
@@ -210,6 +219,7 @@ def test_a_damaged_backup_is_discarded_and_nothing_is_pruned(tmp_path):
 
 
 def test_old_backups_are_pruned(tmp_path):
+    """Of five hourly backups, with revisions 0 to 4, the newest two are kept. Other files are left alone."""
     for hour in range(5):
         (tmp_path / backup_name(3600.0 * hour, hour, False)).write_bytes(b"x")
     (tmp_path / "notes.txt").write_text("not a backup")
@@ -229,8 +239,8 @@ def test_check_fails_when_the_newest_backup_is_too_old(tmp_path, capsys):
 @pytest.mark.slow
 def test_a_backup_is_kept_even_if_its_metrics_file_cannot_be_written(member, tmp_path, capsys, monkeypatch):
     """A periodic run takes the next backup on schedule and does not report this one as failed."""
-    (tmp_path / "backup.tmp").mkdir()
-    assert run_backup("take", tmp_path, "--endpoints", member.url) == 6
+    (tmp_path / "backup.tmp").mkdir()  # blocks the temporary file through which the metrics are written
+    assert run_backup("take", tmp_path, "--endpoints", member.url) == 6  # the exit code for I/O errors
     assert "the backup was taken, but its result could not be written: " in capsys.readouterr().err
     pauses = []
 
@@ -247,7 +257,7 @@ def test_a_backup_is_kept_even_if_its_metrics_file_cannot_be_written(member, tmp
 
 
 def test_a_file_name_with_an_invalid_date_does_not_prevent_a_backup(member, tmp_path, capsys):
-    (tmp_path / "20261399T163700Z-r82.db").write_bytes(b"x")
+    (tmp_path / "20261399T163700Z-r82.db").write_bytes(b"x")  # month 13, day 99
     assert run_backup("take", tmp_path, "--endpoints", member.url) == 0
     assert len(backups_in(tmp_path)) == 1
 

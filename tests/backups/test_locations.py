@@ -33,4 +33,4 @@ def test_listing_a_missing_directory_fails_instead_of_finding_no_backups(tmp_pat
     assert list_backups(open_location(str(tmp_path))) == []
     with pytest.raises(LocationError, match="No such file or directory"):
         list_backups(open_location(str(tmp_path / "unmounted")))
-    assert main(["backup", "list", str(tmp_path / "unmounted")], {}) == 6
+    assert main(["backup", "list", str(tmp_path / "unmounted")], {}) == 6  # the exit code for I/O errors

@@ -15,15 +15,18 @@ def addresses_after_discovery(configured: list[Url], *urls: Url) -> list[Url]:
 
 
 def test_configured_endpoints_are_kept_and_come_first() -> None:
+    """The helper takes the configured endpoints, then the discovered ones, and returns those that a proxy may use."""
     assert addresses_after_discovery([PLAIN], SECURE, PLAIN) == [PLAIN, SECURE]
     assert addresses_after_discovery([PLAIN]) == [PLAIN]
 
 
 def test_an_endpoint_configured_with_https_is_never_used_over_http() -> None:
+    """With an https endpoint configured, the discovered http URL (`PLAIN`) is dropped and the https one is kept."""
     assert addresses_after_discovery([SECURE], PLAIN, OTHER) == [SECURE, OTHER]
 
 
 def test_endpoints_configured_later_override_discovered_ones() -> None:
+    """`learn` sets the discovered endpoints and `name` the configured ones. An https one excludes http (`PLAIN`)."""
     rule = EndpointRule()
     rule.learn([PLAIN, OTHER])
     assert rule.addresses() == [PLAIN, OTHER]
@@ -32,6 +35,7 @@ def test_endpoints_configured_later_override_discovered_ones() -> None:
 
 
 def test_discovery_never_downgrades_an_https_cluster_to_http() -> None:
+    """`learn` replaces the discovered endpoints. Once all have used https, an http one (`PLAIN`) is ignored."""
     rule = EndpointRule()
     rule.learn([SECURE, OTHER])
     rule.learn([PLAIN, OTHER])
@@ -39,6 +43,10 @@ def test_discovery_never_downgrades_an_https_cluster_to_http() -> None:
 
 
 def test_the_first_reported_cluster_id_is_pinned() -> None:
+    """`EndpointInfo(n)` is a probe that reported cluster ID n. `accept` returns whether it pinned that ID.
+
+    `refuses` returns the reason for not using an endpoint, or an empty string.
+    """
     rule = EndpointRule([PLAIN])
     rule.learn([SECURE])
     assert not rule.accept(EndpointInfo())
@@ -50,6 +58,7 @@ def test_the_first_reported_cluster_id_is_pinned() -> None:
 
 
 def test_an_endpoint_without_a_cluster_id_is_accepted_only_if_configured() -> None:
+    """`PLAIN` is configured and `SECURE` is discovered. `refuses` returns the reason, or an empty string."""
     rule = EndpointRule([PLAIN], cluster_id=5)
     rule.learn([SECURE])
     assert rule.refuses(PLAIN, EndpointInfo()) == ""
@@ -61,12 +70,14 @@ def test_an_endpoint_that_leads_back_to_the_proxy_is_refused_even_if_configured(
 
 
 def test_a_member_list_is_trusted_only_if_it_includes_the_queried_address() -> None:
+    """`counts` takes the queried "IP port" addresses, and those of each advertised URL, and looks for an overlap."""
     assert counts(["10.0.0.1 1"], [["10.0.0.2 1"], ["10.0.0.1 1", "::1 1"]])
     assert not counts(["10.0.0.1 1"], [["10.0.0.1 2"]])
     assert not counts(["10.0.0.1 1"], [])
 
 
 def test_a_saved_cluster_id_yields_to_the_majority_of_configured_endpoints() -> None:
+    """`refuses` also records the cluster ID that an endpoint reported. Two of three must report 6 to replace 5."""
     rule = EndpointRule([PLAIN, SECURE, OTHER], cluster_id=5)
     assert rule.refuses(PLAIN, EndpointInfo(6))
     assert not rule.adopt_new_cluster()
@@ -77,6 +88,7 @@ def test_a_saved_cluster_id_yields_to_the_majority_of_configured_endpoints() -> 
 
 
 def test_a_discovered_endpoint_never_changes_the_cluster() -> None:
+    """`SECURE` is only discovered (`learn`), so its report of cluster 6 is no vote for replacing cluster 5."""
     rule = EndpointRule([PLAIN], cluster_id=5)
     rule.learn([SECURE])
     assert rule.refuses(SECURE, EndpointInfo(6))

@@ -104,6 +104,8 @@ async def test_metadata_and_timeout_reach_the_server() -> None:
 
 
 async def test_each_kind_of_failed_response_raises_its_error() -> None:
+    """Each route misbehaves in one way. `may_have_left` is False only if the server cannot have run the request."""
+
     def fail(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         fields = (b"grpc-status", b"9"), (b"grpc-message", b"etcdserver: not%20now")
         link.respond(stream_id, HEAD.plus(*fields), b"")
@@ -145,6 +147,10 @@ async def test_each_kind_of_failed_response_raises_its_error() -> None:
 
 
 async def test_a_timeout_fails_the_call_and_notifies_the_server() -> None:
+    """The `park` route never responds. Both a timeout and a cancellation reach it as RST_STREAM with CANCEL.
+
+    `may_have_left` means that the request may have reached the server.
+    """
     sinks: list[RecordingSink] = []
 
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
@@ -192,6 +198,7 @@ async def test_streams_carry_messages_both_ways() -> None:
 
 
 async def test_a_stream_waits_while_the_server_does_not_read() -> None:
+    """The server grants no flow-control credit, so `send` blocks after one window plus the client's buffer."""
     sinks: list[RecordingSink] = []
 
     class StalledSink(RecordingSink):
@@ -226,6 +233,7 @@ async def test_a_stream_waits_while_the_server_does_not_read() -> None:
 
 
 async def test_an_unread_stream_applies_backpressure_to_the_server() -> None:
+    """The server queues 100 messages of 100,005 framed bytes, and can send only one window until the client reads."""
     links: list[tuple[Link, int]] = []
 
     def flood(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
@@ -274,7 +282,7 @@ async def test_a_lost_connection_is_reopened() -> None:
                 await channel.unary("/s/crash", b"")
             assert (raised.value.code, raised.value.may_have_left) == (Code.UNAVAILABLE, True)
         assert await channel.unary("/s/echo", b"b") == b"b"
-        assert server.accepted == 3
+        assert server.accepted == 3  # the first connection, and a new one after each crash
 
 
 @pytest.mark.slow

@@ -24,6 +24,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 @on_every_driver
 @pytest.mark.parametrize("node", ["follower", "proxy"])
 def test_the_recipes_work_within_the_permissions_of_a_namespace(run, cluster: Cluster, node: str) -> None:
+    """The user may access only `app/`. Locks, leases, mirrors and retried transactions need no key outside it."""
     tls = cluster.tls
     options = {"ca_file": tls.authority, "cert_file": tls.nameless, "key_file": tls.nameless_key, "timeout": 60}
     options |= {"user": "app", "password": "app-password"}

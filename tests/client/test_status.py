@@ -26,6 +26,10 @@ from dualmode.http.interface import ErrorCode, Pairs
 def test_the_end_of_a_response_maps_to_its_status(
     http_status: int, fields: Pairs, trailers: Pairs, code: Code | None, message: str
 ) -> None:
+    """`grpc-status` decides, whether in the headers (`fields`) or the trailers; without it the HTTP status does.
+
+    `may_have_left` means that the request may have reached the server.
+    """
     error = from_trailers(http_status, fields, trailers)
     if code is None:
         assert error is None
@@ -48,6 +52,7 @@ def test_the_end_of_a_response_maps_to_its_status(
     ],
 )
 def test_a_stream_reset_maps_to_its_grpc_status(error_code: int, code: Code) -> None:
+    """The second argument is passed on as `may_have_left`: whether the request may have reached the server."""
     assert from_reset(error_code, True).code is code
     assert not from_reset(error_code, False).may_have_left
 

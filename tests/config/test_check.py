@@ -192,10 +192,12 @@ def test_member_only_checks_do_not_apply_to_a_proxy() -> None:
 
 
 def test_an_unparsable_value_causes_no_further_errors_in_cross_option_checks() -> None:
+    """An election timeout of 1 ms would be too short for the default heartbeat, but that comparison is skipped."""
     values = _values("--heartbeat-interval=x --election-timeout=1")
     assert len(values.errors) == 1
     assert check(values, Mode.MEMBER) == []
 
 
 def test_each_error_of_an_option_is_reported() -> None:
+    """Listen URLs need IP addresses, so each of the two host names is an error."""
     assert len(check(_values("--listen-peer-urls=http://a:1,http://b:1"), Mode.MEMBER)) == 2

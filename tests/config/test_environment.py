@@ -46,6 +46,7 @@ def test_unknown_variables_only_produce_notices() -> None:
 
 
 def test_an_etcd_variable_that_has_no_flag_produces_no_notice() -> None:
+    """etcd reads ETCD_UNSUPPORTED_ARCH directly, so it is not reported as an unrecognized variable."""
     assert read_environment({"ETCD_UNSUPPORTED_ARCH": "arm64"}).notices == []
 
 

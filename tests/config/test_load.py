@@ -129,6 +129,7 @@ def test_spaces_in_a_key_prefix_or_password_are_kept() -> None:
 
 
 def test_options_without_effect_produce_notices() -> None:
+    """A notice is a warning that does not prevent the start. A proxy's option in the environment gets none."""
     loaded = load("member", ["--enable-v2", "--endpoints=a:1"], {"ETCD_NAMESPACE": "n", "ETCD_LOGGER": "zap"})
     assert loaded.notices_for(Mode.MEMBER) == [
         "--endpoints has no effect on a member",

@@ -39,6 +39,10 @@ def add_data(directory: str) -> None:
 
 
 def test_each_etcd_variable_that_overrides_the_file_produces_a_notice() -> None:
+    """etcd ignores its variables when given a file, so those that take effect here are reported.
+
+    That includes options that the file leaves at their default, but not DUALMODE_* variables.
+    """
     choice = choose_with_file(
         "name: one\nsnapshot-count: 5\nmax-wals: 3\nmax-txn-ops: 9\n",
         "--max-txn-ops=11",
@@ -54,6 +58,7 @@ def test_each_etcd_variable_that_overrides_the_file_produces_a_notice() -> None:
 
 
 def test_variables_override_nothing_without_a_file() -> None:
+    """Although the default directory holds data, choosing another one is neither refused nor reported."""
     add_data("default.etcd")
     assert choose(load("", [], {"ETCD_DATA_DIR": "other"})).notices == []
 
@@ -65,6 +70,10 @@ def test_variables_override_nothing_without_a_file() -> None:
 def test_an_etcd_variable_may_not_replace_a_used_data_dir_with_an_empty_one(
     file: str, directory: str, variable: str
 ) -> None:
+    """etcd ignores its variables when given a file, so obeying one could silently start an empty member.
+
+    A DUALMODE_* variable is allowed to, and so is one that selects a directory with data.
+    """
     selected = choose_with_file(file, **{variable: "other"}).settings.data_dir
     add_data(directory)
     with pytest.raises(StartError, match=f"{variable} selects the empty data dir {selected}, .* {directory}"):
@@ -84,6 +93,7 @@ def test_an_etcd_variable_may_not_replace_a_used_data_dir_with_an_empty_one(
     ],
 )
 def test_only_a_dualmode_variable_may_turn_off_the_tls_of_the_file(variable: str, value: str) -> None:
+    """etcd ignores ETCD_* variables when given a file, so a leftover one must not weaken the file's TLS."""
     with pytest.raises(ConfigError, match=f"{variable} turns off the TLS setting of member.yml"):
         choose_with_file(TLS, **{variable: value})
     choose_with_file(TLS, **{variable.replace("ETCD", "DUALMODE"): value})

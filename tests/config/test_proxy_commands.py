@@ -40,6 +40,10 @@ def notices_of(command: str, line: str, mode: Mode = Mode.PROXY, **environ: str)
 def test_the_scheme_and_list_of_endpoints_follow_the_command_and_tls_flags(
     command: str, line: str, endpoints: str
 ) -> None:
+    """An endpoint without a scheme uses https if any upstream TLS flag is given. --discovery-srv drops the default.
+
+    A repeated --endpoints accumulates for etcd's `grpc-proxy` and `gateway`; for `proxy` the last one wins.
+    """
     assert [str(url) for url in settings_of(command, line).endpoints] == endpoints.split()
 
 
@@ -53,11 +57,13 @@ def test_the_scheme_and_list_of_endpoints_follow_the_command_and_tls_flags(
     ],
 )
 def test_listen_addr_becomes_the_client_url(line: str, urls: set[str]) -> None:
+    """An empty host means all interfaces, and a server certificate selects https. `urls` lists acceptable results."""
     (url,) = settings_of("grpc-proxy", line).serving.client_urls
     assert str(url) in urls
 
 
 def test_grpc_proxy_ignores_a_members_etcd_variables_with_a_warning() -> None:
+    """etcd's `grpc-proxy` may share a member's environment. `dualmode proxy` does apply the same variables."""
     environ = {"ETCD_DATA_DIR": "member", "ETCD_LISTEN_METRICS_URLS": "http://127.0.0.1:1", "DUALMODE_NAMESPACE": "a/"}
     settings = settings_of("grpc-proxy", "", **environ)
     assert (settings.keeps_cluster_file, settings.serving.metrics_urls, settings.namespace) == (False, (), b"a/")
@@ -71,6 +77,10 @@ def test_grpc_proxy_applies_etcd_variables_that_are_meant_for_a_proxy() -> None:
 
 
 def test_proxy_on_connects_with_its_listener_and_peer_certificates() -> None:
+    """Calls to members borrow the listener's TLS files, or else the peer files, unless --cacert overrides them.
+
+    `UpstreamTls` takes the certificate, key, CA and server name.
+    """
     peer = "--proxy on --initial-cluster m=https://a:1 --peer-cert-file p --peer-key-file pk --peer-trusted-ca-file pa"
     peer_tls = UpstreamTls("p", "pk", "pa", "", skip_verify=False, is_borrowed=True)
     assert (settings_of("", peer).peer_tls, settings_of("", peer).upstream_tls) == (peer_tls, peer_tls)

@@ -25,6 +25,7 @@ UNREAD_BY_PROXIES = {
 
 @pytest.mark.parametrize("mode", Mode)
 def test_every_accepted_option_is_used_to_build_the_settings(mode: Mode) -> None:
+    """`recorded` collects the names of the options that are read. `READ_BEFORE` are those handled earlier."""
     values, names = recorded(load(mode, [], {}).values)
     (member_settings if mode is Mode.MEMBER else proxy_settings)(values)
     accepted = {option.name for option in OPTIONS if mode in option.modes and not option.ignored}

@@ -56,7 +56,7 @@ def test_zero_values_and_invalid_bcrypt_costs_select_the_default() -> None:
     assert settings.core.auth == default.core.auth
 
 
-def test_a_zero_keepalive_timeout_disables_the_timeout() -> None:
+def test_a_zero_keepalive_timeout_means_no_timeout_or_the_default() -> None:
     """Taken literally, a timeout of 0 seconds would close every connection that does not respond instantly."""
     assert _member("--grpc-keepalive-timeout=0").serving.keepalive_timeout_seconds == math.inf
     assert _proxy("--dial-keepalive-timeout=0").keepalive_timeout_seconds == 20
@@ -125,6 +125,7 @@ def test_a_quota_of_zero_selects_the_default_and_a_negative_one_disables_it(text
     ],
 )
 def test_retention_is_converted_to_nanoseconds_or_revisions(mode: str, text: str, kept: tuple[int, int]) -> None:
+    """`kept` is (nanoseconds, revisions). In periodic mode a bare number means hours."""
     assert retention(mode, text) == kept
 
 
@@ -167,6 +168,7 @@ def test_client_and_peer_tls_flags_reach_separate_settings() -> None:
 def test_feature_gates_and_flags_select_the_corruption_check_and_lease_checkpoints(
     line: str, checks: tuple[bool, bool]
 ) -> None:
+    """The initial corruption check is on by default and lease checkpoints are off. A named gate overrides AllAlpha."""
     core = _member(line).core
     assert (core.initial_corrupt_check, core.lease_checkpoint) == checks
 
@@ -217,6 +219,7 @@ def test_etcds_proxy_mode_defaults_to_a_local_peer() -> None:
     ],
 )
 def test_only_one_source_of_endpoints_is_used(line: str, endpoints: list[str], peers: list[str], domain: str) -> None:
+    """--endpoints and --discovery-srv each take precedence over the peer URLs of --initial-cluster."""
     settings = _proxy(line)
     assert [str(url) for url in settings.endpoints] == endpoints
     assert [str(url) for url in settings.member_peer_urls] == peers

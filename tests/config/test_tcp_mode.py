@@ -41,13 +41,17 @@ def tcp_mode_errors(*flags: str, command: str = "proxy", environ: dict[str, str]
     ],
 )
 def test_unenforceable_options_are_refused(flag: str, expected: str) -> None:
+    """A TCP proxy only relays bytes, so it refuses options that need to read requests or terminate TLS.
+
+    The last rows are a missing endpoint source and invalid retry delays.
+    """
     (error,) = tcp_mode_errors(flag)
     assert expected in error
 
 
 def test_tls_options_are_refused() -> None:
     errors = tcp_mode_errors("--listen-client-urls=https://127.0.0.1:1", "--cert-file=a", "--key-file=b")
-    assert len(errors) == 3
+    assert len(errors) == 3  # one for each flag
     assert "which does not terminate TLS: write http://127.0.0.1:1" in errors[-1]
 
 

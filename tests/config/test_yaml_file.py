@@ -105,6 +105,7 @@ def test_keys_that_etcd_names_differently_from_their_flags_are_accepted() -> Non
 
 
 def test_two_keys_of_one_option_must_agree() -> None:
+    """The flat key and the nested key both set --cert-file."""
     text = "cert-file: a\nclient-transport-security: {cert-file: %s}\n"
     assert parse_file(text % "a", "f.yml").errors == []
     assert parse_file(text % "b", "f.yml").errors == [

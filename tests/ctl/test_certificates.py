@@ -78,11 +78,13 @@ def test_a_strict_openssl_handshake_succeeds(ca: Pair, server: Pair, tmp_path: P
 
 
 def test_a_certificate_is_valid_from_five_minutes_ago_for_the_given_days(server: Pair) -> None:
+    """The `server` certificate was issued at `NOW` for 30 days."""
     assert server.certificate.not_valid_before_utc == NOW - datetime.timedelta(minutes=5)
     assert server.certificate.not_valid_after_utc == NOW + datetime.timedelta(days=30)
 
 
 def test_names_that_x509_cannot_hold_are_refused(ca: Pair) -> None:
+    """A common name is limited to 64 characters, and a DNS name to ASCII."""
     with pytest.raises(ValueError, match=r"."):
         issue(ca, "a" * 65, [], CLIENT, NOW, 1)
     with pytest.raises(ValueError, match=r"."):
@@ -119,5 +121,6 @@ def test_the_description_lists_names_validity_and_usage(ca: Pair, server: Pair) 
 
 @pytest.mark.parametrize("days", [-1, 31])
 def test_the_description_flags_a_certificate_outside_its_validity_period(days: int, server: Pair) -> None:
+    """The `server` certificate was issued at `NOW` for 30 days."""
     rows = dict(describe(server.certificate, NOW + datetime.timedelta(days=days)))
     assert rows["valid"].endswith("(not currently valid)")

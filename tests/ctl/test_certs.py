@@ -103,7 +103,7 @@ def test_invalid_arguments_create_nothing(arguments: list[str], directory: Path)
 
 
 def test_an_invalid_host_is_refused(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert _create(directory, "--hosts", "b\u00fccher.example") == 1
+    assert _create(directory, "--hosts", "b\u00fccher.example") == 1  # a DNS name must be ASCII
     assert "Error: " in capsys.readouterr().err
 
 

@@ -82,6 +82,7 @@ def test_only_non_boolean_or_unknown_flags_without_a_value_consume_the_next_argu
 
 def test_integers_parse_as_in_go() -> None:
     assert [parse_int(digits) for digits in ("+7", "-7", "007")] == [7, -7, 7]
+    # With base 0, the prefix selects the base.
     assert [parse_int(digits, 0) for digits in ("010", "0b11", "1_000")] == [8, 3, 1000]
     assert parse_uint("ffffffffffffffff", 16) == 2**64 - 1
     for invalid in ("", " 1", "1 ", "٣", "1_000", "0x1", "9223372036854775808", "9" * 5000):
@@ -102,6 +103,7 @@ def test_integers_parse_as_in_go() -> None:
     ],
 )
 def test_a_line_is_split_into_words(line: str, words: list[str]) -> None:
+    """Quotes group only at the start of a word. Escapes are decoded in double quotes and nowhere else."""
     assert split(line) == words
 
 

@@ -40,11 +40,13 @@ def test_each_link_prints_the_version_of_the_etcd_program_that_it_is_named_after
 
 
 def test_linking_can_be_repeated_and_undone(directory):
+    """`link` runs `dualmode link-etcd`, which creates etcd, etcdctl and etcdutl, and returns its exit code."""
     assert (link(directory), link(directory), names_in(directory)) == (0, 0, list(NAMES))
     assert (link(directory, "--remove"), names_in(directory)) == (0, [])
 
 
 def test_a_real_program_is_shadowed_only_on_request(directory, capsys):
+    """`directory` comes first on the PATH, so links there would hide the real etcdutl in the second directory."""
     real = directory.with_name("second") / "etcdutl"
     real.touch(mode=0o755)
     assert (link(directory), names_in(directory)) == (1, [])

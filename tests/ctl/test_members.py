@@ -32,5 +32,6 @@ def test_an_invalid_peer_url_is_reported(
     ],
 )
 def test_peer_urls_without_their_flag_are_refused(words: str, message: str, capsys: pytest.CaptureFixture[str]) -> None:
+    # 128 is etcdctl's exit code for bad arguments.
     assert main(["member", "add", *words.split()], lambda: None, "dualmode ctl") == 128
     assert capsys.readouterr().err == f"Error: {message}\n"

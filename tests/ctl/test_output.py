@@ -16,6 +16,7 @@ from dualmode.storage.bbolt.summary import Summary
 
 
 def test_the_snapshot_status_table_does_not_pad_the_hash_and_widens_columns_to_fit() -> None:
+    """`Summary` takes the hash, revision, key count and size. The new columns are those added after etcdctl 3.5."""
     lines = (
         format_summary(Summary(0x1F, 12_345_678_901, 1, 0), with_new_columns=False)
         .render("table")
@@ -71,6 +72,7 @@ STATUS = pb.StatusResponse(
 
 
 def test_status_has_the_columns_of_the_selected_release() -> None:
+    """`with_new_columns` selects etcdctl 3.6's columns instead of 3.5's."""
     responses = [("http://a:1", STATUS)]
     assert statuses(responses, with_new_columns=False).render("simple").decode() == (
         "http://a:1, ab, 3.6.1, 40 kB, true, false, 2, 7, 6, one, two\n"
@@ -90,6 +92,7 @@ def test_status_has_the_columns_of_the_selected_release() -> None:
 
 
 def test_the_new_hash_columns_include_the_revision() -> None:
+    """`endpoint hashkv` prints the endpoint and hash in etcdctl 3.5, and also the hash's revision in 3.6."""
     responses = [("a:1", pb.HashKVResponse(header=HEADER, hash=5, hash_revision=9))]
     assert hashes(responses, with_new_columns=False).render("simple") == b"a:1, 5\n"
     assert hashes(responses, with_new_columns=True).render("simple") == b"a:1, 5, 9\n"

@@ -27,8 +27,8 @@ def test_an_unknown_flag_is_named(capsys):
 
 
 def test_exit_codes_of_invalid_arguments(capsys):
-    assert run("get") == 128
-    assert run("get", "a", "-w", "nonsense") == 4
+    assert run("get") == 128  # etcdctl's code for bad arguments
+    assert run("get", "a", "-w", "nonsense") == 4  # etcdctl's code for an unsupported feature
     assert "unsupported output format" in capsys.readouterr().err
 
 
@@ -87,6 +87,8 @@ def test_a_program_named_etcdctl_behaves_as_etcdctl(tmp_path):
 
 
 def test_top_shows_rates_and_replica_lag():
+    """Two samples are taken 2 s apart. Cells 6 to 8 are the revision, writes per second and Raft entries behind."""
+
     def status(member, revision, index):
         header = {"member_id": member, "revision": revision}
         return pb.StatusResponse(header=header, leader=1, version="3.6.0", raftIndex=index, raftAppliedIndex=index)
@@ -102,7 +104,7 @@ def test_top_shows_rates_and_replica_lag():
 
 
 def test_commands_can_be_abbreviated(capsys):
-    assert run("compact") == 128
+    assert run("compact") == 128  # resolves to `compaction`, whose argument is missing
     assert "compaction command needs 1 argument" in capsys.readouterr().err
     for short, name in (("ch", "check"), ("u", "user")):  # Commands that etcdctl lacks do not make these ambiguous.
         assert run(short, "--help") == 0

@@ -60,6 +60,7 @@ class FakeOfflineTools:
 
 
 def test_restore_passes_on_its_flags(capsys: pytest.CaptureFixture[str]) -> None:
+    """The fake records the options as `plan`, and reports 3 records, revision 8 and a missing lease 0xa."""
     tools = FakeOfflineTools()
     code = tools.run(
         "restore", "s.db", "--name=b", "--initial-cluster=a=http://a:1,b=http://b:1,b=http://b:2",
@@ -100,6 +101,7 @@ def test_restore_defaults_match_etcdutl() -> None:
 
 
 def test_import_passes_on_its_directories_and_prints_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
+    """The fake records the source, the target and their WAL directories, and returns the figures printed below."""
     tools = FakeOfflineTools()
     assert tools.run("import", "old", "new", "--wal-dir=w") == 0
     assert tools.directories == (Path("old"), Path("new"), Path("w"), None)
@@ -136,6 +138,7 @@ def test_a_failed_restore_is_reported_in_one_line(capsys: pytest.CaptureFixture[
 def test_status_summarises_a_snapshot_and_detects_a_damaged_page(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    """`written` builds a bbolt file of three 4 KiB pages with two keys, one of them at revision 9."""
     data = written({b"key": {bytes(7) + b"\x09_" + bytes(8): b"v"}, b"meta": {b"k": b"v"}})
     file = tmp_path / "s.db"
     # With and without the hash that `save` appends.

@@ -88,6 +88,7 @@ def test_the_file_contains_the_streamed_bytes(server: Server, save: Callable[...
 
 
 def test_save_authenticates_with_a_password_or_a_token(server: Server, save: Callable[..., int]) -> None:
+    """The fake server issues the token `NAME:PASSWORD`. `save` returns the file size, including a 32-byte hash."""
     server.token = "root:a:b"
     server.responses = [*blob_responses(DATA), pb.SnapshotResponse(blob=hashlib.sha256(DATA).digest())]
     assert save(user="root:a:b") == len(DATA) + 32
@@ -109,6 +110,7 @@ def test_save_authenticates_with_a_password_or_a_token(server: Server, save: Cal
 def test_an_incomplete_snapshot_is_discarded(
     server: Server, save: Callable[..., int], tmp_path: Path, sent: list[Any]
 ) -> None:
+    """A snapshot must end with its SHA-256. The cases: empty, truncated, no hash, wrong hash, first chunk missing."""
     server.responses = sent
     with pytest.raises(StorageError, match="incomplete or corrupt"):
         save()

@@ -56,6 +56,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.slow
 @pytest.mark.plain  # The wheel is built from a source checkout.
 def test_the_client_package_works_standalone(installed: Path) -> None:
+    """With only the `dualmode-client` wheel, the program uses both clients and prints the error for `Member`."""
     with dualmode.Member() as member:
         program = f"import sys; sys.path.insert(0, {str(installed)!r})\n{PROGRAM}"
         command = [sys.executable, "-I", "-S", "-c", program, member.url]
@@ -71,6 +72,7 @@ def test_the_client_wheel_shares_no_file_with_the_full_package(installed):
 
 @pytest.mark.parametrize("is_editable", [False, True])
 def test_the_full_package_takes_precedence(installed, tmp_path, is_editable):
+    """If both `dualmode-client` and `dualmode` are installed, `import dualmode` finds the latter."""
     site = shutil.copytree(installed, tmp_path / "site", symlinks=True)
     full = (tmp_path if is_editable else site) / "dualmode"
     full.mkdir()

@@ -41,6 +41,7 @@ held = [open("/dev/null") for _ in range(1100)]
 
 @pytest.mark.parametrize("prelude", [WITHOUT_PIDFD, MANY_OPEN_FILES], ids=["without pidfd", "a thousand files"])
 def test_embedding_works_without_pidfd_and_with_over_1024_open_files(prelude: str, tmp_path: Path) -> None:
+    """`PROGRAM` starts a member, uses a key, a lock and a watch, and prints "used"."""
     assert run_program(prelude + PROGRAM, tmp_path) == ["used"]
 
 
@@ -63,6 +64,7 @@ print("ended")
 
 @pytest.mark.parametrize("flags", [["-O"], ["-OO"], ["-W", "error", "-X", "dev"]], ids=" ".join)
 def test_embedding_works_with_interpreter_flags(flags: list[str], tmp_path: Path) -> None:
+    """`PROGRAM` starts and uses a member, then prints "used". Its asserts are rewritten because -O removes them."""
     assert run_program(PROGRAM.replace("assert ", "_ = "), tmp_path, *flags) == ["used"]
 
 

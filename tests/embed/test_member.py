@@ -83,6 +83,7 @@ def test_a_closed_member_cannot_restart_and_does_not_touch_reused_file_descripto
 
 
 def test_keyword_options_are_generated_from_the_flags_and_convert_back_to_them() -> None:
+    """The checked-in options.py must equal the generator's output, `source()`."""
     assert Path(sys.modules[dualmode.Member.__module__].__file__ or "").with_name("options.py").read_text() == source()
     options = {"pre_vote": False, "raft_read_timeout": 1.5, "cors": ["a", "b"], "initial_cluster": {"m": "http://h:1"}}
     assert flags_of(options) == [
@@ -127,6 +128,7 @@ def _is_running(pid: int) -> bool:
 
 
 def test_cleanup_in_a_forked_child_does_not_stop_the_member() -> None:
+    """`_finalizer` is the cleanup that runs when a member is garbage collected or the interpreter exits."""
     with dualmode.Member() as member, member.client() as etcd:
         etcd.put("a", "1")
         child = os.fork()
@@ -170,6 +172,8 @@ def test_a_port_in_use_by_another_member_is_refused() -> None:
 
 @pytest.mark.slow
 def test_an_interrupted_start_does_not_affect_the_next_one() -> None:
+    """`LAUNCHER` is the helper process that starts members. Its late reply must not be taken for another member's."""
+
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
@@ -249,6 +253,7 @@ def test_passing_a_member_or_cluster_to_another_process_is_refused() -> None:
 
 
 def test_a_client_keeps_its_member_alive():
+    """Only the client refers to the member, which would be stopped if it were garbage collected."""
     with dualmode.Member().start().client() as etcd:
         gc.collect()
         etcd.put("a", "b")

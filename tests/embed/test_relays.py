@@ -14,6 +14,7 @@ from dualmode.embed.relays import Relays
 
 
 def test_active_relays_close_without_logging(caplog: pytest.LogCaptureFixture) -> None:
+    """A relay forwards TCP connections to a member, so that a test cluster can be partitioned."""
     relays = Relays(dict)
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
@@ -28,6 +29,10 @@ def test_active_relays_close_without_logging(caplog: pytest.LogCaptureFixture) -
 
 
 def test_a_connections_origin_is_looked_up_only_during_a_partition(monkeypatch: pytest.MonkeyPatch) -> None:
+    """To isolate a member, the TCP relays must find out which process opened each connection.
+
+    The lookup happens only once a member is isolated, and never on the thread that relays the traffic.
+    """
     lookup_threads: list[str] = []
     real = relays_module.connection_owners
 

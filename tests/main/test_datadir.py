@@ -45,6 +45,10 @@ def _listing(names: str = "", member: str = "", marker: str | None = None, log: 
     ],
 )
 def test_the_mode_is_identified_from_the_directory_listing(listing: Listing, mode: Mode | None) -> None:
+    """`_listing` takes the names in the data dir, the names in `member/` and the text of `dualmode.json`.
+
+    A `member` or `proxy` subdirectory decides the mode.
+    """
     assert identify(listing) is mode
 
 
@@ -67,11 +71,16 @@ def test_the_mode_is_identified_from_the_directory_listing(listing: Listing, mod
     ],
 )
 def test_a_foreign_or_damaged_data_dir_is_refused(listing: Listing, message: str) -> None:
+    """`_listing` takes the names in the data dir, the names in `member/` and the text of `dualmode.json`.
+
+    That file marks the data as dualmode's. A WAL (`log`) or bbolt database without it belongs to etcd.
+    """
     with pytest.raises(StartError, match=message):
         identify(listing)
 
 
 def test_a_data_dir_of_the_other_mode_is_refused() -> None:
+    """`_listing` takes the names in the data dir. An empty one suits either mode."""
     check_mode(_listing(), Mode.PROXY)
     check_mode(_listing("proxy"), Mode.PROXY)
     with pytest.raises(StartError, match="d is the data dir of a member and cannot be used by a proxy"):
@@ -81,6 +90,7 @@ def test_a_data_dir_of_the_other_mode_is_refused() -> None:
 
 
 def test_unexpected_files_are_listed() -> None:
+    """`member`, `fixtures` and `lost+found` are names that belong in a data dir."""
     assert unexpected(_listing("member fixtures lost+found notes.txt a")) == ["a", "notes.txt"]
 
 
@@ -89,6 +99,7 @@ def test_a_missing_directory_has_an_empty_listing(tmp_path: Path) -> None:
 
 
 def test_claiming_for_a_member_creates_a_private_directory_and_writes_the_marker_once(tmp_path: Path) -> None:
+    """`claim` prepares a data dir for a mode. The marker, `dualmode.json`, tells dualmode's data from etcd's."""
     directory = claim(tmp_path / "new", Mode.MEMBER)
     assert directory == tmp_path / "new" / "member"
     assert directory.stat().st_mode & 0o777 == directory.parent.stat().st_mode & 0o777 == 0o700
@@ -115,6 +126,7 @@ def test_an_etcd_data_dir_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_separate_wal_dir_is_detected(tmp_path: Path) -> None:
+    """The second argument of `read_listing` is --wal-dir, and `has_log` is whether WAL files were found."""
     (tmp_path / "wal").mkdir()
     (tmp_path / "wal" / "0000000000000000-0000000000000000.wal").touch()
     (tmp_path / "d" / "member").mkdir(parents=True)
@@ -123,12 +135,14 @@ def test_a_separate_wal_dir_is_detected(tmp_path: Path) -> None:
 
 
 def test_a_wal_dir_within_the_data_dir_is_expected(tmp_path: Path) -> None:
+    """A `wal` directory is reported as a stray file unless it is given as --wal-dir, the second argument."""
     (tmp_path / "wal").mkdir()
     assert unexpected(read_listing(tmp_path, tmp_path / "wal")) == []
     assert unexpected(read_listing(tmp_path)) == ["wal"]
 
 
 def test_a_data_dir_with_only_an_empty_wal_dir_counts_as_new(tmp_path: Path) -> None:
+    """An empty `wal` is accepted without the marker file `dualmode.json`, but a `store` is not."""
     (tmp_path / "member" / "wal").mkdir(parents=True)
     assert identify(read_listing(tmp_path)) is Mode.MEMBER
     (tmp_path / "member" / "store").touch()
@@ -139,6 +153,7 @@ def test_a_data_dir_with_only_an_empty_wal_dir_counts_as_new(tmp_path: Path) -> 
 def test_a_first_start_that_crashed_while_writing_the_marker_is_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """`claim` exits while it syncs the marker file, `dualmode.json`. A second `claim` completes the directory."""
     with monkeypatch.context() as patch:
         patch.setattr(platform, "sync_file", sys.exit)
         with pytest.raises(SystemExit):
@@ -157,6 +172,10 @@ def test_the_import_hint_includes_the_wal_dir(tmp_path: Path) -> None:
 def test_data_in_a_directory_with_quotes_in_its_name_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """etcd keeps the quotes of an option value and dualmode strips them, so etcd's data could be overlooked.
+
+    `check_name(given, stripped)` raises if only the directory with the unstripped name exists.
+    """
     monkeypatch.chdir(tmp_path)
     check_name('"data"', Path("data"))
     (tmp_path / '"data"').mkdir()

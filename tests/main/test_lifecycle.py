@@ -223,6 +223,8 @@ def test_first_error_unwraps_nested_exception_groups() -> None:
 
 
 def test_sighup_reloads_and_stops_nothing_even_during_a_shutdown() -> None:
+    """SIGHUP calls `reload` on every registered object, such as those that hold TLS files."""
+
     class Files:
         reloads = 0
 

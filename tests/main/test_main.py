@@ -86,6 +86,7 @@ def test_the_first_word_is_the_command(argv: list[str], command: str, arguments:
 def test_the_mode_follows_the_command_and_the_existing_data_dir(
     line: str, existing: str, kind: type, dualmode: Dispatcher
 ) -> None:
+    """The `member` and `proxy` commands fix the mode. Without one, an existing data dir decides, and then --proxy."""
     if existing:
         (dualmode.directory / existing).mkdir(parents=True)
     assert dualmode(line) == 0
@@ -157,6 +158,7 @@ def test_the_log_is_configured_before_anything_runs(dualmode: Dispatcher) -> Non
 
 
 def test_main_returns_the_exit_code_of_the_member_or_proxy(dualmode: Dispatcher) -> None:
+    """`dualmode.code` is what the fake member returns, and calling `dualmode` runs `main`."""
     dualmode.code = 1
     assert dualmode() == 1
     assert dualmode.err == ""

@@ -61,6 +61,10 @@ async def test_the_first_election_follows_the_tick_advance_and_pre_vote_options(
     role: str,
     expected_seconds: int,
 ) -> None:
+    """With an unresponsive peer, the first election starts after the full 20 s timeout unless ticks are advanced.
+
+    It starts as a pre-vote unless that is turned off.
+    """
     monkeypatch.setattr(random.SystemRandom, "randrange", lambda *arguments: 0)  # the shortest election timeout
     with capture_logs() as lines:
 
@@ -88,7 +92,7 @@ async def test_raft_write_timeout_fails_a_snapshot_that_the_peer_does_not_read(
             member.transport.add_peer(B, (f"http://127.0.0.1:{never_reads.getsockname()[1]}",))
             member.transport.send_snapshot(snapshot_message(A, B), FakeSnapshotSource(*[bytes(1 << 20)] * 100))
             assert await seconds_until(lambda: member.receiver.snapshots) == pytest.approx(13, abs=1)
-            assert member.receiver.snapshots == [(B, False)]
+            assert member.receiver.snapshots == [(B, False)]  # the transfer to peer B was reported as failed
 
 
 @pytest.mark.slow
@@ -197,6 +201,7 @@ async def test_discovery_succeeds_only_with_the_right_tls_and_login_options(
 async def test_discovery_timeouts_close_a_connection_to_a_silent_service(
     autojump_clock: MockClock, tmp_path: Path, greeting: bytes, flags: tuple[str, ...]
 ) -> None:
+    """The dial timeout applies if the service sends nothing, and the request timeout after its HTTP/2 handshake."""
     async with (
         silent_server(greeting) as service,
         running_member(discovery_settings(tmp_path, service.url, *flags), wait=False),

@@ -56,6 +56,7 @@ def goaways(peer: H2Peer) -> list[Any]:
 async def test_http2_engine_selects_the_server_implementation(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, engine: str
 ) -> None:
+    """The test's client always uses the h2 library, so a server-side h2 connection shows that the server does too."""
     receive, is_client_side = h2.connection.H2Connection.receive_data, set()
 
     def record(connection: Any, data: bytes) -> Any:
@@ -92,7 +93,7 @@ async def test_an_old_connection_gets_goaway_and_is_closed_after_the_grace_perio
     async with connected(tmp_path, "--max-connection-age=20s", "--max-connection-age-grace=7s") as (_, peer):
         await start_hanging_call(peer)
         async with in_background(lambda: read_until_closed(peer)):
-            assert 17 <= await seconds_until(lambda: goaways(peer)) <= 23
+            assert 17 <= await seconds_until(lambda: goaways(peer)) <= 23  # 20 s with jitter
             assert await seconds_until(lambda: peer.is_ended) == pytest.approx(7, abs=1.5)
 
 
@@ -132,6 +133,10 @@ async def test_grpc_keepalive_pings_and_then_closes_a_silent_connection(
 async def test_the_keepalive_policy_disconnects_a_client_that_pings_too_often(
     autojump_clock: MockClock, tmp_path: Path, flags: tuple[str, ...], has_call: bool, is_disconnected: bool
 ) -> None:
+    """The client pings every 2 s, which is too often for the default minimum of 5 s but not for 1 s.
+
+    Without an open call, the pings also require --permit-without-stream.
+    """
     async with connected(tmp_path, *flags) as (_, peer):
         if has_call:
             await start_hanging_call(peer)

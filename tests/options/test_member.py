@@ -62,7 +62,7 @@ async def test_request_and_response_limits_are_enforced(tmp_path: Path) -> None:
         await etcd.txn([], puts[:3], [])
         with pytest.raises(CallError, match="too many operations"):
             await etcd.txn([], puts, [])
-        assert len((await etcd.range(b"a", b"c")).kvs) == 2
+        assert len((await etcd.range(b"a", b"c")).kvs) == 2  # at the limit
         with pytest.raises(CallError, match="max-range-keys"):
             await etcd.range(b"a", b"z")
         await etcd.put(b"x", bytes(1500))
@@ -115,13 +115,14 @@ async def test_auto_compaction_by_revision_keeps_the_given_number_of_revisions(
 ) -> None:
     async with member_client(tmp_path, "--auto-compaction-mode=revision", "--auto-compaction-retention=3") as etcd:
         last = await write_revisions(etcd, 10)
-        await advance(clock, 300)
+        await advance(clock, 300)  # the interval between compactions in this mode
         assert [await is_compacted(etcd, last - age) for age in (4, 3)] == [True, False]
 
 
 async def test_periodic_auto_compaction_keeps_the_given_number_of_hours(
     tmp_path: Path, clock: trio.testing.MockClock
 ) -> None:
+    """With a retention of 1 hour, an old revision is still readable after 54 minutes and compacted after 162."""
     async with member_client(tmp_path, "--auto-compaction-retention=1") as etcd:
         last = await write_revisions(etcd, 3)
         found = []
@@ -134,6 +135,7 @@ async def test_periodic_auto_compaction_keeps_the_given_number_of_hours(
 
 @pytest.mark.slow
 async def test_compaction_removes_one_batch_per_sleep_interval(tmp_path: Path, clock: trio.testing.MockClock) -> None:
+    """Five records are removed each hour: none after 3,000 s, one batch at 3,600 s and two at 7,200 s."""
     url = free_url()
 
     async def removed_records() -> float:
@@ -162,6 +164,7 @@ async def test_an_idle_watch_gets_progress_notifications_at_the_given_interval(
 
 
 async def test_auth_token_ttl_and_bcrypt_cost_are_applied(tmp_path: Path, clock: trio.testing.MockClock) -> None:
+    """A token survives 900 idle seconds but not 1,100. The password hash in the WAL starts with its cost, 05."""
     async with member_client(tmp_path, "--auth-token-ttl=1000", "--bcrypt-cost=5") as etcd:
         await enable_authentication(etcd)
         etcd.metadata = (("token", (await auth_call(etcd, "Authenticate", name="root", password="secret")).token),)

@@ -102,6 +102,7 @@ async def test_proxy_read_timeout_fails_a_request_without_a_response(autojump_cl
 async def test_proxy_failure_wait_delays_the_reuse_of_a_failed_endpoint(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
+    """`responders` counts which member ID answers each of four reads. Member 2 is avoided for 30 s after failing."""
     first, second = free_url(), free_url()
     flags = f"--endpoints={first},{second}", "--endpoint-policy=round-robin", "--proxy-failure-wait=30000"
     async with listening(proxy_settings(tmp_path, first), stub_member(1)), proxy_client(tmp_path, *flags) as etcd:

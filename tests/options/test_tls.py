@@ -156,4 +156,4 @@ async def test_peer_client_cert_file_is_presented_to_other_members(tmp_path: Pat
         running_member(settings, wait=False),
     ):
         with trio.fail_after(60):
-            assert (("commonName", "alice"),) in await subjects.receive()
+            assert (("commonName", "alice"),) in await subjects.receive()  # the name in `certs.client_cert`

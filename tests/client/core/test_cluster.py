@@ -45,6 +45,8 @@ def address_of(listener: socket.socket) -> str:
 def test_a_frozen_first_endpoint_is_skipped(
     run, etcd: Server, silent: socket.socket, tmp_path: Path, kind: str
 ) -> None:
+    """`silent` accepts connections but never responds. The endpoint in use moves to the front of `endpoints`."""
+
     async def program(open_client: OpenClient) -> None:
         async with open_client(address_of(silent), etcd.target, timeout=30) as client:
             calls = {
@@ -85,6 +87,7 @@ class LinkWithFrozenServer:
 
 
 def test_an_endpoint_is_skipped_after_a_failed_write() -> None:
+    """Port 1 fails after the write may have been sent, so it is not retried. The next call goes to port 2."""
     endpoints = [Endpoint(parse_address(f"http://127.0.0.1:{port}"), None) for port in (1, 2)]
     cluster = Cluster(LinkWithFrozenServer(), endpoints, "", "", 60)
     with pytest.raises(CallError, match="SETTINGS"):
@@ -167,6 +170,11 @@ class LinkThatRejectsOldTokens(FakeLink):
 
 
 def test_no_call_is_sent_without_a_token_during_a_login() -> None:
+    """`/known` is rejected for its old token and starts a slow login, during which `/lost` is retried.
+
+    The fake link fails any call that carries no token, so the retry must not be sent without one.
+    """
+
     async def program() -> list[bytes]:
         endpoint = Endpoint(parse_address("http://127.0.0.1:1"), None)
         cluster = Cluster(LinkThatRejectsOldTokens(), [endpoint], "root", "secret", 10)
@@ -197,6 +205,7 @@ class LinkWithExpiredTokens(FakeLink):
 def test_repeated_logins_back_off() -> None:
     """Each login costs the server a password check."""
     link = LinkWithExpiredTokens()
+    # The last argument is the timeout, in seconds.
     cluster = Cluster(link, [Endpoint(parse_address("http://127.0.0.1:1"), None)], "root", "secret", 0.5)
     with pytest.raises(CallError, match="invalid auth token"):
         asyncio.run(cluster.call_raw("/any", b""))
@@ -233,6 +242,7 @@ class UnreachableLink:
 
 @pytest.mark.parametrize("endpoints", [1, 2, 5])
 def test_all_attempts_share_one_timeout(monkeypatch: pytest.MonkeyPatch, endpoints: int) -> None:
+    """With a timeout of 8 s, the call gives up after about 8 s of fake time, however many endpoints it tries."""
     link = UnreachableLink()
     monkeypatch.setattr("dualmode.client.core.cluster.monotonic", link.monotonic)
     servers = [Endpoint(parse_address(f"http://127.0.0.1:{port}"), None) for port in range(1, endpoints + 1)]

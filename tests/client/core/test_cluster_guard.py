@@ -47,6 +47,10 @@ async def is_refused(client: dualmode.AsyncClient) -> bool:
 @pytest.mark.slow
 @on_every_driver
 def test_an_advertised_address_of_another_cluster_is_never_used(run, other_member: dualmode.Member) -> None:
+    """The member wrongly advertises another cluster's URL. While it is down, writes fail on the cluster ID check.
+
+    The other cluster stays at revision 1, so nothing was written to it.
+    """
     port = Port()
     url = port.url("http")
 
@@ -69,6 +73,8 @@ def test_an_advertised_address_of_another_cluster_is_never_used(run, other_membe
 def test_an_endpoint_that_is_reused_by_another_cluster_is_skipped(
     run, own_member: dualmode.Member, other_member: dualmode.Member
 ) -> None:
+    """The first endpoint is a TCP relay that is repointed at another cluster, which must stay at revision 1."""
+
     async def program(open_client: OpenClient) -> None:
         async with open_client(relay.url, own_member.url, timeout=60) as client, client.watch("reused") as events:
             await client.put("reused", "1")
@@ -86,6 +92,7 @@ def test_an_endpoint_that_is_reused_by_another_cluster_is_skipped(
 
 @pytest.mark.slow
 def test_a_client_remembers_its_cluster_id_on_a_new_event_loop(other_member: dualmode.Member) -> None:
+    """Each `on_asyncio` runs a new loop. Once its own member is gone, the client refuses the other cluster."""
     with dualmode.Member() as member:
         client = dualmode.AsyncClient(member.url, other_member.url, timeout=60)
         on_asyncio(lambda _: client.put("a", "1"))
@@ -98,6 +105,7 @@ def test_a_client_remembers_its_cluster_id_on_a_new_event_loop(other_member: dua
 def test_another_cluster_with_authentication_gets_no_password(
     program: str, other_member: dualmode.Member, tmp_path
 ) -> None:
+    """The relay to the other cluster sets `was_injected` if any request contains the password."""
     with (
         dualmode.Member(bcrypt_cost=4) as member,
         other_member if program == "dualmode" else start_etcd(tmp_path) as foreign,
@@ -119,6 +127,8 @@ def test_another_cluster_with_authentication_gets_no_password(
 def test_a_client_switches_clusters_when_all_configured_endpoints_lead_to_a_new_one(
     run, own_member: dualmode.Member, other_member: dualmode.Member, caplog: pytest.LogCaptureFixture
 ) -> None:
+    """Both endpoints are TCP relays that are repointed. Calls follow them, but the open watch cannot resume."""
+
     async def program(open_client: OpenClient) -> None:
         async with open_client(first.url, second.url, timeout=60) as client, client.watch("replaced") as events:
             await client.put("replaced", "1")
@@ -140,6 +150,8 @@ def test_a_client_switches_clusters_when_all_configured_endpoints_lead_to_a_new_
 def test_a_member_list_is_followed_only_from_an_advertised_address(
     run, etcd: Server, own_member: dualmode.Member
 ) -> None:
+    """No member advertises the relay's address, so none is added. `localhost` resolves to an advertised address."""
+
     async def program(open_client: OpenClient) -> None:
         async with open_client(relay.url, timeout=60) as client:
             assert await client.sync_endpoints() == [relay.url]
@@ -176,6 +188,7 @@ def test_only_a_majority_of_the_configured_endpoints_replaces_an_unreachable_clu
 
 
 def test_a_refused_endpoint_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    """`admit(url, cluster_id)` returns the reason for a refusal, if any. The first ID selects the cluster."""
     guard = ClusterGuard([A, B])
     assert [bool(guard.admit(*report)) for report in ((A, 1), (B, 2), (B, 2))] == [False, True, True]
     assert caplog.text.count("http://b:1: it belongs to cluster 2, and this client uses 1") == 1

@@ -24,10 +24,12 @@ KEY_ONLY = ("", "", "key.pem")
     ],
 )
 def test_a_bare_endpoint_uses_https_when_tls_is_configured(endpoint, tls_files, insecure_transport, url):
+    """`host:port` gets https if any TLS file is given or insecure transport is off. A written scheme is kept."""
     assert endpoint_url(endpoint, tls_files, insecure_transport) == url
 
 
 def test_the_python_client_uses_https_for_a_bare_endpoint_only_with_tls_files(certificates):
+    """The arguments after the endpoints are `ca_file`, `cert_file`, `key_file`, `server_name` and `insecure`."""
     bare, with_scheme = servers_of(("a:1, http://b:1",), certificates.authority, "", "", "", False)
     assert (str(bare.url), str(with_scheme.url)) == ("https://a:1", "http://b:1")
     assert bare.tls is not None

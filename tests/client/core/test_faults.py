@@ -60,6 +60,11 @@ def under_every_fault(run: Callable[..., None], url: str, scenario: Scenario) ->
 
 @on_every_driver
 def test_a_read_succeeds_despite_any_fault(run, url: str) -> None:
+    """A relay refuses, resets, stalls or drops the connection at each stage of the call that contains the key.
+
+    `client` goes through the relay, and `direct` bypasses it.
+    """
+
     async def scenario(client: Any, direct: Any, key: str, fault: Fault, stage: Stage, inject: Any) -> None:
         await direct.put(key, "x")
         if stage != "connect":
@@ -72,6 +77,11 @@ def test_a_read_succeeds_despite_any_fault(run, url: str) -> None:
 
 @on_every_driver
 def test_a_write_is_retried_only_if_it_was_never_sent(run, url: str) -> None:
+    """A fault before the request is sent, or a mere stall, lets the put succeed. Any other fault raises an error.
+
+    `may_have_left` means that the server may have received it. The key's version shows that it never ran twice.
+    """
+
     async def scenario(client: Any, direct: Any, key: str, fault: Fault, stage: Stage, inject: Any) -> None:
         if stage != "connect":
             await client.get("other")
@@ -94,6 +104,11 @@ def test_a_write_is_retried_only_if_it_was_never_sent(run, url: str) -> None:
 
 @on_every_driver
 def test_a_watch_neither_misses_nor_repeats_an_event(run, url: str) -> None:
+    """`inject(marker)` makes a relay disrupt the request that contains `marker`, or an idle connection at once.
+
+    `client` goes through the relay, and `direct` bypasses it.
+    """
+
     async def scenario(client: Any, direct: Any, key: str, fault: Fault, stage: Stage, inject: Any) -> None:
         first = await direct.put(key, "0")
         if stage != "idle":
@@ -111,6 +126,7 @@ def test_a_watch_neither_misses_nor_repeats_an_event(run, url: str) -> None:
 
 @on_every_driver
 def test_a_lease_stays_alive_despite_any_fault(run, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A relay disrupts the keep-alive stream in each way and at each stage. Renewals, due every 0.4 s, continue."""
     monkeypatch.setattr(leases, "RENEWALS_PER_TTL", 150)
 
     async def scenario(client: Any, direct: Any, key: str, fault: Fault, stage: Stage, inject: Any) -> None:
@@ -167,6 +183,7 @@ def test_the_timeout_covers_logging_in_and_connecting(run, monkeypatch: pytest.M
 
 
 def test_the_timeout_covers_sending_and_name_resolution(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """First a relay swallows a large request, and then `getaddrinfo` hangs. Both calls fail on their timeout."""
     with Relay(url) as relay, dualmode.Client(relay.url) as client:
         client.get("a")
         relay.inject("drop", "request", b"large")

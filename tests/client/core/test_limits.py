@@ -31,6 +31,7 @@ def test_a_rate_limited_client_waits_and_retries(member: dualmode.Member) -> Non
 
 
 def test_a_rate_limit_delay_beyond_the_timeout_raises_an_error_with_retry_after(member: dualmode.Member) -> None:
+    """The member allows 100,000 bytes a second, so the 500 kB put delays the next call by about 4 s."""
     with member.client(timeout=1) as etcd:
         etcd.put("long", "x" * 500_000)
         with pytest.raises(dualmode.EtcdError, match=r"100000 bytes a second .*--max-bytes-per-second") as caught:

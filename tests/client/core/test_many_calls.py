@@ -59,6 +59,8 @@ def test_calls_beyond_the_servers_stream_limit_all_get_a_response(
 
 @on_every_loop
 def test_watches_leave_streams_free_for_calls(run: Callable[[Program], None], member: dualmode.Member) -> None:
+    """The member allows `CALLS` streams per connection, so the client opens more connections, but only a few."""
+
     async def program() -> None:
         async with member.async_client(timeout=5) as client, AsyncExitStack() as watches:
             for _ in range(CALLS * 2):

@@ -54,10 +54,11 @@ def test_messages_of_all_sizes_are_echoed(server: Server, size: int) -> None:
 
 
 def test_metadata_reaches_the_server(server: Server) -> None:
-    assert call(server, b"!", token="t" * 300) == b"t" * 300 + b"!"
+    assert call(server, b"!", token="t" * 300) == b"t" * 300 + b"!"  # the server echoes the token, then the request
 
 
 def test_a_server_error_keeps_its_code_and_message(server: Server) -> None:
+    """The test server responds to `refuse TEXT` with NOT_FOUND and the message TEXT."""
     with pytest.raises(CallError) as raised:
         call(server, "refuse größer als 100%".encode())
     assert (raised.value.code, raised.value.message) == (Code.NOT_FOUND, "größer als 100%")
@@ -65,7 +66,7 @@ def test_a_server_error_keeps_its_code_and_message(server: Server) -> None:
 
 def test_a_slow_call_exceeds_its_deadline(server: Server) -> None:
     with pytest.raises(CallError) as raised:
-        call(server, b"wait", timeout=0.1)
+        call(server, b"wait", timeout=0.1)  # the server sleeps for 1 s
     assert raised.value.code == Code.DEADLINE_EXCEEDED
 
 

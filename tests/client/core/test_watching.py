@@ -183,6 +183,7 @@ def test_an_exception_from_a_signal_handler_loses_no_events(etcd: Server, monkey
 
 
 def test_a_forked_child_takes_no_events_from_its_parent(etcd: Server) -> None:
+    """One child reads and another closes the inherited watch. The parent's thread consumes `forked/1`."""
     with dualmode.Client(etcd.target) as client, client.watch("forked/", prefix=True) as events:
         reader = threading.Thread(target=events.next)  # the child has no such thread
         reader.start()
@@ -295,6 +296,7 @@ async def test_after_a_snapshot_restore_a_watch_fails_and_a_mirror_reloads(tmp_p
 
 
 def test_a_lagging_member_is_not_mistaken_for_a_restored_cluster(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a reconnect, the watch's header reports an older revision, as it also would after a restore."""
     on_created = watching.Responses._on_created
 
     def lag(responses: watching.Responses, header: Any) -> None:
@@ -311,6 +313,7 @@ def test_a_lagging_member_is_not_mistaken_for_a_restored_cluster(etcd: Server, m
 
 
 def test_a_watch_does_not_resume_on_another_cluster(etcd: Server, shared_member: dualmode.Member) -> None:
+    """The TCP relay is repointed from etcd to an unrelated member, and then resets the watch's connection."""
     with Relay(etcd.url) as relay, dualmode.Client(relay.url) as client:
         events = client.watch("elsewhere")
         relay.redirect(shared_member.url)
@@ -321,6 +324,7 @@ def test_a_watch_does_not_resume_on_another_cluster(etcd: Server, shared_member:
 
 @pytest.mark.slow
 def test_a_watch_and_a_renewal_wait_for_a_restarting_member(etcd: Server) -> None:
+    """The relay imitates a restart: it resets its connections and refuses new ones for 0.8 s."""
     with Relay(etcd.url) as relay, dualmode.Client(relay.url, timeout=60) as client:
         lease = client.lease(600, keep_alive=False).grant()
         relay.inject("refuse", "idle")

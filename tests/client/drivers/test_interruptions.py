@@ -51,6 +51,7 @@ WAITS: dict[str, Callable[[dualmode.Client], object]] = {
 def test_an_exception_from_a_signal_handler_is_not_mistaken_for_a_lost_connection(
     wait: Callable[[dualmode.Client], object], error: Exception, etcd: Server
 ) -> None:
+    """`alarm` raises `error` from a SIGALRM handler while `wait` blocks. The caller must get that very exception."""
     with dualmode.Client(etcd.target) as holder, holder.lock("interrupted"), dualmode.Client(etcd.target) as client:
         with pytest.raises(type(error)) as raised, alarm(error):
             wait(client)

@@ -23,6 +23,7 @@ RELEASED = Path(__file__).with_name("released")
 
 @pytest.mark.parametrize("commit", ["3a877e5", "ac9d0b2"])  # 98760eb had no Python API
 def test_released_names_and_signatures_still_work(commit: str) -> None:
+    """The file records the public names and signatures of that commit; `breaks` lists incompatible changes."""
     released = public_api.loads((RELEASED / f"{commit}.txt").read_text(encoding="utf-8"))
     assert "Client.put" in released
     assert list(public_api.breaks(released, public_api.record())) == []
@@ -63,6 +64,7 @@ def test_passing_none_for_an_optional_argument_selects_its_default(run, etcd: Se
 
 @on_every_loop
 def test_locks_and_leases_decorate_coroutine_functions_before_a_loop_runs(run, etcd: Server) -> None:
+    """Each call holds a lock key, an election key and a lease with a TTL of 77 s, and releases them on return."""
     client = dualmode.AsyncClient(etcd.target)
 
     @client.lock("decorated-lock")
@@ -81,6 +83,8 @@ def test_locks_and_leases_decorate_coroutine_functions_before_a_loop_runs(run, e
 
 
 def test_a_blocking_lock_never_lets_a_decorated_body_run_unlocked(etcd: Server) -> None:
+    """Coroutines would run after the release, so they are refused. A generator holds the lock while it runs."""
+
     async def coroutine() -> None:
         await asyncio.sleep(0)
 

@@ -275,6 +275,7 @@ def test_use_without_an_event_loop_suggests_the_blocking_client() -> None:
 
 
 def test_a_lock_decorates_a_function(etcd: Server) -> None:
+    """The lock's key under `decorated/` exists only while the function runs."""
     with dualmode.Client(etcd.target) as client:
 
         @client.lock("decorated")
@@ -309,6 +310,7 @@ def test_a_client_is_configured_from_the_environment(etcd: Server, monkeypatch: 
     ],
 )
 def test_an_argument_that_cannot_take_effect_is_refused(endpoints, options, kind) -> None:
+    """TLS options need https, a password needs a user, and each endpoint must be a non-empty string."""
     with pytest.raises(kind):
         dualmode.Client(*endpoints, **options)
 

@@ -118,6 +118,7 @@ def test_permissions_and_roles_can_be_revoked(client: dualmode.Client) -> None:
 
 @pytest.mark.slow
 def test_a_user_logs_in_once_and_again_when_authentication_is_enabled() -> None:
+    """The first login finds authentication disabled. Once it is enabled, eight threads share one more login."""
     methods: list[str] = []
 
     def trace(call: dualmode.Call) -> Any:
@@ -153,6 +154,10 @@ def test_endpoints_follow_the_membership_and_the_leader_can_be_moved() -> None:
 
 
 def test_endpoint_sync_keeps_configured_endpoints_and_adds_only_usable_tls_urls() -> None:
+    """`synchronized(current, configured, advertised)` returns the new endpoints, which share the TLS settings.
+
+    Plain HTTP, wildcard, Unix socket, malformed and duplicate URLs are dropped, as are those no longer advertised.
+    """
     configured = servers_of(("https://seed:1",), "", "", "", "", False)
     advertised = ["http://plain:1", "https://0.0.0.0:1", "unixs://socket", "nonsense", "https://a:1", "https://a:1"]
     found = synchronized(configured, configured, advertised)

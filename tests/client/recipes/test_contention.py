@@ -11,6 +11,7 @@ from tests.client.contention import History, Hold, check
 
 @pytest.mark.slow
 def test_processes_that_contend_under_injected_faults_keep_mutual_exclusion() -> None:
+    """Four processes compete for locks while each fault is injected. `run` returns whether the history is valid."""
     faults = ("delete", "kill", "partition", "kill member")
     assert contention.run(processes=4, seconds=0, faults=faults, allowance_seconds=30)
 
@@ -40,5 +41,9 @@ def history_of(*changes: tuple[str, str | None], **holds: Hold) -> History:
     ],
 )
 def test_the_lock_history_checker_detects_each_kind_of_violation(history: History, violation: str) -> None:
+    """A history lists one `(key, value)` change per second, where None deletes. `writes/lock` names its writer.
+
+    A `Hold` records when a process last believed that it held the lock, and when it noticed the loss.
+    """
     (found,) = check(history, allowance_seconds=0.5)[0]
     assert violation in found

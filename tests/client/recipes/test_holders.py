@@ -69,6 +69,10 @@ def holder_status(client: dualmode.Client, lock: Any) -> tuple[bool, bool]:
 def test_a_former_holder_keeps_its_lost_state_when_another_thread_acquires_the_same_object(
     client: dualmode.Client, name: str
 ) -> None:
+    """`holder_status` returns the caller's `is_held`, and whether a transaction guarded by the lock succeeds.
+
+    A third thread, which cannot be attributed to either holder, is also told that it does not hold the lock.
+    """
     with client.campaign(name, "first") as lock:
         before = lock.key, lock.revision, lock.lease.id
         revoke_and_wait_for_loss(client, lock)
@@ -86,6 +90,7 @@ def test_a_former_holder_keeps_its_lost_state_when_another_thread_acquires_the_s
 
 
 def test_release_fails_a_pending_acquire_without_affecting_the_next_one(client: dualmode.Client, name: str) -> None:
+    """`release` cancels the queued acquisition. `holder_status` is (`is_held`, a guarded transaction succeeds)."""
     lock = client.lock(name, ttl=600)
     with client.lock(name):
         abandoned = in_thread(lock.acquire)
@@ -99,6 +104,10 @@ def test_release_fails_a_pending_acquire_without_affecting_the_next_one(client: 
 
 
 def test_the_jobs_of_a_pool_thread_are_separate_contenders(client: dualmode.Client, name: str, in_pool) -> None:
+    """`in_pool` runs each job on the same thread, yet a second acquire waits instead of counting as reentrant.
+
+    `holder_status` is (`is_held`, a transaction guarded by the lock succeeds).
+    """
     lock = client.lock(name)
     assert in_pool(lock.acquire)
     assert not in_pool(lambda: lock.acquire(timeout=0.01))
@@ -111,6 +120,10 @@ def test_the_jobs_of_a_pool_thread_are_separate_contenders(client: dualmode.Clie
 def test_a_pool_job_cannot_use_or_release_the_lock_of_a_successor(
     client: dualmode.Client, name: str, in_pool, steps: tuple[str, str], caplog: pytest.LogCaptureFixture
 ) -> None:
+    """A job may belong to the holder that lost the lock or to its successor, so neither is trusted until both release.
+
+    `holder_status` is (`is_held`, a transaction guarded by the lock succeeds).
+    """
     lock = client.lock(name)
     acquire = getattr(lock, steps[0])
     release = lock.release if steps[1] == "release" else lambda: lock.__exit__(None, None, None)
@@ -144,6 +157,7 @@ def test_a_second_acquire_in_a_plain_thread_waits_but_raises_inside_a_with_block
 
 
 def test_a_holder_may_acquire_again_without_releasing_a_lost_lock(client: dualmode.Client, name: str) -> None:
+    """`holder_status` is (`is_held`, a transaction guarded by the lock succeeds). One release then suffices."""
     lock = client.lock(name)
 
     def work() -> None:
@@ -158,6 +172,10 @@ def test_a_holder_may_acquire_again_without_releasing_a_lost_lock(client: dualmo
 
 
 def test_a_with_block_releases_only_what_its_own_thread_acquired(client: dualmode.Client, name: str) -> None:
+    """Leaving the block releases its own thread's new acquisition, but not another thread's.
+
+    `holder_status` is (`is_held`, a transaction guarded by the lock succeeds).
+    """
     with client.lock(name) as lock:
         lock.release()
         lock.acquire()
@@ -172,6 +190,7 @@ def test_a_with_block_releases_only_what_its_own_thread_acquired(client: dualmod
 def test_a_retried_release_does_not_release_the_successors_lock(
     client: dualmode.Client, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The first release takes effect but raises. Its retry leaves the other thread's key; a third call removes it."""
     revoke = dualmode.AsyncLease.revoke
 
     async def lose_the_response(lease: dualmode.AsyncLease, **options: Any) -> None:
@@ -192,6 +211,7 @@ def test_a_retried_release_does_not_release_the_successors_lock(
 
 
 def test_a_lock_reacquired_in_on_lost_belongs_to_the_original_holder(client: dualmode.Client, name: str) -> None:
+    """The block's thread sees the regained lock as held, can write under it, and releases it on exit."""
     with client.lock(name, on_lost=lambda: lock.acquire()) as lock:
         for _ in range(2):
             revoke_and_wait_for_loss(client, lock)
@@ -203,6 +223,11 @@ def test_a_lock_reacquired_in_on_lost_belongs_to_the_original_holder(client: dua
 def test_a_task_started_by_a_former_holder_cannot_use_or_release_the_next_holders_lock(
     shared_member: dualmode.Member, name: str, style: str
 ) -> None:
+    """The leftover task inherits the first holder's context; the next holder acquires in a fresh one.
+
+    The leftover task's guarded transaction fails, and its release leaves the new key in place.
+    """
+
     async def program() -> None:
         async with shared_member.async_client() as client:
             lock, has_successor = client.lock(name), asyncio.Event()
@@ -304,6 +329,7 @@ def test_a_task_started_in_a_block_may_acquire_through_another_task(shared_membe
 def test_one_semaphore_or_read_lock_object_admits_several_concurrent_holders(
     run, kind: str, url: str, name: str
 ) -> None:
+    """Five workers share one object, and each gets its own key. The semaphore admits 3, the read lock all 5."""
     inside, counts, keys = [], [], set()
 
     async def program(open_client: OpenClient) -> None:
@@ -327,6 +353,7 @@ def test_one_semaphore_or_read_lock_object_admits_several_concurrent_holders(
 def test_pool_jobs_may_use_and_release_semaphore_permits_that_another_thread_acquired(
     client: dualmode.Client, name: str, in_pool
 ) -> None:
+    """A job cannot tell which of the two permits is its own, so its `condition` requires both keys to exist."""
     semaphore = client.semaphore(name, 2)
     assert [semaphore.acquire(blocking=False) for _ in range(3)] == [True, True, False]
     condition = in_pool(lambda: semaphore.condition)

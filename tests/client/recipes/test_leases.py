@@ -16,6 +16,8 @@ from tests.interop.servers import Server
 @pytest.mark.slow
 @on_every_driver
 def test_loss_is_reported_with_and_without_keep_alive(run, etcd: Server) -> None:
+    """`on_lost` fires on expiry and on revocation by ID, but not when a `with` block revokes its own lease."""
+
     async def program(open_client: OpenClient) -> None:
         lost: list[str] = []
         async with open_client(etcd.target) as client:
@@ -84,6 +86,7 @@ def test_a_lease_counts_as_expired_after_a_suspend_longer_than_its_ttl(
 
 
 def test_a_late_renewal_does_not_revive_a_revoked_lease(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The fake renewal revokes the lease before it returns a successful response. `refresh` returns the TTL left."""
     with dualmode.Client(etcd.target) as client:
         lease = client.lease(60).grant()
 

@@ -224,6 +224,7 @@ def test_a_forked_child_does_not_inherit_its_parents_lock_and_must_wait_for_it(e
 
 
 def test_a_lock_or_election_is_independent_of_those_nested_under_its_name(etcd: Server) -> None:
+    """The keys of `jobs/1` and `jobs/2` share the prefix `jobs/`, but do not count as contenders for `jobs`."""
     with dualmode.Client(etcd.target) as client, client.campaign("jobs/1", "nested"):
         assert client.leader("jobs") is None
         with client.observe("jobs") as leaders, client.campaign("jobs", "outer", timeout=0):
@@ -256,6 +257,7 @@ def test_acquire_with_no_time_to_wait_still_makes_one_attempt(etcd: Server, opti
 def test_acquire_on_a_frozen_member_returns_false_and_raises_only_after_the_client_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    """`acquire(timeout=...)` returns False, until the member has been silent for the client's own timeout."""
     with (
         dualmode.Member() as member,
         member.client(timeout=60) as long_timeout_client,

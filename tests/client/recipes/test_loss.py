@@ -53,6 +53,8 @@ def test_a_holder_learns_of_its_deleted_key_without_waiting_for_the_ttl(run, url
 def test_a_holder_learns_of_its_deleted_key_even_if_the_watch_on_it_fails(
     etcd: Server, name: str, failure: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """`_KeyGuard` is the background job that watches the holder's key. Here its watch sees nothing, or raises."""
+
     async def watch(*_: object) -> bool:
         await sleep(0.05)
         if failure == "crashed guard":
@@ -103,6 +105,7 @@ def test_a_held_lock_is_reported_lost_after_its_client_closes(run, etcd: Server,
 def test_renewal_continues_after_an_unexpected_exception(
     run, etcd: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    """The first lease renewal raises MemoryError. It is logged, and a later one, due every 60 ms, succeeds."""
     outcomes: list[float | None] = []
     failures = [MemoryError()]
     renew = Renewals.renew
@@ -148,6 +151,7 @@ with dualmode.Client(sys.argv[1]) as etcd, etcd.lock("descriptors", ttl=60) as l
 
 @pytest.mark.slow
 def test_renewal_resumes_after_the_process_has_run_out_of_descriptors(etcd: Server) -> None:
+    """The program holds a lock, uses up its descriptors for 0.6 s, frees them and waits for a lease renewal."""
     result = subprocess.run([sys.executable, "-c", WITHOUT_DESCRIPTORS, etcd.target], capture_output=True, timeout=120)
     assert (result.returncode, result.stderr) == (0, b"")
 

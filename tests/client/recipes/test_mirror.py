@@ -30,6 +30,10 @@ def texts(mirror: dualmode.Mirror | dualmode.AsyncMirror) -> dict[str, str]:
 def test_a_mirror_loads_in_pages_and_applies_revisions_atomically(
     run, url: str, prefix: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """A mirror is a local copy of a prefix, kept current by a watch. Callbacks never see half of a transaction.
+
+    `seen` holds (key, value, previous value, all keys in the mirror during the callback).
+    """
     monkeypatch.setattr(mirror_module, "_PAGE_KEYS", 2)
     seen = []
 
@@ -57,6 +61,10 @@ def test_a_mirror_loads_in_pages_and_applies_revisions_atomically(
 
 @on_every_driver
 def test_a_mirror_reports_the_differences_after_a_compaction(run, url: str, prefix: str) -> None:
+    """The relay drops the watch's traffic until the changes are compacted, so the mirror has to reload the prefix.
+
+    `seen` holds (key, is_delete): three initial keys, then only the keys that differ.
+    """
     seen: list[tuple[str, bool]] = []
 
     async def program(open_client: OpenClient) -> None:
@@ -94,6 +102,7 @@ def test_a_mirror_survives_a_failing_callback_and_a_fork(
 
 @pytest.mark.slow
 async def test_a_mirror_raises_instead_of_serving_stale_data_once_access_is_denied() -> None:
+    """The reset makes the mirror's watch reconnect, which now requires a login that the client lacks."""
     with dualmode.Member() as member, Relay(member.url) as relay, member.client() as admin:
         async with dualmode.AsyncClient(relay.url) as client, client.mirror("a") as mirror:
             enable_authentication(admin, "x")
@@ -108,6 +117,7 @@ async def test_a_mirror_raises_instead_of_serving_stale_data_once_access_is_deni
 def test_a_forked_child_is_connected_only_once_it_has_caught_up(
     url: str, prefix: str, first_use: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """In a child, the first attribute access resumes the mirror's watch. A blocked callback keeps it behind."""
     monkeypatch.setattr(mirror_module, "_CATCH_UP_SECONDS", 0)
     seen: list[str] = []
     may_continue = threading.Event()
@@ -133,6 +143,7 @@ def test_a_forked_child_is_connected_only_once_it_has_caught_up(
 
 
 def test_the_first_read_in_a_forked_child_is_current(url: str, prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first read waits up to `_CATCH_UP_SECONDS` for the changes made since the fork."""
     monkeypatch.setattr(mirror_module, "_CATCH_UP_SECONDS", 60)
 
     def child() -> None:

@@ -65,6 +65,7 @@ class Interrupting:
 
 @pytest.mark.slow
 def test_an_exception_from_a_signal_handler_loses_no_leader(etcd: Server) -> None:
+    """Run N raises at the Nth executed line of the observer, until a run finishes without being interrupted."""
     with dualmode.Client(etcd.target) as client:
         for number in range(1, 100):
             name = f"interrupted/{number}"
