@@ -24,6 +24,7 @@ def listed_modules() -> list[str]:
 
 
 def test_the_compile_list_in_pyproject_includes_and_excludes_modules() -> None:
+    """`listed_modules` expands the patterns that select modules for compilation, and leaves out the excluded ones."""
     assert "dualmode.http.native.server" in listed_modules()
     assert "dualmode.raft.errors" not in listed_modules()
 

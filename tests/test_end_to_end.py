@@ -90,6 +90,7 @@ def test_a_lease_is_renewed_at_a_follower_and_revoked_through_the_proxy(deployme
 
 
 def test_permissions_and_quotas_apply_through_the_proxy(deployment):
+    """The user may write only under app/, and the prefix app/limited/ has a quota of one key."""
     assert "permission denied" in deployment.run(deployment.proxy_url, "put", "other", "1").stderr
     deployment.output(deployment.proxy_url, "put", "app/limited/1", "1")
     assert "--max-prefix-keys" in deployment.run(deployment.proxy_url, "put", "app/limited/2", "1").stderr

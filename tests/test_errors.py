@@ -35,6 +35,7 @@ NO_ADDRESS = "all attempts to connect to 127.0.0.1:2380 failed"
     ],
 )
 def test_the_reason_is_the_message_of_the_innermost_cause(error: BaseException, expected: str) -> None:
+    """`raised_from` wraps a cause in an OSError. A group yields its first error, and an empty message the type name."""
     assert reason_of(error) == expected
 
 
@@ -45,6 +46,7 @@ def raised(error: RpcError | type[RpcError]) -> RpcError:
 
 
 def test_each_raise_of_a_predefined_rpc_error_creates_a_new_equal_object() -> None:
+    """`raised` raises its argument and returns what was caught. A shared object would accumulate tracebacks."""
     first, second = raised(errors.STOPPED), raised(errors.STOPPED)
     assert first is not second
     assert first == second == errors.STOPPED == RpcError(errors.Code.UNAVAILABLE, "etcdserver: server stopped")

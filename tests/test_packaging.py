@@ -18,6 +18,7 @@ from tools import release  # noqa: E402
 
 
 def test_readme_links_and_images_use_absolute_urls() -> None:
+    """`absolute` rewrites the README's relative links for a package index, given a repository URL and a tag."""
     text = absolute((ROOT / "README.md").read_text(encoding="utf-8"), "https://example.org/it", "v1.0")
     targets = re.findall(r"\]\(([^)]+)\)", text)
     assert [target for target in targets if not re.match(r"https?://|#", target)] == []
@@ -27,6 +28,7 @@ def test_readme_links_and_images_use_absolute_urls() -> None:
 
 @pytest.mark.parametrize("machine", MACHINES)
 def test_a_portable_wheel_targets_manylinux(machine: str) -> None:
+    """The cross-compiling toolchain targets glibc 2.17, and its wheel tag and module suffix name the architecture."""
     toolchain = Portable(machine)
     python = f"cp{sys.version_info.major}{sys.version_info.minor}"
     assert toolchain.tag == f"{python}-{python}-manylinux_2_17_{machine}.manylinux2014_{machine}"

@@ -50,6 +50,10 @@ async def test_plain_http_is_served_separately_when_it_has_its_own_urls(tmp_path
 
 
 async def test_a_drain_fails_readiness_before_goaway(tmp_path: Path, mock_clock: trio.testing.MockClock) -> None:
+    """A stopping server first drains for 3 seconds: readiness checks fail, while other requests are still served.
+
+    Only then does it send HTTP/2 GOAWAY, which h2 reports as ConnectionTerminated.
+    """
     client, metrics = (f"127.0.0.1:{free_port()}" for _ in range(2))
     flags = f"--listen-client-urls=http://{client}", f"--listen-metrics-urls=http://{metrics}", "--drain-delay=3s"
     serving = Serving(proxy_settings(*flags).serving, tmp_path, Flusher())

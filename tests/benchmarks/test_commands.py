@@ -29,6 +29,7 @@ def row_names(output: str) -> list[str]:
 
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_exactly_the_benchmarks_with_a_save_option_have_a_section_in_the_docs(name: str) -> None:
+    """`--save` writes a benchmark's results between its `begin` and `end` markers in docs/benchmarks.md."""
     can_be_saved = "--save" in run(name, "--help")
     assert can_be_saved == (f"<!-- {name}: begin -->" in publishing.PAGE.read_text(encoding="utf-8"))
 
@@ -50,6 +51,10 @@ def test_wrong_options_are_refused(arguments: list[str], message: str, tmp_path:
 
 @pytest.mark.slow
 def test_every_reference_load_runs_and_leases_survive_a_leader_kill(tmp_path: Path) -> None:
+    """The benchmark workloads run on three uncompiled ("plain") members.
+
+    `run_for(0)` does one operation per client. `leases.run` is the lease benchmark, which kills the leader.
+    """
     with deployed(["plain"] * 3, tmp_path, ("--election-timeout=3000",)) as cluster:
         for load in cpu.LOADS.values():
             small = replace(load, clients=min(load.clients, 3), watchers=min(load.watchers, 3), per_second=0)

@@ -16,10 +16,10 @@ def test_the_client_parses_http2_frames_from_reads_of_any_size() -> None:
     wire = b"".join(
         (
             frame(SETTINGS, 0, 0),
-            frame(HEADERS, 4, 1, b"\x88"),
+            frame(HEADERS, 4, 1, b"\x88"),  # flags (4 is END_HEADERS), stream ID, ":status: 200"
             frame(DATA, 0, 1, b"abc"),
             frame(DATA, 0, 1, b"d"),
-            frame(HEADERS, 5, 1, b"\x88"),
+            frame(HEADERS, 5, 1, b"\x88"),  # 5 is END_HEADERS | END_STREAM
         )
     )
     for size in range(1, len(wire) + 1):
@@ -54,6 +54,7 @@ def test_the_client_waits_for_the_window_of_a_stream_that_stays_open() -> None:
 
 @pytest.mark.slow
 def test_the_client_sends_window_updates() -> None:
+    """After receiving 1 GiB, the client returns that much flow-control credit to the connection and to the stream."""
     connection = Connection()
     connection.output.clear()
     large_frame = frame(DATA, 0, 1, bytes(1 << 20))
@@ -66,6 +67,7 @@ def test_the_client_sends_window_updates() -> None:
 
 
 def test_the_client_applies_a_larger_window_from_settings() -> None:
+    """Setting 4, INITIAL_WINDOW_SIZE, also applies to open streams, so the data that was held back is sent."""
     connection = Connection()
     connection.receive(frame(WINDOW_UPDATE, 0, 0, (1_000_000).to_bytes(4, "big")))
     stream = connection.request(b"", b"", end=False)
@@ -82,6 +84,7 @@ def test_the_client_raises_on_rst_stream() -> None:
 
 
 def test_header_blocks_stay_decodable_while_the_hpack_table_evicts_entries() -> None:
+    """The load generator indexes its headers as grpc-go does. Changing timeouts fill the HPACK table."""
     connection, decoder = GoLikeConnection("localhost:1"), hpack.Decoder()
     for number in range(500):
         method = "KV/Put" if number % 7 else "KV/Range"

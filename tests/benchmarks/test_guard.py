@@ -15,6 +15,7 @@ from benchmarks import guard
 def test_the_performance_guard_fails_on_a_twofold_slowdown_but_not_a_smaller_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor: float, code: int
 ) -> None:
+    """The guard compares CPU costs with recorded baselines. Here, one workload costs `factor` times its baseline."""
     recorded = dict.fromkeys([*guard.GUARDED, *guard.CLUSTER_GUARDED], 3.0)
     monkeypatch.setattr(guard, "RECORD", tmp_path / "guard.json")
     monkeypatch.setattr(
@@ -29,6 +30,7 @@ def test_the_performance_guard_fails_on_a_twofold_slowdown_but_not_a_smaller_one
 @pytest.mark.slow
 @pytest.mark.parametrize("name", guard.GUARDED)
 def test_every_measurement_runs_and_has_a_baseline(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each workload of the performance guard runs at a reduced size, and guard.json records its expected cost."""
     monkeypatch.setattr(guard, "CALLS", 20)
     monkeypatch.setattr(guard, "PUTS", 200)
     with guard.GUARDED[name]() as work:

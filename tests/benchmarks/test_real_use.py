@@ -12,12 +12,17 @@ from benchmarks.workloads import WORKLOADS
 
 @pytest.mark.parametrize("name", [name for name in WORKLOADS if "lease" not in name])  # Grants are all alike.
 def test_requests_rarely_repeat(name: str) -> None:
+    """A benchmark must vary its requests, or caches would serve them all. 30,000 is the server's revision."""
     requests = Requests(30_000)
     first_calls = [next(WORKLOADS[name].operation(requests)) for _ in range(40)]
     assert len({request.SerializeToString() for _, request in first_calls}) > 32
 
 
 def test_every_twentieth_request_of_a_read_workload_is_a_put() -> None:
+    """A script yields READY before each operation, then (method, request), and is sent the response.
+
+    It tracks the server's revision, which starts at 30,000 and grows with each Put.
+    """
     requests = Requests(30_000)
     script, methods = requests.script(Requests.get, has_puts=True), []
     assert next(script) is READY
@@ -30,6 +35,7 @@ def test_every_twentieth_request_of_a_read_workload_is_a_put() -> None:
 
 @pytest.mark.parametrize("size", [30, 2 * VALUE_BYTES])
 def test_a_response_of_the_wrong_size_fails_the_run(size: int) -> None:
+    """`get` yields a request for one value of VALUE_BYTES, and checks the size of the response that it is sent."""
     operation = Requests(30_000).get()
     next(operation)
     with pytest.raises(LoadFailedError, match=f"returned {size} bytes"):

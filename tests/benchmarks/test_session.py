@@ -29,6 +29,7 @@ def puts(key: bytes) -> Script:
 
 
 def test_a_run_counts_exactly_the_operations_that_were_applied(member: Server) -> None:
+    """`run` takes a stop condition. If that is true from the start, each stream does exactly one put."""
     with Session([member.target], lambda: puts(b"counted"), connections=3, streams=2) as session:
         assert session.run(lambda: True).operations == 6  # one for each stream of each connection
         result = session.run(lambda: session.started >= 100)
@@ -49,7 +50,7 @@ def test_a_failed_call_is_raised_or_counted(member: Server) -> None:
 def test_a_scheduled_load_does_not_exceed_its_rate(member: Server) -> None:
     with connect(member) as client:
         client.Put(key=b"steady", value=b"value")
-    with SteadyLoad(member.url, 100, lambda: b"steady", b"value") as load:
+    with SteadyLoad(member.url, 100, lambda: b"steady", b"value") as load:  # 100 requests per second
         result = load.run(lambda: load.started >= 20)
     assert result.seconds >= (result.operations - 1) / 100
     assert all(0 < p50 <= p99 <= maximum for p50, p99, maximum in load.summary().values())

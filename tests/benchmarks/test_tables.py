@@ -22,6 +22,7 @@ def test_percentiles_use_the_nearest_rank() -> None:
 
 
 def test_a_ratio_above_1_is_better_for_both_costs_and_rates() -> None:
+    """The ratio is Plain / etcd for a row whose name ends in "/s", and etcd / Plain for the others."""
     rows = {
         "Put, µs": {"etcd": 1000.0, "Plain": 500.0},
         "Puts/s": {"etcd": 10.0, "Plain": 40.0},
@@ -40,6 +41,7 @@ def test_a_ratio_above_1_is_better_for_both_costs_and_rates() -> None:
 
 
 def test_the_latency_summary_takes_median_ratios_without_election_and_failure_counts() -> None:
+    """Each ratio is etcd's latency divided by Plain's: the median of 1 and 2 is 1.5, and that of 1, 2 and 9 is 2."""
     counts = {name: {"etcd": 100, "Plain": 1} for name in (latency.ELECTIONS, latency.FAILED)}
     figures = {
         "fast": {"Put, ms": {"etcd": 1.0, "Plain": 1.0}, "Get, ms": {"etcd": 2.0, "Plain": 1.0}} | counts,
@@ -66,6 +68,7 @@ def test_the_latency_summary_takes_median_ratios_without_election_and_failure_co
     ids=["growing disk", "warm-up", "sawtooth", "growing backlog", "negligible backlog", "growing p99", "one spike"],
 )
 def test_only_lasting_growth_is_reported(name: str, figure_at: Callable[[int], float], is_growing: bool) -> None:
+    """A figure counts as growing if it is clearly higher in the last third of the run than in the middle third."""
     flat = {PUTS: 1000, BACKLOG: 0, DISK: 500, MEMORY: 200, P50: 5, P99: 10}
     intervals = [flat | {name: figure_at(minute)} for minute in range(15)]
     assert sustained_writes.growing(intervals) == [name] * is_growing
@@ -77,6 +80,10 @@ def test_the_benchmarks_page_has_a_row_for_every_reference_load() -> None:
 
 
 def test_publishing_replaces_only_the_benchmarks_section(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Publishing renders a result file between that benchmark's markers, here as median, minimum and maximum.
+
+    An invalid result file leaves the page unchanged.
+    """
     page, record = tmp_path / "page.md", tmp_path / "record.json"
     monkeypatch.setattr(publishing, "PAGE", page)
     page.write_text("before\n<!-- failover: begin -->\nold\n<!-- failover: end -->\nafter\n")

@@ -59,12 +59,14 @@ def test_errors_are_compared_by_code_and_text() -> None:
 
 
 def test_server_chosen_lease_ids_are_compared_through_a_mapping() -> None:
+    """The last argument maps the first server's lease IDs to those that the second server is expected to use."""
     a, b = range_response(kv(b"a", lease=77)), range_response(kv(b"a", lease=88))
     assert range_differences(RANGE, a, b, {77: 88}) == []
     assert range_differences(RANGE, a, b, {77: 89}) == ["kvs[0].lease: 89 != 88"]
 
 
 def test_sort_ties_may_appear_in_any_order() -> None:
+    """The range is sorted by descending version. Key c has version 2, and a and b tie at version 1."""
     a = range_response(kv(b"c", 2), kv(b"a"), kv(b"b"))
     assert range_differences(BY_VERSION, a, range_response(kv(b"c", 2), kv(b"b"), kv(b"a"))) == []
     assert range_differences(BY_VERSION, a, range_response(kv(b"a"), kv(b"c", 2), kv(b"b"))) != []
@@ -72,6 +74,7 @@ def test_sort_ties_may_appear_in_any_order() -> None:
 
 
 def test_a_limit_may_keep_any_of_the_tied_keys() -> None:
+    """The range is sorted by descending version. Keys a and b tie at version 1, so either may be the last result."""
     a = range_response(kv(b"c", 2), kv(b"a"), more=True)
     assert range_differences(BY_VERSION, a, range_response(kv(b"c", 2), kv(b"b"), more=True)) == []
     assert range_differences(BY_VERSION, a, range_response(kv(b"d", 2), kv(b"a"), more=True)) != []
@@ -90,6 +93,7 @@ def test_sort_ties_may_appear_in_any_order_in_a_range_inside_a_transaction() -> 
 
 
 def test_generated_operations_round_trip_through_history_lines() -> None:
+    """A history file stores each request of a run as a line of text, from which it can be replayed."""
     generator = OperationGenerator(Random(5), KnownState(revision=50, compacted=7))
     for _ in range(500):
         for operation in generator.operations():
@@ -98,6 +102,7 @@ def test_generated_operations_round_trip_through_history_lines() -> None:
 
 @pytest.mark.parametrize("line", ["Putt key: 'a'", "Put keys: 'a'", "Put@x key: 'a'"])
 def test_a_bad_history_line_is_refused(line: str) -> None:
+    """A line is a method and its request as protobuf text. These have a bad method, field and `@` suffix."""
     with pytest.raises(ValueError):
         operation_of(line)
 

@@ -105,6 +105,7 @@ ALL_MEMBERS = {"e1", "e2", "d1"}
 def test_a_transaction_that_reads_an_unavailable_revision_writes_nothing(
     mixed: MixedCluster, revision: int, message: str
 ) -> None:
+    """In a cluster of etcd and dualmode, member d1 (dualmode) returns the error, and no member applies the put."""
     read = pb.RequestOp(request_range=pb.RangeRequest(key=b"odd", revision=revision))
     assert message in mixed.txn("d1", in_txn(put(b"odd"), read))
     assert mixed.members_with_key(b"odd") == NO_MEMBERS

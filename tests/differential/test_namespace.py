@@ -47,6 +47,10 @@ def test_a_namespace_responds_like_a_separate_server(
     request: pytest.FixtureRequest,
     tmp_path: Path,
 ) -> None:
+    """Random requests get the same responses from a proxy with --namespace as from an etcd of their own.
+
+    Keys that the proxy's member stores outside the namespace prefix stay unchanged.
+    """
     member: Server = request.getfixturevalue(upstream_fixture)
     # non-text bytes, passed as a shell would pass them
     flags = (f"--namespace={PREFIX.decode(errors='surrogateescape')}", f"--share-watches={str(share_watches).lower()}")

@@ -7,6 +7,7 @@ from tests.differential.operations import KnownState, OperationGenerator
 
 
 def test_non_canonical_protobuf_encodings_decode_to_the_original_message() -> None:
+    """The encoder reorders, repeats and pads fields, and adds unknown ones, each with a probability of 20%."""
     generator, encoder = OperationGenerator(Random(1), KnownState()), UnusualEncoder(Random(2), 20)
     changed = 0
     for _ in range(300):

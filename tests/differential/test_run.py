@@ -32,6 +32,7 @@ def assert_no_difference(
 
 
 def test_two_etcd_servers_respond_alike_to_random_requests(etcd: Server, other_etcd: Server) -> None:
+    """This is a control: the comparison must report no difference between identical servers."""
     assert_no_difference(etcd, other_etcd, seed=1)
 
 

@@ -15,12 +15,17 @@ from tests.week.page import FAILURES, FUNCTIONS, blocks, moved, operators_enviro
 
 @pytest.mark.parametrize("heading", runbooks())
 def test_a_runbook_in_the_manual_uses_neither_kill_nor_rm_nor_test_helper_functions(heading: str) -> None:
+    """A runbook is a section's shell commands. Those that inject a failure belong in the test, not in the manual."""
     functions = "|".join(re.findall(r"^(\w+)\(\)", FUNCTIONS, re.MULTILINE))
     assert not re.search(rf"\b(kill|rm|{functions})\b", runbooks()[heading])
 
 
 @pytest.mark.slow
 def test_the_manuals_runbooks_run_in_order_and_recover_from_each_injected_failure(tmp_path: Path) -> None:
+    """The manual's shell blocks run as one script. Each heading in FAILURES first breaks the cluster.
+
+    After each repair, the key `hello` must still have the value `world`; the final read returns `again`.
+    """
     environment = operators_environment(tmp_path)
     steps = [commands + "dualmode ctl get hello\n" * (heading in FAILURES) for heading, commands in blocks().items()]
     transcript = tmp_path / "transcript"

@@ -35,6 +35,7 @@ def test_alerts_use_existing_metrics() -> None:
 
 @pytest.mark.slow
 def test_each_metric_in_the_catalogue_is_named_elsewhere_in_the_source() -> None:
+    """catalogue.py declares all metrics (FAMILIES). One that no other module names would never be updated."""
     sources = [file for file in (CONF.parent / "dualmode").rglob("*.py") if file.name != "catalogue.py"]
     text = "".join(file.read_text() for file in sources)
     named = set(re.findall(r"\w+", text))

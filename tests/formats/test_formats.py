@@ -94,6 +94,7 @@ def elects_itself(name: str, work: Path) -> bool:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SINGLE_MEMBER)
 def test_a_single_member_data_dir_of_each_released_format_keeps_all_its_data(name: str, tmp_path: Path) -> None:
+    """`name` is a data directory that an earlier release wrote. Its "facts" are what that release served from it."""
     expected = recorded_facts(name)
     with running_member(name, tmp_path) as connection:
         if expected["users"]:
@@ -111,6 +112,10 @@ def test_a_single_member_data_dir_of_each_released_format_keeps_all_its_data(nam
 def test_an_archived_data_dir_of_a_three_member_cluster_keeps_its_data_and_needs_a_quorum(
     name: str, tmp_path: Path
 ) -> None:
+    """The directory of one member, written by an earlier release, cannot elect itself without its peers.
+
+    With --force-new-cluster, it becomes the only member and serves the data that the release recorded.
+    """
     expected = recorded_facts(name)
     assert not elects_itself(name, tmp_path / "alone")
     with running_member(name, tmp_path / "forced", "--force-new-cluster") as connection:
@@ -123,7 +128,10 @@ def test_an_archived_data_dir_of_a_three_member_cluster_keeps_its_data_and_needs
 @pytest.mark.plain
 @pytest.mark.parametrize("name", ["format1/closed", "format2/closed", "format3/upgraded"])
 def test_a_migration_that_is_killed_at_any_step_starts_over(name: str, tmp_path: Path) -> None:
-    """The last copy is migrated without interruption, which the tests above have shown to be complete."""
+    """Each copy of an old store is killed at a different step of its upgrade to the current format.
+
+    When reopened, all hold the same rows as the last copy, which is upgraded without interruption.
+    """
     with tarfile.open(ARCHIVES / f"{name}.tar.xz") as archive:
         archive.extractall(tmp_path, [one for one in archive if "/store" in one.name], filter="data")
     copies = [shutil.copytree(tmp_path / "member" / "store", tmp_path / str(step)) for step in range(STEPS)]
@@ -151,6 +159,7 @@ def all_rows(directory: Path) -> list[tuple[bytes, bytes]]:
 
 @pytest.mark.slow
 def test_a_member_starts_with_a_log_snapshot_that_has_no_wal_record(tmp_path: Path) -> None:
+    """The archived directory has a Raft snapshot file that its WAL does not mention. All its data is still served."""
     expected = recorded_facts("format1/damaged-no-record")
     with running_member("format1/damaged-no-record", tmp_path) as connection:
         assert as_json(all_facts(connection, covered_revisions(expected))) == expected
@@ -158,4 +167,5 @@ def test_a_member_starts_with_a_log_snapshot_that_has_no_wal_record(tmp_path: Pa
 
 @pytest.mark.slow
 def test_a_member_whose_log_snapshot_lacks_its_peers_does_not_elect_itself(tmp_path: Path) -> None:
+    """The archived directory's Raft snapshot omits the other members. Leading alone would split the cluster."""
     assert not elects_itself("format1/damaged-no-members", tmp_path)

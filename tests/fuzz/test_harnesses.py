@@ -11,6 +11,7 @@ from tests.fuzz import HARNESSES
 
 @pytest.mark.parametrize("name", HARNESSES)
 def test_a_harness_passes_on_its_seeds(name: str) -> None:
+    """Each fuzz target's `check` raises on a bug. It must pass on its seed inputs, both complete and cut in half."""
     harness = importlib.import_module(f"tests.fuzz.{name}")
     seeds = harness.seeds()
     assert seeds

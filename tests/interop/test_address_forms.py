@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
 
 def test_dualmode_dials_and_listens_on_the_same_host_forms_as_etcd(tmp_path):
+    """A script in its own network namespace reports which host spellings each program could dial or listen on."""
     observed = json.loads(run_in_namespaces("tests.interop.address_forms", directory=tmp_path, timeout_seconds=300))
     assert len(observed["dialling"]) == 9  # peer, proxy and ctl of both programs, and 3 Python clients
     assert observed["dialling"] == dict.fromkeys(observed["dialling"], HOSTS)

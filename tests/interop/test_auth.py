@@ -273,7 +273,10 @@ def operations(key: bytes, range_end: bytes) -> Iterator[tuple[str, dict[str, An
 
 @needs_newer_than_3_5_1
 def test_permission_checks_match_etcd(clients: ClientPair) -> None:
-    """Compare every operation, and a watch, for every user and range."""
+    """Every operation on every range has the same outcome on both servers, for each user ("" is anonymous).
+
+    `watch` describes its first response as "created canceled watch_id cancel_reason".
+    """
     set_up_users(clients)
     for user in ("", "root", *USERS):
         for key, range_end in RANGES:
@@ -294,7 +297,10 @@ def nested(operation: Any) -> dict[str, Any]:
 
 @needs_newer_than_3_5_1
 def test_authorization_gaps_of_etcd_3_5_1_are_closed(clients: ClientPair) -> None:
-    """dualmode includes the fixes for etcd's 2026 advisories and earlier ones; 3.5.1 allows most of these calls."""
+    """dualmode includes the fixes for etcd's 2026 advisories and earlier ones; 3.5.1 allows most of these calls.
+
+    No user here may access key a. "both" reads and writes [b, d), "writer" only writes it, and "" is anonymous.
+    """
     set_up_users(clients)
     for client in clients.both():
         client.call_as("root", "LeaseGrant", ID=7, TTL=1000)
@@ -346,6 +352,10 @@ def test_a_permission_with_an_empty_key_or_a_reversed_range_is_refused(clients: 
 
 
 def test_token_invalidation_matches_etcd(clients: ClientPair) -> None:
+    """A password change or a user's deletion invalidates tokens, and a revoked permission applies immediately.
+
+    "both" and "all" are users. `compare_call` calls both servers as a user and asserts the same outcome.
+    """
     set_up_users(clients)
     clients.compare_call("both", "Range", key=b"b")
     for client in clients.both():
@@ -424,7 +434,10 @@ def test_etcdctl_output_matches_etcd_with_authentication(clients: ClientPair) ->
 
 
 def test_etcd_and_dualmode_accept_each_others_jwt_tokens(tmp_path: Path) -> None:
-    """Both servers have the same key, so each accepts the tokens that the other signed."""
+    """Both servers have the same key, so each accepts the tokens that the other signed.
+
+    Both refuse a token with a wrong signature, and tokens issued before a change to the roles.
+    """
     key = rsa.generate_private_key(65537, 2048)
     pem, public = tmp_path / "key.pem", tmp_path / "pub.pem"
     pem.write_bytes(

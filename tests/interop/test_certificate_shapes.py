@@ -15,6 +15,10 @@ pytestmark = [pytest.mark.interop, pytest.mark.slow]
 def test_dualmode_accepts_the_same_client_certificates_as_etcd_except_for_known_differences(
     program: str, tmp_path: Path
 ) -> None:
+    """A shape is a kind of client certificate chain. `is_valid` says whether etcd accepts it.
+
+    `difference` is set for the shapes that only OpenSSL, and therefore dualmode, rejects.
+    """
     tls = make_certificates(tmp_path / "certs")
     with tls.authority.open("ab") as bundle:
         bundle.writelines(ca.pem for shape in shapes().values() for ca in shape.trusted)

@@ -99,6 +99,7 @@ def count_outcomes(send: SendRequest, codes: Counter[int], pause_seconds: float 
 def test_a_greedy_client_is_rate_limited_and_a_modest_one_is_not(
     request: pytest.FixtureRequest, transport: Callable[..., SendRequest], through: str
 ) -> None:
+    """The member allows each user PER_SECOND requests. One user sends nonstop, and the other at half that rate."""
     server: Server = request.getfixturevalue(through)
     greedy, modest = Counter[int](), Counter[int]()
     threads = [threading.Thread(target=count_outcomes, args=(transport(server, "greedy"), greedy)) for _ in range(2)]
@@ -128,7 +129,10 @@ def count_statuses(server: Server, address: str, requests: int) -> Counter[int]:
 
 
 def test_a_proxy_limits_each_client_separately_and_members_trust_it(tmp_path: Path) -> None:
-    """Without authentication, the member would count all of the proxy's clients as one."""
+    """Without authentication, limits apply per source address, so the member must exempt the proxy's address.
+
+    `count_statuses` sends that many reads from the given address and counts their HTTP statuses.
+    """
     flags = ("--max-requests-per-second=5",)
     with (
         start_dualmode(tmp_path, flags=(*flags, "--unlimited-clients=127.0.0.1")) as member,

@@ -14,6 +14,7 @@ SCALE = 0.3
 
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_a_cluster_scenario_passes_at_a_small_scale(name: str, tmp_path: Path) -> None:
+    """Each scenario runs a cluster through an operation, such as a rolling upgrade, and raises if a check fails."""
     SCENARIOS[name](tmp_path, SCALE, print)
 
 
@@ -21,4 +22,5 @@ def test_a_cluster_scenario_passes_at_a_small_scale(name: str, tmp_path: Path) -
 @pytest.mark.skipif(not DEBIAN_ETCD.exists(), reason="needs Debian's etcd-server (3.4)")
 @pytest.mark.slow
 def test_a_cluster_scenario_passes_with_etcd_3_4(name: str, tmp_path: Path) -> None:
+    """These scenarios mix etcd and dualmode members in one cluster, and raise if a check fails."""
     SCENARIOS[name](tmp_path, SCALE / 3, print, etcd="etcd-3.4")

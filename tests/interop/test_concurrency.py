@@ -177,6 +177,7 @@ SCENARIOS: tuple[Scenario, ...] = (
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_locks_and_elections_match_etcd_over_grpc(server_pool: ServerPool, scenario: Scenario) -> None:
+    """A scenario makes Lock and Election calls and yields their outcomes, with revisions relative to its start."""
     with connect(server_pool.etcd()) as etcd, connect(server_pool.tested()) as tested:
         start_revision = reset_servers(etcd, tested)
         expected = list(scenario(Recipes(etcd, _revision(etcd, start_revision))))

@@ -23,6 +23,7 @@ def server(tmp_path: Path) -> Iterator[Server]:
 
 
 def test_nothing_acknowledged_is_lost_in_a_crash(server: Server) -> None:
+    """Each round kills the server under load and checks its data. The result counts the acknowledged writes."""
     assert crash_rounds(server, rounds=4, seed=1) > 50
 
 

@@ -130,6 +130,7 @@ def test_protobuf_output_matches_etcdctl(pair: ServerGroup, dualmode_ctl: InProc
 
 
 def test_lock_runs_a_command_and_releases_the_lock(pair: ServerGroup) -> None:
+    """`pair` runs etcdctl and `dualmode ctl`. Both pass on the command's output and exit status."""
     command = "lock l -- sh -c 'test $ETCD_LOCK_REV -gt 1 && echo held && exit 3'"
     expected, tested = (runner.finish(runner.start(command), None) for runner in pair.runners)
     assert tested == expected

@@ -55,7 +55,7 @@ def test_standard_streams_may_be_closed(member: dualmode.Member, shell: Shell) -
     shell.run("etcdctl put a 1 >&- && etcdctl get a >&- 2>&- <&-")
     with member.client() as etcd:
         assert etcd.get("a").value == b"1"
-    assert shell.run("etcdctl put b <&- 2>/dev/null || echo $?") == "128\n"
+    assert shell.run("etcdctl put b <&- 2>/dev/null || echo $?") == "128\n"  # no value: bad arguments
 
 
 def test_certificates_can_be_read_from_pipes(server_pool: ServerPool, shell: Shell) -> None:
@@ -88,6 +88,7 @@ def test_a_password_is_read_from_standard_input(member: dualmode.Member, shell: 
 
 
 def test_watch_exits_when_its_command_fails(member: dualmode.Member, shell: Shell) -> None:
+    """The output is the event (PUT, a, 1), followed by etcdctl's exit status, which is 1 and not the command's 7."""
     with member.client() as etcd:
         revision = etcd.put("a", "1").revision
     assert shell.run(f"etcdctl watch a --rev={revision} -- sh -c 'exit 7' || echo $?") == "PUT\na\n1\n1\n"
@@ -103,6 +104,7 @@ def interactive_watch(shell: Shell, lines: str) -> Any:
 
 
 def test_an_interactive_watch_line_can_specify_a_command(member: dualmode.Member, shell: Shell) -> None:
+    """The command runs after the event is printed. Closing standard input exits with status 3 (invalid input)."""
     with member.client() as etcd:
         revision = etcd.put("a", "1").revision
     watch = interactive_watch(shell, f"watch a --rev={revision} -- sh -c 'echo $ETCD_WATCH_VALUE'\n")
@@ -112,6 +114,7 @@ def test_an_interactive_watch_line_can_specify_a_command(member: dualmode.Member
 
 
 def test_a_refused_interactive_watch_does_not_cancel_the_others(member: dualmode.Member, shell: Shell) -> None:
+    """`watch b a` is refused for its reversed range. Closing standard input exits with status 3 (invalid input)."""
     watch = interactive_watch(shell, "watch b a\nwatch a\n")
     assert watch.stdout.readline().startswith("watch was canceled (")
     with member.client() as etcd:
@@ -137,10 +140,11 @@ def test_a_compacted_watch_prints_the_compact_revision(member: dualmode.Member, 
         etcd.compact(revision)
     output = shell.run("etcdctl watch a --rev=1 -w json 2>/dev/null || echo $?")
     assert f'"CompactRevision":{revision},"Canceled":true,' in output
-    assert output.endswith("}\n5\n")
+    assert output.endswith("}\n5\n")  # exit status 5: interrupted
 
 
 def test_missing_tls_files_and_the_v2_api_are_refused(member: dualmode.Member, shell: Shell) -> None:
+    """Status 128 is etcdctl's exit status for bad arguments."""
     for command in ("etcdctl --cacert /none get a", "etcdctl --cert /none get a", "ETCDCTL_KEY=/none etcdctl get a"):
         assert shell.run(f"{command} 2>/dev/null || echo $?") == "128\n", command
     assert shell.run("ETCDCTL_API=2 etcdctl get a 2>&1 || echo $?").startswith("Error: unsupported API version: 2")
@@ -193,7 +197,10 @@ def test_killing_a_lock_holder_terminates_its_command(shell: Shell) -> None:
 
 
 def test_edit_ignores_a_trailing_newline_added_by_the_editor(member: dualmode.Member, shell: Shell) -> None:
-    """vi and nano add one, which can break a program that reads the value as a port number."""
+    """vi and nano add one, which can break a program that reads the value as a port number.
+
+    The sed command acts as such an editor. A value that already ended with a newline keeps it.
+    """
     with member.client() as etcd:
         etcd.put("port", "8080")
         etcd.put("text", "one\n")
@@ -261,7 +268,10 @@ def test_top_fits_its_table_into_80_columns(member: dualmode.Member, shell: Shel
     ],
 )
 def test_bash_completes_commands_flags_values_and_file_names(shell: Shell, typed: str, offered: list[str]) -> None:
-    """bash treats `:` and `=` as separate words. The test calls the script as bash does."""
+    """The test calls the completion script as bash does, with `:` and `=` as separate words.
+
+    "file" means that the script asked bash, through `compopt`, to complete a file name.
+    """
     words = re.sub("([=:])", r" \1 ", typed)
     script = f"""
         compopt() {{ COMPREPLY+=(file); }}

@@ -49,6 +49,7 @@ def protocol_used(program: tuple[str, ...], arguments: list[str]) -> str:
 @pytest.mark.parametrize("command", ["get a", "snapshot save {file}"])
 @pytest.mark.parametrize("flags", FLAGS.values(), ids=FLAGS)
 def test_tls_selection_matches_etcdctl(flags: tuple[str, ...], command: str, tmp_path: Path) -> None:
+    """For a `host:port` endpoint without a scheme, the same flags make both programs connect with or without TLS."""
     tls = make_certificates(tmp_path / "certificates")
     arguments = [argument.format(file=tmp_path / "saved.db", tls=tls) for argument in (*command.split(), *flags)]
     assert protocol_used((*DUALMODE, "ctl"), arguments) == protocol_used((str(ETCDCTL),), arguments)

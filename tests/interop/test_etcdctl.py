@@ -13,6 +13,10 @@ pytestmark = pytest.mark.interop
 
 @pytest.mark.parametrize("scenario", load(), ids=lambda scenario: scenario.name)
 def test_commands_print_the_same_as_against_etcd(server_group: ServerGroup, scenario: Scenario) -> None:
+    """A scenario is a list of etcdctl commands. The first runner's output (etcdctl against etcd) is the reference.
+
+    The others use dualmode directly, with TLS or through a proxy, or run `dualmode ctl` against etcd.
+    """
     if scenario.needs_3_5 and server_group.is_etcdctl_3_4:
         pytest.skip("these flags need etcdctl 3.5")
     if IS_MULTI_MEMBER and scenario.name in ("health", "members", "status of the cluster"):
@@ -54,6 +58,10 @@ def is_same(output: Output, expected: Output, is_dualmode_ctl: bool) -> bool:
 def test_streaming_commands_print_the_same_as_against_etcd(
     server_group: ServerGroup, command: str, steps: tuple[str, ...], lines: int
 ) -> None:
+    """`command` streams the effects of `steps`, and its first `lines` lines of output are compared.
+
+    `{rN}` stands for the initial revision plus N, and `{lease0}` for the first granted lease.
+    """
     if "progress-notify" in command and server_group.is_etcdctl_3_4:
         pytest.skip("--progress-notify needs etcdctl 3.5")
     if "lease" in command:
@@ -64,6 +72,7 @@ def test_streaming_commands_print_the_same_as_against_etcd(
 
 
 def test_an_interactive_watch_prints_the_same_as_against_etcd(server_group: ServerGroup) -> None:
+    """`{r1}` is the revision of the first put. The two events print 6 lines."""
     lines = "watch a --rev={r1}\nwatch --prefix b --rev={r1} --prev-kv\n"
     # The order of events from two watches on one stream is unspecified.
     expected, *outputs = (
@@ -74,6 +83,7 @@ def test_an_interactive_watch_prints_the_same_as_against_etcd(server_group: Serv
 
 
 def test_a_watch_of_a_compacted_revision_fails_like_etcd(server_group: ServerGroup) -> None:
+    """`{rN}` is the revision of the Nth put. `run` returns etcd's output first, then that of each tested server."""
     for step in ("put a 1", "put a 2", "put a 3", "compaction {r3}"):
         server_group.run(step)
     expected, *outputs = server_group.run("watch a --rev={r1}")

@@ -97,6 +97,7 @@ def normalize(code: int, out: str, error: str) -> tuple[int, str, list[str]]:
 def test_every_command_matches_etcdutl(
     directories: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    """Exit status, output and errors are equal. For the commands in DIFFERENT_MESSAGES, the error text may differ."""
     differences = []
     etcdutl_directory, dualmode_directory = directories
     for command in (*COMMANDS, *DIFFERENT_MESSAGES):

@@ -114,6 +114,8 @@ def test_a_malformed_message_fails_like_etcd(clients: tuple[Client, Client], bod
 # --max-request-bytes is 1.5 MiB; the message around it may be 512 KiB larger before gRPC itself refuses it.
 @pytest.mark.parametrize("size", [1_572_000, 1_573_000, 2_097_000, 2_097_200, 5_000_000])
 def test_the_message_size_limit_matches_etcd(clients: tuple[Client, Client], size: int) -> None:
+    """The sizes lie on both sides of etcd's request limit (1.5 MiB) and of its gRPC message limit (2 MiB)."""
+
     def put(client: Client) -> Any:
         try:
             return client.Put(key=b"large", value=b"x" * size).header.revision
@@ -206,7 +208,7 @@ def test_keep_alive_responds_to_every_request_in_order(clients: tuple[Client, Cl
         client.LeaseGrant(ID=5, TTL=500)
         requests = [etcdserverpb.LeaseKeepAliveRequest(ID=lease) for lease in (5, 6, 5)]
         responses = [(response.ID, response.TTL) for response in client.keep_alive(iter(requests), timeout=20.0)]
-        assert responses == [(5, 500), (6, 0), (5, 500)]
+        assert responses == [(5, 500), (6, 0), (5, 500)]  # lease 6 does not exist, so its TTL is 0
 
 
 def test_many_short_lived_connections_are_all_served(server_pool: ServerPool) -> None:

@@ -66,6 +66,10 @@ def keys(cluster: Cluster, name: str) -> list[str]:
 
 
 def test_a_member_of_the_old_cluster_is_refused_after_a_restore(cluster: Cluster) -> None:
+    """m1 and m2 are restored from a backup, while m3 keeps its old data, so m3 exits with advice.
+
+    Following that advice, an empty directory and --replace-lost-member, lets it join.
+    """
     cluster.ctl("put", "kept", "1")
     backup = save_snapshot(cluster)
     for number in range(20):  # its log is the longer one
@@ -109,6 +113,7 @@ def test_a_removal_in_the_old_cluster_does_not_stop_a_restored_member(cluster: C
 
 
 def test_a_member_restored_alone_does_not_affect_the_running_cluster(cluster: Cluster) -> None:
+    """Only m3 is restored from a backup. Whether it starts before or after its peers, they keep their newer data."""
     backup = save_snapshot(cluster)
     cluster.ctl("put", "since", "1")
     cluster.kill("m3")

@@ -14,6 +14,10 @@ pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
 @pytest.mark.parametrize("program", ["dualmode", "etcd"])
 def test_a_write_to_a_frozen_leader_succeeds_through_its_successor(tmp_path: Path, program: str) -> None:
+    """m2 forwards a put to the paused leader m1, then completes it through the new leader.
+
+    When m1 resumes, its stale copy must not be applied: three puts leave the key at version 3.
+    """
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"m1": program, "m2": "dualmode", "m3": "dualmode"})
         cluster.move_leader("m1")

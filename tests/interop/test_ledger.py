@@ -63,6 +63,7 @@ def test_stored_keys_that_contradict_the_recorded_writes_are_caught(writes, keys
 
 
 def test_concurrent_writes_may_be_acknowledged_in_any_order() -> None:
+    """The ledger records writes and checks a store against them. The numbers are the writes' revisions."""
     ledger = Ledger()
     first, second = ledger.begin({b"a": b"1"}), ledger.begin({b"b": b"1"})
     ledger.acknowledge(first, 3)
@@ -71,6 +72,7 @@ def test_concurrent_writes_may_be_acknowledged_in_any_order() -> None:
 
 
 def test_the_store_revision_must_not_decrease_between_checks() -> None:
+    """The ledger, which checks a store against recorded writes, remembers the revision of its previous check."""
     ledger = Ledger()
     ledger.check([], revision=5)
     with pytest.raises(AssertionError, match="decreased from 5 to 4"):
@@ -78,6 +80,7 @@ def test_the_store_revision_must_not_decrease_between_checks() -> None:
 
 
 def test_a_write_acknowledged_after_the_read_began_may_be_missing() -> None:
+    """`check([], as_of=...)` accepts an empty store as read at that time. A later read must find the key."""
     ledger = Ledger()
     write = ledger.begin({b"a": b"1"})
     read_at = ledger.now()
@@ -96,6 +99,10 @@ def test_a_write_acknowledged_after_the_read_began_may_be_missing() -> None:
     ],
 )
 def test_a_partly_applied_transaction_is_caught(keys) -> None:
+    """The ledger records two transactions that each write both keys. The store must show both keys of one of them.
+
+    `stored` takes a key, its value, its revision and optionally its version.
+    """
     ledger = Ledger()
     for value in (b"1", b"2"):
         ledger.begin({b"left": value, b"right": value})
@@ -105,6 +112,7 @@ def test_a_partly_applied_transaction_is_caught(keys) -> None:
 
 
 def test_a_transaction_whose_comparison_failed_must_not_be_applied() -> None:
+    """`begin` records a write in the ledger, and `discard` marks it as not applied. Its key must then be absent."""
     ledger = Ledger()
     ledger.discard(ledger.begin({b"a": b"1"}))
     with pytest.raises(AssertionError, match="unexpected"):
@@ -112,6 +120,10 @@ def test_a_transaction_whose_comparison_failed_must_not_be_applied() -> None:
 
 
 def test_the_outcome_of_an_unacknowledged_write_must_not_change_once_settled() -> None:
+    """Neither put got a response, so each may or may not have been applied.
+
+    `settle` fixes their outcomes from one read of the store: a was applied, and b was not.
+    """
     ledger, applied = ledger_of((b"a", b"1", None), (b"b", b"1", None)), stored(b"a", b"1", 2)
     ledger.settle([applied])
     ledger.check([applied])
@@ -122,6 +134,7 @@ def test_the_outcome_of_an_unacknowledged_write_must_not_change_once_settled() -
 
 
 def test_a_lease_and_its_keys_exist_until_it_is_revoked() -> None:
+    """The ledger records leases and writes. Its checks take the leases or keys found in a store, and raise if wrong."""
     ledger, leased = Ledger(), stored(b"a", b"1", 2)
     ledger.record_lease(7, True)  # granted
     ledger.acknowledge(ledger.begin({b"a": b"1"}, lease=7), 2)
@@ -143,6 +156,10 @@ def test_a_lease_and_its_keys_exist_until_it_is_revoked() -> None:
 
 
 def test_a_restore_or_quorum_recovery_may_lose_only_the_latest_writes() -> None:
+    """Keys a to d were written at revisions 2 to 5. `check_new_history` takes the keys that survived a recovery.
+
+    It returns how many writes were lost. Those must be the newest ones, and later than `kept_revision`.
+    """
     a, b, c = stored(b"a", b"1", 2), stored(b"b", b"1", 3), stored(b"c", b"1", 4)
     ledger = ledger_of((b"a", b"1", 2), (b"b", b"1", 3), (b"c", b"1", 4), (b"d", b"1", 5))
     assert ledger.check_new_history([a, b], ledger.now()) == ledger.lost == 2

@@ -142,6 +142,7 @@ def test_a_corrupt_alarm_blocks_writes(clients: tuple[Client, Client]) -> None:
 
 
 def test_moving_leadership_to_an_unknown_member_fails_like_etcd(clients: tuple[Client, Client]) -> None:
+    """Transfers to IDs that no member has fail alike. A transfer to the leader itself succeeds on both servers."""
     outcomes = []
     for client in clients:
         member_id = client.Status().header.member_id
@@ -175,5 +176,6 @@ def test_hashkv_matches_etcd_at_current_and_past_revisions(clients: tuple[Client
 
 @pytest.mark.parametrize("version", ["", "x", "3", "2.9", "9.9.9"])
 def test_bad_downgrades_are_refused_like_etcd(clients: tuple[Client, Client], version: str) -> None:
+    """Action 0 is VALIDATE. Each target version is malformed or is not the previous minor version."""
     etcd, tested = (error_of(client.Downgrade, action=0, version=version) for client in clients)
     assert tested == etcd

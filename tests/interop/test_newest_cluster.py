@@ -37,6 +37,7 @@ def first_member(cluster: Cluster) -> Client:
 
 
 def test_a_new_cluster_reaches_the_newest_version(tmp_path: Path) -> None:
+    """The flags in NEWEST raise --highest-cluster-version to 3.7, the newest etcd version that dualmode implements."""
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode", "m3": "dualmode"}, NEWEST)
         eventually(lambda: cluster_versions(cluster) == {"3.7.0"}, "the cluster version is 3.7")

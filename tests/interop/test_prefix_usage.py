@@ -35,6 +35,10 @@ def reported_usage(cluster: dualmode.Cluster) -> list[dict[str, tuple[int, int]]
 
 @pytest.mark.parametrize("seed", [1])
 def test_all_members_report_the_same_usage(seed: int) -> None:
+    """Usage is the number of keys and bytes under each prefix that has a quota (--max-prefix-keys or -bytes).
+
+    Every member must report what is actually stored, also after it catches up from a snapshot.
+    """
     rng, refused = random.Random(seed), 0
     limits = {"max_prefix_keys": {"a/": MAX_KEYS}, "max_prefix_bytes": {"b/": MAX_BYTES}}
     with dualmode.Cluster(**limits, snapshot_count=40, snapshot_catchup_entries=5) as cluster:  # type: ignore[arg-type]

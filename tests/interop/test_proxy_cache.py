@@ -76,6 +76,7 @@ def test_losing_the_endpoint_clears_the_cache(member: Server, proxy: Server) -> 
 
 
 def test_cached_responses_are_not_shared_between_users(member: Server, proxy: Server) -> None:
+    """Only alice may read the key. Her second and third reads are the only cache hits."""
     admin = Client(member.target)
     admin.Put(key=b"a", value=b"secret")
     for name in ("root", "alice", "bob"):

@@ -92,6 +92,7 @@ def test_gateway_forwards_calls(program: str, member_tls: bool, members: dict[bo
 def test_proxy_on_forwards_http_requests(
     program: str, client_tls: bool, peer_tls: bool, tls: Certificates, tmp_path: Path
 ) -> None:
+    """`--proxy on` is etcd's HTTP proxy mode, which finds the members through the peer URLs in --initial-cluster."""
     port, scheme = free_port(), "https" if client_tls else "http"
     peer_url = f"{'https' if peer_tls else 'http'}://127.0.0.1:{free_port()}"
     shared = f"--initial-cluster=etcd={peer_url}"
@@ -113,7 +114,10 @@ def test_proxy_on_forwards_http_requests(
 
 
 def test_proxy_on_never_presents_a_certificate_that_names_a_user(tls: Certificates) -> None:
-    """A member would treat every client without a token as that user."""
+    """A member would treat every client without a token as the user in the certificate's common name.
+
+    `is_borrowed` means that `--proxy on` took the files from its peer or listener flags. Only the CA is kept.
+    """
     named = str(tls.peer_certificate), str(tls.peer_key), str(tls.authority)
     loaded = EndpointTls(UpstreamTls(*named, "", skip_verify=False, is_borrowed=True)).load()
     assert (loaded.settings.cert_file, loaded.settings.trusted_ca_file) == ("", str(tls.authority))

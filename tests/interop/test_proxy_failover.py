@@ -121,6 +121,10 @@ def test_writes_and_watches_through_a_proxy_survive_member_faults(tmp_path: Path
 
 @pytest.mark.slow
 def test_a_proxy_leaves_a_draining_member_before_it_stops(tmp_path: Path) -> None:
+    """After SIGTERM, a member keeps serving for --drain-delay but reports that it is not ready.
+
+    The proxy must switch to another member during that time.
+    """
     with Cluster(tmp_path, ("--drain-delay=10m",)) as cluster:
         cluster.start_new(dict.fromkeys("abc", "dualmode"))
         first = cluster.members["a"]

@@ -74,6 +74,10 @@ def errors_until_success(call: Callable[[], Any]) -> set[grpc.StatusCode]:
 def test_a_certificate_identifies_a_user_over_every_transport(
     tmp_path: Path, member: Server, tls: Certificates
 ) -> None:
+    """The proxy logs in as the client certificate's common name (CN), with the password from its credentials file.
+
+    That user may access keys that start with "a". The limit holds for gRPC, JSON and watches.
+    """
     with (
         start_proxy_with_credentials(tmp_path, member, tls, f"{CN}:p w\n") as proxy,
         Client(proxy.target, tls) as client,
@@ -98,6 +102,7 @@ def watchers_at(member: Server) -> int:
 
 
 def test_identical_watches_of_a_user_are_coalesced_across_logins(tmp_path: Path, member: Server) -> None:
+    """Six watches of one key, each with a different token of the same user, share one watch at the member."""
     create = etcdserverpb.WatchRequest(create_request=etcdserverpb.WatchCreateRequest(key=b"a1"))
     with start_proxy(tmp_path, member.url) as proxy, Client(proxy.target) as client, ExitStack() as stack:
         watches = []
@@ -117,7 +122,7 @@ def test_identical_watches_of_a_user_are_coalesced_across_logins(tmp_path: Path,
 
 
 def test_a_proxy_with_its_own_user_registers_itself(tmp_path: Path, member: Server) -> None:
-    """Registration is subject to that user's write permissions."""
+    """With --resolver-prefix, a proxy writes its address under that prefix. Its user may write only under "a"."""
     for name, prefix, is_registered in (("permitted", "a", True), ("denied", "b", False)):
         registration_flags = ("--advertise-client-url=127.0.0.1:1", f"--resolver-prefix={prefix}", "--resolver-ttl=5")
         with start_proxy(
@@ -145,6 +150,10 @@ def test_the_proxy_logs_in_again_when_a_member_loses_its_tokens(
 def test_an_unlisted_certificate_user_is_refused_or_anonymous(
     tmp_path: Path, member: Server, tls: Certificates
 ) -> None:
+    """The proxy's credentials file lacks the client certificate's common name (CN).
+
+    By default the client is refused. With --unknown-users=anonymous, its calls are forwarded without a token.
+    """
     with (
         start_proxy_with_credentials(tmp_path, member, tls, "somebody:else\n") as proxy,
         Client(proxy.target, tls) as client,
@@ -173,6 +182,7 @@ def test_a_wrong_password_in_the_proxys_credentials_file_is_reported_until_it_is
 
 
 def test_a_proxy_certificate_that_names_a_user_is_refused(tmp_path: Path, tls: Certificates) -> None:
+    """A member would treat every client without a token as the user in the proxy certificate's common name (CN)."""
     flags = (f"--cert={tls.client_certificate}", f"--key={tls.client_key}", f"--cacert={tls.authority}")
     with pytest.raises(ServerFailedError) as raised:
         start_proxy(tmp_path, "https://127.0.0.1:1", flags=flags)

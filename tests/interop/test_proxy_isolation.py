@@ -24,6 +24,10 @@ def lock(client: Client, name: bytes) -> grpc.Future:
 
 
 def test_mass_cancellation_does_not_fail_another_clients_call(tmp_path: Path) -> None:
+    """All clients share the proxy's connection to the member, which tolerates only so many HTTP/2 stream resets.
+
+    Cancelling more Lock calls than that limit must not close the connection under a call that still waits.
+    """
     with (
         start_dualmode(tmp_path, flags=("--unsafe-no-fsync",)) as member,
         start_proxy(tmp_path, member.url) as proxy,

@@ -316,6 +316,7 @@ def cells(tokens: str, event: str) -> Iterator[tuple[str, str, str]]:
 
 
 def test_the_test_matrix_covers_every_compatible_pair_of_option_user_transport_and_event() -> None:
+    """`cells` picks the combinations that the proxy tests run. Any two values must occur together in one of them."""
     rows = [
         {*PROXIES[proxy], f"{tokens}-{user}", transport, event}
         for tokens, event in itertools.product(USERS, EVENTS)
@@ -329,6 +330,10 @@ def test_the_test_matrix_covers_every_compatible_pair_of_option_user_transport_a
 
 @pytest.mark.parametrize("event", EVENTS)
 def test_a_proxy_behaves_like_a_direct_connection(deployment: Deployment, event: str) -> None:
+    """After `event`, such as a leader change or a token expiry, open watches on each proxy still deliver events.
+
+    Each combination of proxy options, user and transport then gets the same results as directly from a member.
+    """
     with ExitStack() as stack:
         sessions = {
             (proxy, user, transport): stack.enter_context(
@@ -362,6 +367,10 @@ def test_a_proxy_behaves_like_a_direct_connection(deployment: Deployment, event:
 def test_every_kind_of_call_replaces_the_expired_token_of_a_certificate_user(
     deployment: Deployment, transport: str
 ) -> None:
+    """The proxy logs in on behalf of a user that presents a client certificate.
+
+    Tokens expire before each step (one kind of call), which must still give the same result as at a member.
+    """
     user = "certificate"
     for proxy in ("proxy", "namespaced-shared"):
         steps = steps_for(transport, PROXIES[proxy])

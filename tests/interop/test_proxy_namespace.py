@@ -139,6 +139,10 @@ COMMANDS = [
 
 
 def test_command_output_matches_etcds_proxy(namespace: Namespace, etcd_namespace: Namespace) -> None:
+    """`dualmode proxy --namespace` and `etcd grpc-proxy --namespace` give etcdctl the same output.
+
+    The commands leave no keys behind, and keys outside the namespace still exist.
+    """
     reset(etcd_namespace)
     for command in COMMANDS:
         assert namespace.ctl(*command) == etcd_namespace.ctl(*command), command
@@ -146,6 +150,7 @@ def test_command_output_matches_etcds_proxy(namespace: Namespace, etcd_namespace
 
 
 def test_keys_are_under_the_prefix_at_the_member_and_nowhere_else(namespace: Namespace) -> None:
+    """The proxy's namespace is "team/". `keys_at_member` omits the outside keys that the fixture stored."""
     for key in ("a", "team", "team/", "team0", "z"):
         assert namespace.ctl("put", key, "inside") == "OK\n"
     assert keys_at_member(namespace) == [f"team/{key}" for key in ("a", "team", "team/", "team0", "z")]
@@ -176,6 +181,7 @@ def test_a_transaction_that_puts_a_key_and_deletes_all_keys_is_refused(
 
 
 def test_a_lease_lists_only_its_keys_within_the_namespace(namespace: Namespace) -> None:
+    """`namespace.ctl` goes through the proxy. Key z is put directly at the member, outside the namespace."""
     lease = re.findall(r"lease (\w+) granted", namespace.ctl("lease", "grant", "60"))[0]
     namespace.ctl("put", "mine", "1", f"--lease={lease}")
     ctl(namespace.member, "put", "z", "1", f"--lease={lease}")
@@ -186,6 +192,10 @@ def test_a_lease_lists_only_its_keys_within_the_namespace(namespace: Namespace) 
 
 
 def test_a_role_shows_only_permissions_within_the_namespace(namespace: Namespace) -> None:
+    """The proxy's namespace is "team/". The permission for z is granted directly at the member, outside of it.
+
+    Through the proxy, "all keys" is stored as [team/, team0) and shown as an open-ended range.
+    """
     namespace.ctl("role", "add", "mixed")
     ctl(namespace.member, "role", "grant-permission", "mixed", "readwrite", "z")
     namespace.ctl("role", "grant-permission", "mixed", "readwrite", "", "--prefix")
@@ -202,6 +212,7 @@ def test_a_role_shows_only_permissions_within_the_namespace(namespace: Namespace
 
 
 def test_a_snapshot_is_refused(namespace: Namespace, tmp_path: Path) -> None:
+    """A snapshot would expose the keys outside the proxy's namespace."""
     assert "a snapshot contains all keys" in namespace.ctl("snapshot", "save", str(tmp_path / "s"))
 
 
@@ -305,6 +316,7 @@ def test_an_unknown_method_is_refused(namespace: Namespace) -> None:
 
 
 def test_json_requests_stay_within_the_namespace(namespace: Namespace) -> None:
+    """The proxy adds the prefix "team/" to keys and strips it from responses. It refuses snapshots (403)."""
     for prefix in ("/v3", "/v3beta", "/v3alpha"):
         assert post(namespace.proxy, f"{prefix}/kv/put", {"key": b64("j"), "value": b64("1")})[0] == 200
         found = post(namespace.proxy, f"{prefix}/kv/range", {"key": b64("\0"), "range_end": b64("\0")})[1]

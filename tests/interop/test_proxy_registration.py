@@ -60,6 +60,10 @@ def etcd(tmp_path: Path) -> Iterator[Server]:
 
 
 def test_etcd_and_dualmode_proxies_see_each_other(tmp_path: Path, etcd: Server) -> None:
+    """Proxies register their addresses under a key prefix in etcd, and MemberList then returns those proxies.
+
+    Both programs write and read the same format.
+    """
     with Proxy("etcd", tmp_path, etcd.target, *registration_flags()) as etcd_proxy:
         with (
             Proxy("dualmode", tmp_path, etcd.target, *registration_flags()) as dualmode_proxy,
@@ -105,6 +109,10 @@ def test_etcd_and_dualmode_proxies_see_each_other(tmp_path: Path, etcd: Server) 
 
 
 def test_a_registration_survives_member_failures(tmp_path: Path, etcd: Server) -> None:
+    """A proxy registers its address as a key with a lease, here of 2 seconds.
+
+    It registers again when the lease is revoked or etcd restarts, and deletes the key when it stops.
+    """
     with Proxy("dualmode", tmp_path, etcd.target, *registration_flags(2)) as proxy:
         eventually(lambda: proxy.target in registrations(etcd), "the proxy registers")
         _, lease = registrations(etcd)[proxy.target]
@@ -125,6 +133,7 @@ def test_a_registration_survives_member_failures(tmp_path: Path, etcd: Server) -
 
 @pytest.mark.parametrize("program", ["etcd", "dualmode"])
 def test_with_only_an_advertised_url_the_proxy_lists_itself(tmp_path: Path, etcd: Server, program: str) -> None:
+    """MemberList returns the proxy, which registers no key in etcd. "OWN" is replaced with the proxy's address."""
     with Proxy(program, tmp_path, etcd.target, "--advertise-client-url=OWN") as proxy:
         assert proxy.listed_addresses() == {(HOST, proxy.target)}
     assert registrations(etcd) == {}
@@ -137,6 +146,7 @@ def test_without_an_advertised_url_the_real_members_are_listed(tmp_path: Path, e
 
 
 def test_a_registered_proxy_still_discovers_the_real_members(tmp_path: Path, etcd: Server) -> None:
+    """A proxy that lists registered proxies to its clients still saves the members' URLs for its own use."""
     flags = (*registration_flags(), "--endpoints-auto-sync-interval=100ms")
     with Proxy("dualmode", tmp_path, etcd.target, *flags) as proxy:
         file = tmp_path / proxy.target / "proxy" / "cluster"

@@ -82,6 +82,7 @@ def test_a_different_cluster_at_the_same_address_is_served_only_after_a_proxy_re
 
 
 def test_a_proxy_behind_a_proxy_stays_in_its_namespace(tmp_path: Path) -> None:
+    """The outer proxy must not discover the member and connect to it directly, which would bypass the namespace."""
     with start_etcd(tmp_path) as member:
         direct = Client(member.target)
         assert try_put(direct, "of-others")

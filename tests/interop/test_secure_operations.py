@@ -55,6 +55,7 @@ def watch(client: Client, *keys: bytes) -> Any:
 
 
 def test_a_revoked_permission_cancels_only_its_watch(cluster: Cluster, node: Server) -> None:
+    """With --enforce-revocation, losing a permission cancels an open watch. `kept` is watch 1 and `lost` is watch 2."""
     name = f"reader{node.port}"
     kept, lost = f"{name}/a".encode(), f"{name}/b".encode()
     cluster.add_user(name, kept, lost)
@@ -93,6 +94,7 @@ def test_a_deleted_user_loses_watches_and_election_observers(cluster: Cluster, n
 
 @pytest.mark.parametrize("cause", ["revoked", "expired"])
 def test_connections_are_closed_when_their_certificate_is_revoked_or_expires(cluster: Cluster, cause: str) -> None:
+    """Connections with the affected certificate are closed. The same user's other connections keep their watches."""
     key = f"{cause}/a".encode()
     cluster.add_user(cause, key)
     nodes = [cluster.server("follower"), cluster.server("proxy")]
@@ -136,6 +138,7 @@ def audit_records(cluster: Cluster, node: Server, user: str, count: int) -> list
 
 
 def test_grpc_calls_are_audited(cluster: Cluster, node: Server) -> None:
+    """The audit log has one record per call or watch, with its keys and result but no values or passwords."""
     name = f"audited{node.port}"
     key = f"{name}/a"
     cluster.add_user(name, key.encode())
@@ -201,6 +204,7 @@ def test_json_and_websocket_calls_are_audited(cluster: Cluster, node: Server) ->
 
 
 def test_padded_and_oversized_writes_are_audited_with_their_keys(cluster: Cluster, node: Server) -> None:
+    """Thousands of comparisons cannot push a put out of its audit record, and a put refused for size names its key."""
     name = f"padder{node.port}"
     key = f"{name}/a"
     cluster.add_user(name, key.encode())
@@ -225,6 +229,7 @@ def test_a_certificate_user_is_audited(cluster: Cluster) -> None:
 
 
 def test_a_draining_node_fails_readiness_and_keeps_serving(cluster: Cluster, node: Server) -> None:
+    """After SIGTERM, a member or proxy keeps serving for --drain-delay (an hour here), but reports it is not ready."""
     name = f"drained{node.port}"
     key = f"{name}/a".encode()
     cluster.add_user(name, key)

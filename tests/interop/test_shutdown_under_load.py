@@ -60,6 +60,10 @@ class JsonWriters:
 
 
 def test_a_removed_member_and_a_leader_shut_down_gracefully_under_load(tmp_path: Path) -> None:
+    """Writes to a removed member fail quickly instead of timing out. A stopped leader hands over and exits with 0.
+
+    Neither logs an internal error, whose message would say "please report it".
+    """
     with Cluster(tmp_path, flags=("--strict-reconfig-check=false",)) as cluster:
         cluster.start_new(dict.fromkeys(("one", "two", "three"), "dualmode"))
         leader = cluster.wait_for_leader()

@@ -47,6 +47,10 @@ def messages(log: Path) -> list[str]:
 
 @pytest.mark.parametrize("kind", ["member", "proxy", "workers", "tcp", "tcp workers"])
 def test_sighup_reopens_the_logs_and_reloads_certificates(tmp_path: Path, upstream: Server, kind: str) -> None:
+    """After log rotation and SIGHUP, every process writes new logs and, except in TCP mode, reloads its TLS files.
+
+    The first certificate causes a library warning ("length must be"), which must be logged as JSON too.
+    """
     log, audit, pair = tmp_path / "server.json", tmp_path / "audit", tmp_path / "pair.pem"
     pair.write_bytes(with_three_letter_country())
     processes, is_tcp = 2 if "workers" in kind else 1, "tcp" in kind

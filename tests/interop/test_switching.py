@@ -104,6 +104,10 @@ def test_snapshots_of_etcd_and_dualmode_are_equal_bucket_by_bucket(
 def test_a_restore_preserves_the_same_data_as_etcds(
     snapshots: dict[tuple[str, str], Path], tmp_path: Path, tool: Path
 ) -> None:
+    """etcd's tool and dualmode restore one snapshot. dualmode's store must hold the rows of etcd's bbolt buckets.
+
+    dualmode's row keys have a one-byte prefix, which `[1:]` removes.
+    """
     if not tool.exists():
         pytest.skip(f"no {tool}: Debian's etcd-client is not installed")
     file = snapshots["etcd", "populated"]
@@ -138,6 +142,10 @@ def contents(directory: Path) -> dict[Path, bytes]:
 def test_etcd_serves_an_export_of_a_killed_member(
     killed: tuple[Path, dict[str, object]], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    """`snapshot export` builds an etcd snapshot from a data directory, including writes that are only in its WAL.
+
+    It leaves the directory unchanged and creates one private file.
+    """
     data_dir, expected = killed
     before, file = contents(data_dir), tmp_path / "export" / "snapshot.db"
     file.parent.mkdir()
@@ -155,6 +163,7 @@ def test_etcd_serves_an_export_of_a_killed_member(
 def test_etcd_and_etcdutl_fail_on_a_dualmode_data_dir(
     killed: tuple[Path, dict[str, object]], snapshots: dict[tuple[str, str], Path], tmp_path: Path, origin: str
 ) -> None:
+    """They must exit with an error and change nothing, instead of treating the directory as empty."""
     data_dir = killed[0]
     if origin == "restored":
         data_dir = tmp_path / "parent" / "restored"
@@ -185,6 +194,7 @@ def test_etcd_and_etcdutl_fail_on_a_dualmode_data_dir(
 
 @pytest.mark.parametrize("name", [f"format{number}/{how}" for number in (1, 2, 3) for how in ("closed", "killed")])
 def test_directories_of_every_released_format_are_exported_complete(name: str, tmp_path: Path) -> None:
+    """Each archive is a data directory of an earlier release. Its export has the revision and hash recorded then."""
     with tarfile.open(FORMATS / f"{name}.tar.xz") as archive:
         archive.extractall(tmp_path / "data", filter="data")
     assert main(["snapshot", "export", str(tmp_path / "data"), str(tmp_path / "snapshot.db")], {}) == 0

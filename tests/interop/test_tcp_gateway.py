@@ -135,6 +135,7 @@ def test_the_gateway_writes_no_files_and_stops_gracefully_with_clients_connected
     ],
 )
 def test_invalid_options_prevent_startup(tmp_path: Path, flags: list[str], code: int, message: str) -> None:
+    """A gateway refuses to forward to itself, to be read-only (it cannot see requests), or to use a hostless URL."""
     result = subprocess.run(
         [*PROGRAMS["dualmode"], *flags],
         capture_output=True,

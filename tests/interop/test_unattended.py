@@ -131,6 +131,7 @@ def replaced(before: dict[str, int], after: dict[str, int]) -> list[str]:
 
 
 def test_a_newly_bootstrapped_cluster_renews_and_expires_leases(site: Site) -> None:
+    """`bootstrap` starts three members that find each other by host name, and puts "leased" with a 3600 s lease."""
     site.bootstrap()
     with site.root(1) as etcd:
         assert etcd.refresh_lease(etcd.get("leased").lease) == 3600
@@ -139,6 +140,10 @@ def test_a_newly_bootstrapped_cluster_renews_and_expires_leases(site: Site) -> N
 
 
 def test_a_former_sole_voter_keeps_its_identity_while_it_replays_its_log(site: Site) -> None:
+    """Member 0 starts alone, the cluster grows to three, and member 0 is killed.
+
+    Its store still lists one voter until the log is replayed. That must not make it rejoin under a new ID.
+    """
     site.launch(0, size=1)
     until(lambda: site.is_ready(0))
     site.stop(0)  # The store now lists one voter, and is not flushed again.
@@ -157,6 +162,10 @@ def test_a_former_sole_voter_keeps_its_identity_while_it_replays_its_log(site: S
 
 
 def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> None:
+    """A member with bad data discards it and rejoins under a new ID, without an operator. `replaced` lists those.
+
+    In turn: a deleted directory, a flipped bit, a directory reverted to an older copy, and a CORRUPT alarm.
+    """
     initial_ids = site.bootstrap()
 
     site.members[0].running.kill()
@@ -207,6 +216,10 @@ def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> N
 
 
 def test_the_cluster_grows_shrinks_and_follows_new_addresses(site: Site) -> None:
+    """Members join, leave and update their peer URLs by themselves when --cluster-size or their ports change.
+
+    The numbers select members. `wait_for_reason` waits until /readyz gives that reason for not being ready.
+    """
     initial_ids = site.bootstrap()
     site.launch(3, 4, size=5)
     grown = site.wait_for_voters(0, 1, 2, 3, 4)
@@ -228,6 +241,10 @@ def test_the_cluster_grows_shrinks_and_follows_new_addresses(site: Site) -> None
 
 
 def test_after_quorum_loss_members_wait_for_force_new_cluster_or_an_intact_backup(site: Site) -> None:
+    """With two of three directories lost, members wait for --force-new-cluster instead of restoring an older backup.
+
+    With all three lost, they restore the backup from --restore-from, but wait while it is damaged.
+    """
     backups = site.directory / "backups"
     backups.mkdir()
     restore = (f"--restore-from={backups}",)
@@ -267,7 +284,11 @@ def test_after_quorum_loss_members_wait_for_force_new_cluster_or_an_intact_backu
 
 
 def test_a_static_cluster_replaces_a_lost_member_and_switches_to_cluster_hosts(site: Site) -> None:
-    """`listed=True` starts a member with --initial-cluster; otherwise it finds its peers with --cluster-hosts."""
+    """`listed=True` starts a member with --initial-cluster; otherwise it finds its peers with --cluster-hosts.
+
+    With the latter, it waits up to --cluster-witness-timeout for its peers to confirm that its data is current.
+    `wait_for_reason` waits until /readyz gives that reason for not being ready.
+    """
     initial_ids = site.bootstrap(listed=True)
     site.stop(2)
     shutil.rmtree(site.data_dir(2))

@@ -98,6 +98,7 @@ def test_undo_restores_ten_thousand_deleted_keys_under_concurrent_writes(client,
 
 
 def test_undo_previews_by_default_and_leaves_other_keys_alone(client, ctl):
+    """`ctl undo --rev` returns a key range to its state at that revision, but writes only with --apply."""
     before = {b"app/changed": b"1", b"app/deleted\n\xff": b"", b"app/same": b"1"}
     revision = put_all(client, before.items())
     put_all(client, [(b"app/changed", b"2"), (b"app/created", b""), (b"app0", b"outside")])
@@ -121,6 +122,10 @@ def test_undo_previews_by_default_and_leaves_other_keys_alone(client, ctl):
 
 
 def test_an_interrupted_undo_resumes_and_never_overwrites_a_concurrent_change(client, ctl, monkeypatch):
+    """The first run is interrupted after a batch of 100 keys, and another client then changes four keys.
+
+    The second run restores the rest, skips those four and exits with status 1.
+    """
     before = {b"app/%03d" % number: b"old" for number in range(250)}
     revision = put_all(client, before.items())
     client.DeleteRange(key=b"app/", range_end=b"app0")
@@ -150,6 +155,7 @@ def test_an_interrupted_undo_resumes_and_never_overwrites_a_concurrent_change(cl
 
 
 def test_undo_skips_keys_changed_after_until_rev_and_previews_them_as_skipped(client, ctl):
+    """`ctl undo` reverts the changes between --rev and --until-rev. It exits with status 1 if it skips a key."""
     revision = put_all(client, [(b"app/a", b"old"), (b"app/b", b"old"), (b"app/c", b"old")])
     until = client.DeleteRange(key=b"app/", range_end=b"app0").header.revision
     put_all(client, [(b"app/a", b"new"), (b"app/b", b"new")])
@@ -166,6 +172,7 @@ def test_undo_skips_keys_changed_after_until_rev_and_previews_them_as_skipped(cl
 
 
 def test_the_printed_flags_apply_the_preview_although_a_newer_backup_exists(client, ctl, tmp_path):
+    """The preview of `ctl undo` prints flags that pin its backup, so a later backup in the directory is not used."""
     client.Put(key=b"app/a", value=b"old")
     ctl("backup", "take", tmp_path / "my backups")
     client.DeleteRange(key=b"app/a")
@@ -177,6 +184,10 @@ def test_the_printed_flags_apply_the_preview_although_a_newer_backup_exists(clie
 
 
 def test_undo_keeps_live_leases_and_restores_keys_of_expired_ones_only_on_request(client, ctl, monkeypatch):
+    """`ctl undo` restores deleted keys with their leases, and skips those whose lease is gone, even mid-run.
+
+    --without-expired-leases restores those keys without a lease.
+    """
     leases = {key: client.LeaseGrant(TTL=600).ID for key in (b"app/alive", b"app/expired", b"app/expiring")}
     for key, lease in leases.items():
         revision = client.Put(key=key, lease=lease).header.revision
@@ -235,6 +246,10 @@ def test_changes_are_grouped_by_revision(client, ctl):
 
 
 def test_du_agrees_with_an_independent_count(client, ctl, tmp_path):
+    """`ctl du` reports keys, live bytes and bytes of old revisions per prefix, for a server or a snapshot file.
+
+    The test tracks the same figures: `live` has the current value sizes, and `stored` all uncompacted revisions.
+    """
     rng, live, stored, writes = random.Random(2), {}, [], Counter()
     keys = [
         b"/registry/%b/%b/%d" % (kind, space, n)

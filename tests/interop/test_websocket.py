@@ -63,6 +63,7 @@ def watch_with_puts(server: Server) -> list[Any]:
 
 
 def test_a_watch_matches_etcd(servers: tuple[Server, Server]) -> None:
+    """`watch_with_puts` collects 7 responses: two watches created, three events, a cancellation and one more event."""
     expected, actual = (watch_with_puts(server) for server in servers)
     assert actual == expected
     assert len(actual) == 7
@@ -82,6 +83,7 @@ def test_leases_are_kept_alive_with_one_response_per_request(servers: tuple[Serv
 
 @pytest.mark.parametrize("path", ["/v3/watch?method=GET", "/v3/watch", "/v3/nothing"])
 def test_the_handshake_accepts_any_origin_and_gateway_path(servers: tuple[Server, Server], path: str) -> None:
+    """The upgrade succeeds and echoes the Bearer subprotocol even for an unknown path, which then sends "Not Found"."""
     headers = ("Origin", "http://a-page")
     for server in servers:
         with WebSocketClient(server.target, path, headers, subprotocols=("Bearer", "token")) as socket:

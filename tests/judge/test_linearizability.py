@@ -87,6 +87,10 @@ def put_and_read(number: int) -> Any:
 
 
 def test_a_linearizable_history_is_accepted() -> None:
+    """`History` runs requests on a model store and reports them to the checker, whose `finish` raises on a violation.
+
+    A request that timed out counts as unknown, whether or not it took effect.
+    """
     history = History()
     history.complete(read())
     history.complete(put())
@@ -104,6 +108,7 @@ def test_a_linearizable_history_is_accepted() -> None:
 
 
 def test_a_write_may_take_effect_after_it_timed_out() -> None:
+    """The checker attributes the late change to the put that timed out, and records its delay of 2.5 seconds."""
     history = History()
     late = history.time_out(put(), has_effect=False)
     history.complete(put())
@@ -118,6 +123,7 @@ def test_a_write_may_take_effect_after_it_timed_out() -> None:
 
 
 def test_a_response_may_arrive_before_its_watch_event() -> None:
+    """The checker learns of revisions from a watch (`record_revision`). Here revision 2 is reported only at the end."""
     history = History()
     record_revision, history.checker.record_revision = history.checker.record_revision, lambda revision, changes: None  # type: ignore[method-assign]
     history.complete(put())
@@ -137,6 +143,8 @@ def read_newest_two(history: History, swap: Callable[[Any], None]) -> None:
 
 
 def test_ties_in_a_sorted_range_may_be_in_any_order() -> None:
+    """Reversing two keys with the same mod revision, in a range sorted by it, is not a violation."""
+
     def swap(response: Any) -> None:
         assert [kv.key for kv in response.kvs] == [b"k1", b"k2"]
         response.kvs.reverse()
@@ -309,6 +317,7 @@ def watches_disagree(history: History) -> None:
     ],
 )
 def test_invalid_histories_are_violations(corrupt: Callable[[History], None], message: str) -> None:
+    """Each `corrupt` function plays a history with one consistency error, which the checker must report."""
     history = History()
     with pytest.raises(Violation, match=message):  # noqa: PT012  # some violations surface only at the end
         corrupt(history)
@@ -316,6 +325,10 @@ def test_invalid_histories_are_violations(corrupt: Callable[[History], None], me
 
 
 def test_deletions_are_rematched_to_requests_after_a_wrong_first_match() -> None:
+    """Two deletions time out, so the checker has to infer which of them caused each observed deletion.
+
+    Its first guess, the single-key request, must be revised when only that request explains the second one.
+    """
     history = History()
     history.complete(put(b"k1"))
     narrow = history.time_out(delete(b"k1"), has_effect=False)
@@ -327,6 +340,7 @@ def test_deletions_are_rematched_to_requests_after_a_wrong_first_match() -> None
 
 
 def test_the_end_time_of_a_lease_is_recorded() -> None:
+    """`end_lease` deletes the lease's key as an expiry would. The checker notes the time for lease 7."""
     history = History()
     history.complete(put(b"l/1", lease=7))
     history.now = 12.5
@@ -335,6 +349,7 @@ def test_the_end_time_of_a_lease_is_recorded() -> None:
 
 
 def test_the_checker_drops_revisions_beyond_kept_revisions_and_skips_reads_of_them() -> None:
+    """Seven writes reach revision 8. The checker keeps its model of the store only from revision 8 - 3 = 5."""
     history = History()
     history.checker = Checker(lambda: 0.0, kept_revisions=3)
     history.complete(put(b"gone"))

@@ -45,6 +45,7 @@ def test_values_that_cannot_work_are_refused(values, message):
 
 
 def test_pods_mount_only_secrets_that_cert_manager_creates():
+    """Pods mount every certificate except the CA's. The proxy's has no common name, which would identify a user."""
     manifests = render(**EVERYTHING)
     created = {manifest["spec"]["secretName"] for (kind, _), manifest in manifests.items() if kind == "Certificate"}
     mounted = {
@@ -112,6 +113,7 @@ def create(api, manifest):
 @pytest.mark.slow
 @needs("kube-apiserver")
 def test_kubernetes_accepts_the_manifests_in_a_restricted_namespace(api):
+    """The chart's objects and pods pass the "restricted" Pod Security level without warnings. An ordinary pod fails."""
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     api.post("/api/v1/namespaces", json={"metadata": {"name": NAMESPACE, "labels": labels}}).raise_for_status()
     for manifests in (render(), render(**EVERYTHING)):

@@ -9,6 +9,7 @@ pytestmark = [pytest.mark.slow, needs("helm", "coredns", "rclone", "setpriv")]
 
 
 def test_the_charts_pods_form_repair_and_restore_a_cluster(tmp_path):
+    """The runner starts the Helm chart's pods in Linux namespaces, and prints a line per passed scenario."""
     scenarios = ("deleted_volume", "restore")
     output = run_in_namespaces("tests.kubernetes", "--megabytes=1", *scenarios, directory=tmp_path, timeout_seconds=600)
     assert [line.partition(":")[0] for line in output.splitlines()] == ["cold start", *scenarios]

@@ -19,6 +19,7 @@ def run_without_linux(*arguments):
 
 
 def test_without_linux_calls_the_runtime_uses_selectors_and_no_parent_death_signal():
+    """With Linux-only calls hidden, PROBE prints the poller's type and the signal sent when the parent process dies."""
     assert run_without_linux("-c", PROBE).stdout.endswith("_SelectorPollSet'> None\n")
 
 

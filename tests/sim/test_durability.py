@@ -54,12 +54,18 @@ def releases_early(kind: MessageType, is_to_itself: bool = False) -> Callable[[M
 def test_a_raft_message_released_before_its_disk_sync_is_detected(
     inject_bug: Callable[[MemberProcess], None], violation: str
 ) -> None:
+    """Each bug delivers one type of Raft message before its data is on disk. The simulation must report `violation`.
+
+    `True` selects the acknowledgement that a leader sends to itself.
+    """
     assert violation in (
         run_plan(frequent_faults_plan(0), prepare=in_every_member(inject_bug)).violation or "no violation"
     )
 
 
 def test_a_leader_is_elected_although_a_sync_outlasts_the_election_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every disk sync of the simulated cluster takes 1.2 seconds. Failing to recover would count as a violation."""
+
     async def sync_slowly(disk_sync: SimulatedDiskSync, sync: Callable[[], None]) -> None:
         await trio.sleep(1.2)
         sync()

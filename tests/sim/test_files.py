@@ -73,6 +73,10 @@ def test_a_kill_preserves_all_writes_and_a_power_cut_preserves_synced_ones() -> 
 
 @pytest.mark.parametrize("size", [512, 4096])
 def test_sectors_are_written_atomically(size: int) -> None:
+    """A power cut may keep any part of an unsynced write on the simulated disk, but never half a 512-byte sector.
+
+    Only the sectors at the two ends of the write may hold both old and new bytes.
+    """
     torn = 0
     for seed in range(60):
         disk = make_disk(seed)
@@ -91,6 +95,7 @@ def test_sectors_are_written_atomically(size: int) -> None:
 
 
 def test_data_dropped_by_a_failed_sync_is_readable_until_a_power_cut() -> None:
+    """The simulated disk acts like Linux: after a failed fsync, a second one succeeds without saving the lost pages."""
     lost = 0
     for seed in range(20):
         disk = make_disk(seed)
@@ -125,6 +130,7 @@ def test_a_full_disk_accepts_writes_to_preallocated_space() -> None:
 
 
 def test_the_synced_log_prefix_survives_a_power_cut() -> None:
+    """Entries 2 to 6 are appended, and only 2 and 3 are synced. Those two always survive, and the log has no gaps."""
     lengths = set()
     for seed in range(40):
         disk = Disk(f"log {seed}", random.Random(seed), 1.0, 0.001)
@@ -150,6 +156,7 @@ def open_log(disk: Disk) -> Any:
 
 
 async def test_a_sync_on_a_stalled_disk_waits_until_the_stall_ends(autojump_clock: trio.testing.MockClock) -> None:
+    """The simulated disk stalls until time 3.0. `wait` takes as long as a sync, and `is_quick` means no delay."""
     disk = Disk("machine", random.Random(1), 1.0, 0.5)
     disk.stalled_until = 3.0
     assert not disk.is_quick

@@ -96,6 +96,10 @@ def write_plan(seed: int) -> Plan:
 def test_a_broken_member_is_detected(
     inject_bug: Callable[[MemberProcess], None], plan: Callable[[int], Plan], violation: str
 ) -> None:
+    """With a bug injected into every member, some seed of the simulation must report `violation`.
+
+    The same seed must pass without the bug.
+    """
     for seed in range(_SEEDS):
         found = run_plan(plan(seed), prepare=in_every_member(inject_bug)).violation
         if found is not None:
@@ -108,6 +112,7 @@ def test_a_broken_member_is_detected(
 
 @pytest.mark.parametrize("seed", range(3))
 def test_no_write_times_out_during_a_rolling_restart_with_slow_links(seed: int) -> None:
+    """The simulated network keeps its usual delays, but not its rare 50-fold ones. Every member stops at least once."""
     plan = replace(single_fault_plan(seed, "rolling restart"), seconds=10.0, writers=6, lease_holders=0, watchers=1)
     outcome = run_plan(plan, prepare=lambda world: setattr(world.network, "long_delays", 0.0))
     assert outcome.violation is None, describe_failure(outcome)

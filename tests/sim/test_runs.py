@@ -39,6 +39,7 @@ _DIGEST_OF = "import sys; from tests.sim.run import run_seed; print(run_seed(int
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [5, 8])
 def test_a_seed_gives_the_same_run_in_every_process(seed: int) -> None:
+    """The digest is a hash of all events of a simulation. It must depend on the seed, but not on PYTHONHASHSEED."""
     digest = run_seed(seed).digest
     environment = os.environ | {"PYTHONHASHSEED": "77"}
     subprocess_digest = subprocess.run(
@@ -51,6 +52,7 @@ def test_a_seed_gives_the_same_run_in_every_process(seed: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_flapping_link_does_not_depose_the_leader(seed: int) -> None:
+    """In a simulated cluster with a link that keeps failing and recovering, all heartbeats carry the same Raft term."""
     terms: set[int] = set()
 
     def record_terms(world: World) -> None:
@@ -165,6 +167,10 @@ NO_ELECTIONS: dict[str, Any] = {"faults": {"slow disk": 1}, "delay_seconds": 0.0
     ],
 )
 def test_injected_bugs_are_detected(prepare: Callable[[World], None], violation: str, changes: dict[str, Any]) -> None:
+    """`prepare` injects a bug into a simulated cluster, and `changes` adjusts the faults so that the bug shows.
+
+    One of 8 seeds must report a violation that contains the given text.
+    """
     for seed in range(8):
         plan = replace(frequent_faults_plan(seed, delay_seconds=0.05, pre_vote=False), **changes)
         outcome = run_plan(plan, prepare=prepare)
@@ -191,6 +197,7 @@ def stores_do_not_wait_for_the_log(process: MemberProcess) -> None:
 
 @pytest.mark.slow
 def test_a_store_that_persists_entries_before_the_wal_is_detected() -> None:
+    """The simulation passes as is, but must report a violation if the key-value store can get ahead of the Raft log."""
     plan = frequent_faults_plan(0, members=1, writers=1, slow_syncs=0.0, faults={"crash during a file operation": 1})
     outcome = run_plan(plan)
     assert outcome.violation is None, describe_failure(outcome)
@@ -202,12 +209,17 @@ def test_a_store_that_persists_entries_before_the_wal_is_detected() -> None:
 
 @pytest.mark.slow
 def test_runs_without_injected_bugs_pass() -> None:
+    """This is the control for the bug-injection tests: the simulation with frequent faults reports no violation."""
     outcome = run_plan(frequent_faults_plan(0))
     assert outcome.violation is None, describe_failure(outcome)
 
 
 @pytest.mark.slow
 def test_a_start_that_relies_on_unsynced_data_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """At startup, a member rewrites the end of its WAL, which a failed sync may have left only in the page cache.
+
+    The simulation passes with that rewrite, and must report a violation once it is patched out.
+    """
     plan = frequent_faults_plan(0, members=1, writers=3, faults={"failed sync": 1})
     outcome = run_plan(plan)
     assert outcome.violation is None, describe_failure(outcome)
@@ -235,7 +247,10 @@ def sync_without_rewriting(end: SegmentEnd) -> None:
 def test_data_loss_on_a_full_disk_is_detected(
     monkeypatch: pytest.MonkeyPatch, owner: type, name: str, broken: Callable[..., None], first_seed: int
 ) -> None:
-    """Half of these disks report free space until a write fails. `first_seed` is chosen to expose the bug early."""
+    """The simulation passes as is, but must report a violation once the method `name` is replaced with `broken`.
+
+    Half of these disks report free space until a write fails. `first_seed` is chosen to expose the bug early.
+    """
     faults = {"full disk": 3, "crash": 1}
     plan = frequent_faults_plan(1, members=1, writers=3, slow_syncs=0.5, delay_seconds=0.0005, faults=faults)
     outcome = run_plan(plan)

@@ -37,7 +37,10 @@ K4 = ((b"k1", 4), (b"k2", 4))
 
 
 def test_valid_responses_are_accepted(check: WatchCheck) -> None:
-    """The watch starts at revision 2. Each `K<n>` is the event, or events, of revision n."""
+    """`check` validates the responses of a watch from revision 2, and `take` raises on an invalid one.
+
+    `response` takes the header revision and the events. `K<n>` is the event, or events, of revision n.
+    """
     check.take(response(9, created=True))
     check.take(response(3, K2, K3))
     check.take(response(3))
@@ -65,6 +68,10 @@ def test_valid_responses_are_accepted(check: WatchCheck) -> None:
     ],
 )
 def test_invalid_responses_are_violations(check: WatchCheck, responses: list[Any]) -> None:
+    """The watch starts at revision 2, the store is at revision 6, and only the last response of each row is invalid.
+
+    `response` takes the header revision and the events. `K<n>` is the event, or events, of revision n.
+    """
     *valid, invalid = responses
     for one in valid:
         check.take(one)

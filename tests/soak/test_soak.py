@@ -17,6 +17,7 @@ ALLOWED_GROWTH = {"objects": 900, "blocks": 3000}
 
 
 def test_leases_and_watches_do_not_leak(tmp_path: Path) -> None:
+    """Load alternates with idle periods. When idle, no lease or watch remains, and memory use does not keep growing."""
     result = run_with_idle_periods(tmp_path, ROUNDS, MINUTES, seed=7)
     assert result.operations > 20_000
     assert result.event_bytes > 10_000_000
@@ -33,4 +34,5 @@ def test_leases_and_watches_do_not_leak(tmp_path: Path) -> None:
     [([1, 9, 9, 9, 9, 9, 9, 9], 0.0), ([1, 10, 10, 10, 10, 10, 11, 11], 0.1), ([5, 10, 10, 5], -0.5)],
 )
 def test_relative_growth_of_a_series_ignores_its_warm_up_samples(values: list[float], expected: float) -> None:
+    """Growth compares the median of the last third with that of the first third, after dropping the warm-up samples."""
     assert growth(values) == pytest.approx(expected)

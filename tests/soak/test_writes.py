@@ -21,6 +21,10 @@ DISK_MIB = (318.0, 380.0, 318.0, 318.0, 380.0, 318.0, 380.0, 380.0, 380.0, 318.0
 def test_steady_growth_is_reported_but_wal_fluctuation_is_not(
     disk_growth: float, put_growth: float, expected: list[str]
 ) -> None:
+    """Disk usage alternates between 318 and 380 MiB as WAL files come and go. Each case adds growth per minute.
+
+    The first and fourth fields of `Minute` are disk usage and put latency; the others stay constant.
+    """
     minutes = [
         Minute(size + disk_growth * number, 190.0, 20.0, 1.0 + put_growth * number, 0.3, 5.0, 1.0)
         for number, size in enumerate(DISK_MIB)

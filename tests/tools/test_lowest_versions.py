@@ -20,6 +20,7 @@ def test_a_requirement_without_a_lower_bound_is_refused() -> None:
 
 
 def test_only_undeclared_packages_keep_their_locked_versions() -> None:
+    """Direct dependencies are tested at their lowest versions, so only indirect ones, such as attrs, stay pinned."""
     locked = {line.partition("==")[0] for line in constraints()}
     assert "attrs" in locked
     assert locked.isdisjoint({"protobuf", "prometheus_client", "pyrage", "pytest"})

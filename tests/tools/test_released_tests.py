@@ -7,6 +7,10 @@ from tools.released_tests import missing_commits, tolerate_private_imports
 
 
 def test_private_imports_that_fail_are_left_undefined() -> None:
+    """Tests of old releases run against the current code, in which a private module may no longer exist.
+
+    Their source is rewritten so that such an import is skipped instead of failing the whole file.
+    """
     source = "from dualmode.client.gone import Place\nfrom dualmode.client.core.link import finish\n"
     names: dict[str, object] = {}
     exec(tolerate_private_imports(source), names)
@@ -15,6 +19,7 @@ def test_private_imports_that_fail_are_left_undefined() -> None:
 
 
 def test_public_imports_are_left_alone() -> None:
+    """Old releases' tests may skip missing private imports, but a missing public name must still fail them."""
     assert tolerate_private_imports("from dualmode import Gone\n") == "from dualmode import Gone\n"
 
 

@@ -12,6 +12,10 @@ def log_line(second: int, level: str, message: str, **fields: object) -> str:
 
 
 def test_problems_and_recoveries_are_grouped_by_event() -> None:
+    """The timeline merges warnings and recovery messages from the logs with notes that mark incidents.
+
+    A message appears once between two notes, member IDs become names, and all other lines are dropped.
+    """
     m1 = log_line(1, "info", "published local member", local_member_id="8e9e05c52164694d")
     m1 += log_line(2, "info", "of no interest")
     inactive = [log_line(second, "warn", "peer became inactive", peer_id="8e9e05c52164694d") for second in (4, 5, 8)]

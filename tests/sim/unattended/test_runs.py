@@ -17,6 +17,10 @@ pytestmark = pytest.mark.slow
 
 
 def test_a_sample_of_seeds_holds_the_invariants() -> None:
+    """Each run injects faults into a simulated self-repairing cluster, and raises if an invariant is violated.
+
+    The counts show that the sample covers each kind of event, and that most runs do not lose their quorum.
+    """
     counts = sum((run(seed).counts for seed in range(30)), Counter[str]())
     assert counts["healthy"] > counts["quorum lost"] > 0
     for event in (
@@ -61,6 +65,11 @@ def votes_without_a_floor(own: Report, survey: Survey) -> Decision:
     ],
 )
 def test_a_bug_injected_into_the_start_up_decision_violates_an_invariant(broken: Decide, violation: str) -> None:
+    """Each `broken` function removes a safeguard from a member's decision to create, join or restart in a cluster.
+
+    Some seed of the simulation must then produce two clusters or lose an acknowledged write.
+    """
+
     def run_until_caught() -> None:
         for seed in range(1000):
             run(seed, broken)
