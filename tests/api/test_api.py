@@ -12,6 +12,7 @@ from tools.compile_protos import generated_files
 
 
 def test_the_descriptor_set_matches_the_proto_files() -> None:
+    """`generated_files` returns what `make protos` would write now, which must equal the files on disk."""
     for path, content in generated_files().items():
         assert path.read_bytes() == content, f"{path.name} is stale: run `make protos`"
 
@@ -40,6 +41,7 @@ assert other.FromString(one(key=b"k", lease=-1).SerializeToString()).lease == -1
 
 @pytest.mark.parametrize("first", ["dualmode", "default pool"])
 def test_etcd_messages_can_also_be_registered_in_the_default_protobuf_pool(first: str) -> None:
+    """An application may load its own copy of etcd's messages, before or after dualmode's, without a name clash."""
     subprocess.run([sys.executable, "-c", REGISTER_IN_BOTH_POOLS, first], check=True)
 
 

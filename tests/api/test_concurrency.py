@@ -26,7 +26,7 @@ def test_the_request_for_the_oldest_lock_key_covers_exactly_the_prefix_of_the_lo
 
 
 def test_the_previous_waiter_for_a_lock_is_selected_by_create_revision() -> None:
-    request = concurrency.last_before(b"x/", 7)
+    request = concurrency.last_before(b"x/", 7)  # 7 is the create revision of the caller's own key
     assert request.max_create_revision == 6
     assert (request.sort_order, request.sort_target) == (pb.RangeRequest.DESCEND, pb.RangeRequest.CREATE)
 
@@ -42,6 +42,7 @@ def test_the_create_revision_of_a_lock_key_is_read_from_the_transaction_response
 
 
 def test_updating_or_deleting_a_lock_key_is_conditional_on_its_create_revision() -> None:
+    """Both helpers build a transaction for the key x/1, which was created at revision 4."""
     for request in (concurrency.replace(b"x/1", 4, b"v", 1), concurrency.leave(b"x/1", 4)):
         (compare,) = request.compare
         assert (compare.key, compare.target, compare.create_revision) == (b"x/1", pb.Compare.CREATE, 4)

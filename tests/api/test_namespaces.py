@@ -36,6 +36,7 @@ print(errors)
 
 @pytest.mark.slow
 def test_lazily_created_message_classes_work_when_threads_first_use_them_concurrently() -> None:
+    """PROGRAM builds the same messages in 8 threads at once, and prints the list of their exceptions."""
     environment = {**os.environ, "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
     for _ in range(3):
         result = subprocess.run(

@@ -27,6 +27,7 @@ def test_port_zero_given_twice_is_two_sockets() -> None:
 
 
 def test_unix_and_unixs_urls_with_the_same_path_share_one_socket() -> None:
+    """The two True arguments mean that the socket accepts plaintext (unix) and TLS (unixs)."""
     assert listen_sockets(["unix:///a", "unixs:///a"]) == [ListenSocket(Url("unix", path="/a"), True, True)]
 
 

@@ -25,7 +25,7 @@ def test_socket_addresses_are_reduced_to_their_host(address: object, host: str |
 
 
 def test_a_limit_of_zero_means_unlimited() -> None:
-    admission = Admission()
+    admission = Admission()  # both connection limits default to 0
     for _ in range(1000):
         assert admission.refusal("a") == ""
         admission.enter("a")
@@ -40,6 +40,10 @@ _steps = st.lists(st.tuples(st.sampled_from(["connect", "disconnect"]), st.sampl
 def test_random_connects_and_disconnects_match_the_model(
     total: int, per_address: int, steps: list[tuple[str, str | None]]
 ) -> None:
+    """A connection is refused exactly when the total or per-address limit is reached.
+
+    A limit of 0 is unlimited. The address None is a Unix socket, which counts only toward the total.
+    """
     admission, connected = Admission(total, per_address), list[str | None]()
     for step, address in steps:
         if step == "connect":
@@ -60,15 +64,16 @@ def test_random_connects_and_disconnects_match_the_model(
 
 
 def test_a_refusal_names_the_limit() -> None:
-    admission = Admission(2, 1)
+    admission = Admission(2, 1)  # 2 connections in total, 1 per address
     admission.enter("a")
     assert admission.refusal("a") == "--max-connections-per-address=1"
-    assert admission.refusal(None) == ""
+    assert admission.refusal(None) == ""  # None is a Unix socket, and "" means admitted
     admission.enter(None)
     assert admission.refusal("b") == admission.refusal(None) == "--max-connections=2"
 
 
 def test_all_refusals_are_counted_but_their_logging_is_rate_limited() -> None:
+    """`refuse(now)` counts a refused connection, and returns whether to log it."""
     admission, later = Admission(1), REFUSAL_LOG_SECONDS
     assert [admission.refuse(now) for now in (5.0, 6.0, 5 + later - 1, 5 + later, 6 + later)] == [
         True, False, False, True, False,

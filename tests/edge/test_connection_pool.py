@@ -26,6 +26,7 @@ async def client_for_call(pool, context):
 
 
 async def test_connections_are_reused_while_certificates_are_unchanged():
+    """The pool keeps one HTTP client per TLS context. Strings stand in for contexts, and False means none yet."""
     pool = ReloadingPool(FakeHttpClient)
     assert pool.context is False
     first = await client_for_call(pool, "old")
@@ -36,6 +37,7 @@ async def test_connections_are_reused_while_certificates_are_unchanged():
 
 
 async def test_idle_connections_are_closed_when_certificates_change():
+    """The strings stand in for the TLS contexts of two calls, before and after a certificate reload."""
     pool = ReloadingPool(FakeHttpClient)
     first = await client_for_call(pool, "old")
     second = await client_for_call(pool, "new")
@@ -44,6 +46,7 @@ async def test_idle_connections_are_closed_when_certificates_change():
 
 
 async def test_the_last_call_on_an_outdated_pool_closes_it():
+    """A call with a new TLS context outdates the old HTTP client, which stays open for its calls in flight."""
     pool = ReloadingPool(FakeHttpClient)
     async with pool.for_call("old") as first:
         async with pool.for_call("old"):
@@ -53,6 +56,7 @@ async def test_the_last_call_on_an_outdated_pool_closes_it():
 
 
 async def test_a_cancelled_or_failed_call_also_closes_an_outdated_pool():
+    """A call with a new TLS context outdates the old HTTP client, which is closed however its last call exits."""
     pool = ReloadingPool(FakeHttpClient)
     with trio.CancelScope() as scope:
         async with pool.for_call("old") as first:

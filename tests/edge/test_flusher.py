@@ -18,6 +18,7 @@ class RecordingConnection:
 
 
 async def test_a_connection_is_flushed_once_however_often_it_is_marked() -> None:
+    """`mark` notes that a connection has output to write. Leaving `with flusher` writes it."""
     flushed: list[str] = []
     flusher, a, b = Flusher(), RecordingConnection("a", flushed), RecordingConnection("b", flushed)
     with flusher:
@@ -30,6 +31,7 @@ async def test_a_connection_is_flushed_once_however_often_it_is_marked() -> None
 
 
 async def test_a_connection_marked_by_a_task_is_flushed_after_the_iteration(nursery: trio.Nursery) -> None:
+    """`mark` notes that a connection has output. A background task writes it once the marking task has yielded."""
     flushed: list[str] = []
     flusher, a = Flusher(), RecordingConnection("a", flushed)
     flusher.start(nursery)
@@ -107,6 +109,7 @@ async def test_a_flusher_can_be_started_again_after_its_nursery() -> None:
 
 
 def test_a_deferred_callback_runs_once_at_the_end_of_a_round_of_socket_reads() -> None:
+    """A round is one pass over the readable sockets. Outside a round, `call_after_round` declines the callback."""
     flusher, calls = Flusher(), list[str]()
     assert not flusher.call_after_round(lambda: calls.append("outside"))
     for _ in range(2):
@@ -119,6 +122,7 @@ def test_a_deferred_callback_runs_once_at_the_end_of_a_round_of_socket_reads() -
 
 
 def test_each_deferred_callback_runs_once_however_often_it_was_requested() -> None:
+    """Callbacks wait for the end of a round of socket reads. Each list loses one item, so each `pop` ran once."""
     flusher, first, second = Flusher(), [1, 2, 3], [1, 2, 3]
     flusher.begin_round()
     for callback in (first.pop, second.pop, first.pop):
@@ -128,6 +132,7 @@ def test_each_deferred_callback_runs_once_however_often_it_was_requested() -> No
 
 
 def test_the_output_of_a_read_is_flushed_immediately_outside_a_round_of_socket_reads() -> None:
+    """`one_read` wraps the handling of one socket read. No pass over several sockets (a round) is in progress."""
     flushed: list[str] = []
     flusher = Flusher()
     with flusher.one_read:

@@ -65,6 +65,7 @@ def http1_requests(bodies: list[bytes]) -> bytes:
 @pytest.mark.slow
 @pytest.mark.parametrize("encode", [http2_requests, http1_requests])
 async def test_the_requests_of_one_read_are_spread_over_iterations_in_order(encode: Any) -> None:
+    """A client that sends 1,000 requests at once must not hold the event loop for much longer than `read_seconds`."""
     route, bodies = SlowRoute(), [b"%d" % number for number in range(REQUESTS)]
     mux = MuxBuilder().path(b"/", route).build()
     async with serving(mux, options=ServerOptions(read_seconds=0.001)) as (_, address), trio.open_nursery() as nursery:
@@ -103,6 +104,8 @@ async def test_an_exception_in_a_certificate_check_closes_only_that_connection(c
 
 @pytest.mark.slow
 async def test_an_exception_while_a_failed_task_is_reset_closes_only_that_connection() -> None:
+    """The task of /crash raises, and the HTTP/2 engine raises again when the server resets that task's stream."""
+
     class Faulty:
         def __init__(self, classify: Classifier) -> None:
             self._engine = ServerConnection(classify)

@@ -62,6 +62,7 @@ async def test_an_idle_http1_connection_is_closed_at_its_maximum_age() -> None:
 
 
 async def test_a_call_in_transit_is_served_after_the_first_goaway_of_a_quiet_connection() -> None:
+    """The connection passes its maximum age, but a request sent before the client saw GOAWAY still gets its 404."""
     async with serving(MUX, options=ServerOptions(max_age_seconds=100, tick_seconds=3600)) as (server, address):
         peer = H2Peer(await dial(address))
         await peer.request(b"/")
@@ -84,7 +85,7 @@ async def test_every_connection_is_checked_within_one_round_of_ticks_even_while_
         for peer in peers:
             await peer.request(b"/")
             await has_goaway(peer, peer.open(b"/echo", end=False))
-        tick_after(server, 1100)
-        server.now = lambda: trio.current_time() + 1200
+        tick_after(server, 1100)  # past the maximum age, so all get GOAWAY
+        server.now = lambda: trio.current_time() + 1200  # past the grace period, so a checked connection closes
         await until(lambda: len(open_at_tick) > TICKS_PER_ROUND)
         assert (open_at_tick[0], open_at_tick[TICKS_PER_ROUND]) == (32, 0)

@@ -71,6 +71,10 @@ def builder() -> MuxBuilder:
     ],
 )
 def test_routes_are_found_by_content_type_and_path(request_head: RequestHead, name: str) -> None:
+    """gRPC requests match their exact path, or else the gRPC fallback ("other").
+
+    Other paths are normalized, and match exactly, then by longest prefix ("v3", "v3lease"), then "fallback".
+    """
     assert builder().build().resolve(request_head, PEER) is ROUTES[name]
 
 
@@ -100,6 +104,7 @@ def test_an_unmatched_request_is_not_found_without_fallbacks() -> None:
 
 
 def test_the_guard_sees_every_request_and_may_substitute_a_route() -> None:
+    """A guard is a hook that runs after routing, and returns the route that will serve the request."""
     seen: list[tuple[RequestHead, PeerIdentity, Route]] = []
     refusal = text_route(421, "no")
 
@@ -129,6 +134,7 @@ def test_a_duplicate_path_or_invalid_prefix_fails_an_assertion() -> None:
 
 
 def test_fixed_routes_send_their_status_headers_and_body() -> None:
+    """A fixed route always sends the same response, even to an oversized body. HEAD gets only the headers."""
     link = RecordingLink()
     NOT_FOUND.serve(link, 1, head(b"/", method=b"GET"), b"")
     NOT_FOUND.serve(link, 3, head(b"/", method=b"HEAD"), b"")

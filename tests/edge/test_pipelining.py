@@ -47,6 +47,7 @@ async def received(client: trio.SocketStream, at_least_bytes: int) -> int:
 
 
 async def test_pipelined_requests_are_not_served_recursively() -> None:
+    """The handler's deepest call stack is the same for 30 pipelined requests as for 2."""
     responder, depths = LargeResponder(), []
     async with serving(MuxBuilder().path(b"/", BufferedRoute(responder.respond)).build()) as (_, address):
         for count in (2, 30):

@@ -115,6 +115,7 @@ async def test_nothing_is_watched_when_polling_has_ended() -> None:
 
 
 async def test_a_second_polling_task_takes_over_when_the_first_one_ends(nursery: trio.Nursery) -> None:
+    """Two tasks run the same poller. Sockets are still read after the first one is cancelled."""
     polling, (local, remote), received = Polling(Flusher()), socket_pair(), list[bytes]()
     polling.watch(local, read_callback(local, received))
     async with trio.open_nursery() as first:
@@ -129,6 +130,7 @@ async def test_a_second_polling_task_takes_over_when_the_first_one_ends(nursery:
 
 
 async def test_an_urgent_socket_does_not_wait_behind_a_backlog(nursery: trio.Nursery) -> None:
+    """An urgent socket is read after the first batch of 2, although 10 other sockets were readable before it."""
     polling, pairs, received = Polling(Flusher(), reads_per_round=2), [socket_pair() for _ in range(10)], list[bytes]()
     for local, remote in pairs:
         polling.watch(local, read_callback(local, received))

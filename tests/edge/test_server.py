@@ -56,6 +56,7 @@ class EngineWrapper:
 
 
 async def test_http1_and_http2_are_served_on_one_plain_port() -> None:
+    """/reply returns "path|body|client's common name", and /echo streams the request body back."""
     async with serving(mux_with()) as (_, address):
         response = await get(await dial(address), "/reply", b"hello")
         assert response.startswith(b"HTTP/1.1 200")
@@ -145,6 +146,7 @@ async def test_an_unknown_protocol_is_disconnected(tls_options: ServerOptions) -
 
 
 async def test_routes_see_the_verified_common_name(certs: Certificates) -> None:
+    """/reply returns "path|body|client's common name", and the client certificate is issued to alice."""
     settings = TlsOptions(certs.cert, certs.key, trusted_ca_file=certs.ca, client_cert_auth=True)
     options = ServerOptions(tls=ServerTls(settings, print))
     async with serving(mux_with(), "https://127.0.0.1:0", options=options) as (_, address):
@@ -202,6 +204,7 @@ async def test_a_disconnect_during_the_handshake_is_not_logged_as_a_rejection(ce
 
 
 async def test_a_half_closed_probe_gets_its_response() -> None:
+    """A client that shuts down its sending side after the request, as `nc` does, still gets a delayed response."""
     may_respond = trio.Event()
 
     def later(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
@@ -240,6 +243,7 @@ async def test_https_needs_a_certificate() -> None:
 
 
 async def test_responses_to_the_calls_of_one_read_are_sent_in_one_write() -> None:
+    """The 50 responses leave in one write. Writes of up to 100 bytes are control frames, and are not counted."""
     writes: list[int] = []
 
     class Counting(EngineWrapper):
@@ -288,6 +292,8 @@ async def test_a_response_can_be_sent_after_the_route_has_returned() -> None:
 
 @pytest.mark.slow
 async def test_an_exception_in_a_route_resets_only_that_stream() -> None:
+    """The exception comes from the handler, its task or its data callback. A status of -1 means RST_STREAM."""
+
     def crash(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         raise ZeroDivisionError
 
@@ -318,6 +324,11 @@ async def test_an_exception_in_a_route_resets_only_that_stream() -> None:
 
 @pytest.mark.slow
 async def test_exceptions_in_drain_reset_and_tick_callbacks_do_not_stop_the_server() -> None:
+    """Callbacks raise when a send buffer empties, when a stream is reset and on the server's periodic timer.
+
+    The other streams are still notified, and a new connection is still served.
+    """
+
     class Crashing(RecordingSink):
         def on_drained(self) -> None:
             super().on_drained()
@@ -394,6 +405,7 @@ async def test_a_body_over_the_limit_is_refused() -> None:
 
 
 async def test_a_stream_receiver_is_notified_of_a_reset_and_of_a_lost_connection() -> None:
+    """A handler returns a sink, which receives its stream's events. Closing the socket resets all open streams."""
     sinks: list[RecordingSink] = []
 
     def listen(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
@@ -466,6 +478,7 @@ async def test_a_large_response_reaches_a_half_closed_client() -> None:
 
 @pytest.mark.slow
 async def test_a_slow_reader_is_not_read_from_and_loses_nothing() -> None:
+    """The server stops reading requests while too much output is unsent, and serves all 60 once the client reads."""
     chunk = b"x" * 500_000
 
     def big(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
@@ -545,6 +558,7 @@ async def test_an_http1_upload_is_not_read_faster_than_it_is_consumed() -> None:
 
 
 async def test_a_sender_is_notified_of_backpressure_and_of_the_drain() -> None:
+    """`unsent_bytes` turns positive when the socket is full, and the handler gets "drained" once the client reads."""
     sinks: list[RecordingSink] = []
 
     def push(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
@@ -656,6 +670,7 @@ async def test_too_much_unread_data_across_streams_closes_the_connection() -> No
 
 
 async def test_a_silent_client_is_disconnected(tls_options: ServerOptions) -> None:
+    """The client stalls before its first byte, within a protocol's first bytes, or within a TLS ClientHello."""
     options = replace(tls_options, handshake_timeout_seconds=0.1, tick_seconds=0.05)
     async with serving(mux_with(), "https://127.0.0.1:0", options=options) as (server, address):
         for opening in (b"", b"P", b"\x16\x03\x01\x02\x00\x01"):
@@ -668,6 +683,7 @@ async def test_a_silent_client_is_disconnected(tls_options: ServerOptions) -> No
 
 
 async def test_a_tick_callback_can_respond_to_a_pending_call() -> None:
+    """`on_tick` callbacks run on the server's periodic timer. Their responses are sent without further input."""
     parked: list[tuple[Link, int]] = []
 
     def expire(now: float) -> None:
@@ -851,7 +867,7 @@ async def test_all_listeners_accept_again_after_reaching_the_connection_limit() 
 
 
 async def test_connections_refused_by_admission_are_closed_immediately() -> None:
-    admission = Admission(2)
+    admission = Admission(2)  # at most 2 connections
     async with serving(mux_with(), options=ServerOptions(admission=admission)) as (server, address):
         first, second = [H2Peer(await dial(address)) for _ in range(2)]
         assert await first.request(b"/reply") == (200, b"/reply||")
@@ -867,7 +883,7 @@ async def test_connections_refused_by_admission_are_closed_immediately() -> None
 
 
 async def test_a_slot_is_released_however_a_connection_closes() -> None:
-    admission = Admission(1)
+    admission = Admission(1)  # at most 1 connection
     async with serving(mux_with(), options=ServerOptions(admission=admission)) as (_, address):
         stream = await dial(address)
         await stream.send_all(b"nonsense\r\n\r\n")
@@ -876,7 +892,7 @@ async def test_a_slot_is_released_however_a_connection_closes() -> None:
         await until(lambda: not admission.open)
         stream = await dial(address)
         await until(lambda: admission.open == 1)
-        stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))  # close with RST
         await stream.aclose()
         await until(lambda: not admission.open)
         assert (await get(await dial(address), "/reply")).startswith(b"HTTP/1.1 200")
@@ -884,6 +900,7 @@ async def test_a_slot_is_released_however_a_connection_closes() -> None:
 
 
 async def test_one_address_cannot_take_all_slots(tmp_path: Path) -> None:
+    """The limits are 4 connections in total and 1 per IP address. Unix sockets have no per-address limit."""
     admission, unix = Admission(4, 1), f"unix://{tmp_path / 's'}"
     urls = ("http://127.0.0.1:0", unix)
     async with serving(mux_with(), *urls, options=ServerOptions(admission=admission)) as (_, address):
@@ -925,6 +942,7 @@ async def test_running_out_of_descriptors_only_pauses_accepting() -> None:
 
 
 def test_the_connection_limit_reserves_file_descriptors_for_other_uses() -> None:
+    """The lambdas stand in for `getrlimit`, and return the soft and hard limits on open files."""
     assert connection_limit(lambda _: (1024, 4096)) == 1024 - RESERVED_DESCRIPTORS
     assert connection_limit(lambda _: (2048, 4096)) == 2048 - RESERVED_DESCRIPTORS - 256  # more for the store
     with pytest.raises(StartError, match="open files"):

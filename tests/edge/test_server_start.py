@@ -12,6 +12,7 @@ from dualmode.runtime.task_owner import TaskOwner
 async def test_a_server_that_is_closed_during_its_start_reports_the_start_and_stops(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.abc.Clock
 ) -> None:
+    """`close` is injected just before the server starts its tasks. `nursery.start` must neither raise nor hang."""
     server = Server([], MuxBuilder().build(), ServerOptions())
     run_tasks, steps = TaskOwner.run, []
 

@@ -35,6 +35,7 @@ def test_a_protocol_is_recognised_from_its_complete_first_bytes(opening: bytes, 
 
 @pytest.mark.parametrize(("opening", "protocol"), [row for row in OPENINGS if row[1] is not WireProtocol.UNKNOWN])
 def test_every_prefix_is_undecided_or_correct(opening: bytes, protocol: WireProtocol) -> None:
+    """Given only part of a connection's first bytes, `sniff` may ask for more but never names a wrong protocol."""
     for split in range(len(opening) + 1):
         assert sniff(opening[:split]) in (WireProtocol.UNDECIDED, protocol), opening[:split]
 

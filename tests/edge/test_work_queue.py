@@ -46,6 +46,7 @@ def send_client_hello(address: str, certs: Certificates) -> socket.socket:
 
 
 async def test_handshakes_in_progress_run_before_new_ones(nursery: trio.Nursery) -> None:
+    """TLS handshake steps are queued. `has_time` is whether a new step may run at once instead of queuing."""
     queue, order = two_steps_per_slice(), []
     for name, is_started in (("a", False), ("b", True), ("c", False), ("d", True)):
         queue.defer(partial(order.append, name), is_started)
@@ -58,6 +59,7 @@ async def test_handshakes_in_progress_run_before_new_ones(nursery: trio.Nursery)
 
 @pytest.mark.slow
 async def test_other_tasks_run_during_a_burst_of_handshakes(certs: Certificates, nursery: trio.Nursery) -> None:
+    """The queue allows 2 handshake steps per event-loop iteration (a slice), so 60 clients cannot block the loop."""
     tls = CountingTls(TlsOptions(certs.cert, certs.key), print)
     async with serving(MuxBuilder().build(), "https://127.0.0.1:0", options=ServerOptions(tls=tls)) as (
         server,
@@ -86,13 +88,14 @@ def queued(server: Server) -> int:
 async def test_time_in_the_queue_does_not_count_toward_the_handshake_timeout(
     certs: Certificates, nursery: trio.Nursery
 ) -> None:
+    """A handshake that waits in the server's work queue survives the timeout. One that waits for the client fails."""
     tls = CountingTls(TlsOptions(certs.cert, certs.key), print)
     async with serving(MuxBuilder().build(), "https://127.0.0.1:0", options=ServerOptions(tls=tls)) as (
         server,
         address,
     ):
         server.handshakes = two_steps_per_slice()
-        server.handshakes.defer(lambda: None, is_started=False)
+        server.handshakes.defer(lambda: None, is_started=False)  # a backlog, so the next handshake queues
         with send_client_hello(address, certs):
             await until(lambda: queued(server) == 1)
             (connection,) = server.connections

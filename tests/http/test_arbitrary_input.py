@@ -70,6 +70,7 @@ def events_and_output(chunks: list[bytes], body_limit: int) -> tuple[list[Any], 
 
 @pytest.mark.parametrize("body_limit", [100, STREAMED])
 def test_every_split_of_the_input_gives_the_same_result(body_limit: int) -> None:
+    """CONVERSATION is a client's HTTP/2 byte stream that ends in a protocol error. Events and output are compared."""
     unsplit = events_and_output([CONVERSATION], body_limit)
     assert unsplit[0][-1][0] == "ConnectionEnded"
     for offset in range(1, len(CONVERSATION)):

@@ -12,6 +12,7 @@ def acknowledged(wire: Wire) -> list[bytes]:
 
 
 def test_after_small_responses_the_ping_waits_for_the_next_tick():
+    """grpc-go pings to estimate bandwidth. After little data, the server delays the ack until its timer (`tick`)."""
     wire = Wire()
     wire.feed_separately([headers(1), BANDWIDTH_PING, headers(3), headers(5)])
     assert acknowledged(wire) == []
@@ -22,6 +23,7 @@ def test_after_small_responses_the_ping_waits_for_the_next_tick():
 
 
 def test_after_a_large_response_the_ping_is_acknowledged_immediately():
+    """grpc-go pings to estimate bandwidth. The ack is prompt only if much data was sent since the previous ping."""
     wire = Wire()
     wire.response_body = bytes(BANDWIDTH_PING_BYTES)
     wire.feed_separately([headers(1), BANDWIDTH_PING])
@@ -32,6 +34,7 @@ def test_after_a_large_response_the_ping_is_acknowledged_immediately():
 
 
 def test_a_waiting_ping_is_acknowledged_once_the_window_limits_a_response():
+    """The ack of grpc-go's bandwidth ping is normally delayed, but not when the client needs it to grow its window."""
     wire = Wire()
     wire.response_body = bytes(1 << 20)
     wire.feed_separately([BANDWIDTH_PING, headers(1), window_update(0, 16_384)])
@@ -39,6 +42,7 @@ def test_a_waiting_ping_is_acknowledged_once_the_window_limits_a_response():
 
 
 def test_every_ping_is_acknowledged_in_order():
+    """Delayed acks of grpc-go's bandwidth pings are sent before the ack of an ordinary ping (8 zero bytes)."""
     wire = Wire()
     wire.feed_separately([BANDWIDTH_PING, BANDWIDTH_PING, PING_FRAME])
     assert acknowledged(wire) == [PAYLOAD, PAYLOAD, bytes(8)]

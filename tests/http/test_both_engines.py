@@ -70,6 +70,7 @@ def engine(request: pytest.FixtureRequest) -> str:
 
 
 def test_a_client_counts_as_waiting_until_its_stream_gets_a_response_or_is_reset(engine: str) -> None:
+    """`is_awaited(stream_id, now)` is whether the client still wants a response. Stream 7 was never opened."""
     wire = Wire(engine, auto_respond=False)
     wire.feed(OPEN, data(1, b"", end=True), headers(3), headers(5))
     assert [wire.server.is_awaited(stream_id, 0.0) for stream_id in (1, 3, 5, 7)] == [True, True, True, False]
@@ -96,7 +97,7 @@ def test_a_streamed_call_delivers_and_sends_data_incrementally(engine: str) -> N
     wire = Wire(engine, body_limit=STREAMED, auto_respond=False)
     wire.feed(OPEN, frame(DATA, PADDED, 1, b"\x02ab\0\0"), data(1), trailers(1, (b"x", b"y")))
     assert [type(event) for event in wire.events] == [RequestStarted, DataReceived, StreamEnded]
-    assert wire.events[1:] == [DataReceived(1, b"ab", 5), StreamEnded(1, ((b"x", b"y"),))]
+    assert wire.events[1:] == [DataReceived(1, b"ab", 5), StreamEnded(1, ((b"x", b"y"),))]  # 5 with padding
     wire.server.start_response(1, HEAD)
     wire.server.send_data(1, b"one")
     wire.server.send_data(1, b"two", end=True)
@@ -105,6 +106,7 @@ def test_a_streamed_call_delivers_and_sends_data_incrementally(engine: str) -> N
 
 
 def test_a_body_over_its_limit_is_reported_once(engine: str) -> None:
+    """The limit is 2 bytes. `start` holds the bytes received so far, and later data on that stream causes no event."""
     wire = Wire(engine, body_limit=2)
     wire.feed(OPEN, data(1, b"1"), data(1, b"23"))
     assert [event.start for event in wire.events if isinstance(event, BodyTooLarge)] == [b"123"]
@@ -135,6 +137,7 @@ def test_a_response_before_the_end_of_the_body_is_not_followed_by_a_reset(
 
 
 def test_a_request_whose_body_never_ends_is_reset_some_time_after_its_response(engine: str) -> None:
+    """The body exceeds the 1-byte limit, so `Wire` responds early. The client never sends END_STREAM."""
     wire = Wire(engine, body_limit=1)
     wire.feed(OPEN, data(1, b"12"))
     wire.tick(HTTP2_UNWANTED_BODY_SECONDS - 1)
@@ -194,6 +197,7 @@ def test_sending_on_a_closed_or_unknown_stream_does_nothing(engine: str) -> None
 
 
 def test_a_local_reset_closes_only_its_stream(engine: str) -> None:
+    """Stream 1 stays open. Its request is incomplete, so the client's later reset of it causes no event."""
     wire = Wire(engine, auto_respond=False)
     wire.feed(OPEN, headers(3))
     wire.server.reset_stream(3, ErrorCode.INTERNAL_ERROR)
@@ -203,6 +207,7 @@ def test_a_local_reset_closes_only_its_stream(engine: str) -> None:
 
 
 def test_a_response_waits_for_the_window_and_reports_when_it_has_drained(engine: str) -> None:
+    """The window is 10 bytes. StreamDrained is reported once the unsent data falls below the low-water mark."""
     wire = Wire(engine, auto_respond=False)
     low = HTTP2_LOW_WATER_BYTES
     wire.feed(settings((4, 10)), headers(1))  # setting 4 is INITIAL_WINDOW_SIZE
@@ -231,6 +236,7 @@ def test_a_window_update_and_a_reset_in_one_read_do_not_break_other_streams(engi
 
 
 def test_a_malformed_request_is_reset(engine: str) -> None:
+    """A `:path` without a leading slash is malformed, and the application never sees the request."""
     wire = Wire(engine, body_limit=STREAMED, auto_respond=False)
     no_path = (frame(HEADERS, END_HEADERS, 3, block(*PSEUDO[:3], (b":path", b"none"))),)
     wire.feed(*no_path)
@@ -239,6 +245,7 @@ def test_a_malformed_request_is_reset(engine: str) -> None:
 
 
 def test_eof_resets_streams_and_ends_the_connection(engine: str) -> None:
+    """Feeding b"" is EOF. Only stream 1 is reported as reset, because the request on stream 3 was never delivered."""
     wire = Wire(engine, auto_respond=False)
     wire.feed(headers(1), headers(3, end=False))
     assert wire.feed(b"") == [StreamReset(1, ErrorCode.CANCEL, by_peer=True), ConnectionEnded("", 0)]
@@ -248,6 +255,7 @@ def test_eof_resets_streams_and_ends_the_connection(engine: str) -> None:
 
 
 def test_graceful_shutdown_accepts_requests_until_its_ping_is_acknowledged(engine: str) -> None:
+    """The first GOAWAY allows all streams. After the ping's ack, a second one names the last accepted stream, 3."""
     wire = Wire(engine, auto_respond=False)
     wire.feed(headers(1))
     wire.server.close()
@@ -274,6 +282,7 @@ def test_graceful_shutdown_finishes_after_the_grace_period_without_a_ping_acknow
 
 
 def test_closing_with_a_code_while_draining_sends_the_final_goaway(engine: str) -> None:
+    """A GOAWAY payload is the last stream ID, the error code (11 is ENHANCE_YOUR_CALM) and debug data."""
     wire = Wire(engine)
     wire.server.close()
     wire.server.close(ErrorCode.ENHANCE_YOUR_CALM, b"why")
@@ -300,6 +309,7 @@ def test_unacknowledged_settings_time_out(engine: str) -> None:
 
 
 def test_an_unacknowledged_keepalive_ping_closes_the_connection(engine: str) -> None:
+    """The ping at 60 s is acknowledged. The one at 121 s is not, and times out 20 s later."""
     wire = Wire(engine, options=Http2Options(keepalive_interval_seconds=60, keepalive_timeout_seconds=20))
     wire.tick(60.0)
     (ping,) = wire.collect()
@@ -313,6 +323,7 @@ def test_an_unacknowledged_keepalive_ping_closes_the_connection(engine: str) -> 
 
 
 def test_too_many_pings_close_the_connection(engine: str) -> None:
+    """As in gRPC, the fourth ping in quick succession is fatal, and sending a response resets the count."""
     wire = Wire(engine, auto_respond=False)
     wire.feed(headers(1))
     wire.feed_separately([PING_FRAME] * 3)
@@ -327,6 +338,7 @@ def test_too_many_pings_close_the_connection(engine: str) -> None:
 
 @pytest.mark.slow
 def test_cancelling_established_streams_is_not_a_rapid_reset_attack(engine: str) -> None:
+    """A reset counts toward the rapid-reset limit (CVE-2023-44487) only if it comes soon after the request."""
     wire = Wire(engine, body_limit=STREAMED, auto_respond=False)
     streams = range(1, 2 * (limits.HTTP2_RESET_BUDGET + 100), 2)
     wire.feed(*(headers(stream_id, end=False) for stream_id in streams))
@@ -346,6 +358,7 @@ def test_a_rapid_reset_attack_closes_the_connection(engine: str) -> None:
 
 @pytest.mark.parametrize("idle", [PING_FRAME, settings(), data(1), frame(0x77, 0, 0)])
 def test_a_flood_of_frames_that_make_no_progress_closes_the_connection(engine: str, idle: bytes) -> None:
+    """The client sends 11,000 pings, empty SETTINGS, empty DATA frames or frames of an unknown type."""
     options = Http2Options(keepalive_min_time_seconds=0)
     wire = Wire(engine, body_limit=STREAMED, auto_respond=False, options=options)
     wire.feed(OPEN)
@@ -356,6 +369,7 @@ def test_a_flood_of_frames_that_make_no_progress_closes_the_connection(engine: s
 
 
 def test_the_total_size_of_incomplete_bodies_is_limited(engine: str) -> None:
+    """`gathered_bytes` limits the buffered request bodies of a connection. The stream that exceeds it is reset."""
     wire = Wire(engine, options=Http2Options(gathered_bytes=100))
     wire.feed(OPEN, data(1, bytes(60)), headers(3, end=False), data(3, bytes(41)))
     assert [(sent.stream_id, sent.code) for sent in wire.of_kind(RST_STREAM)] == [(3, ErrorCode.ENHANCE_YOUR_CALM)]
@@ -364,6 +378,10 @@ def test_the_total_size_of_incomplete_bodies_is_limited(engine: str) -> None:
 
 
 def test_the_total_size_of_unread_responses_is_limited(engine: str) -> None:
+    """With a window of 0, responses queue up. Once the queue exceeds `queued_bytes`, the next stream is reset.
+
+    Data that is sent or whose stream is reset frees its space.
+    """
     wire = Wire(engine, options=Http2Options(queued_bytes=100))
     wire.response_body = bytes(90)
     wire.feed(settings((4, 0)), headers(1), headers(3), headers(5))  # setting 4 is INITIAL_WINDOW_SIZE
@@ -389,6 +407,7 @@ def wire_with_stalled_streams(engine: str, *stream_ids: int, streamed_bytes: int
 
 
 def test_too_much_unread_stream_data_closes_the_connection(engine: str) -> None:
+    """The client's windows are 0. Sending more while the queued data exceeds `streamed_bytes` is fatal."""
     wire = wire_with_stalled_streams(engine, 1, 3, 5, 7, streamed_bytes=3 * (100 + CHUNK_OVERHEAD_BYTES))
     for stream_id in (1, 3, 5):
         wire.server.send_data(stream_id, bytes(100))
@@ -405,6 +424,7 @@ def test_too_much_unread_stream_data_closes_the_connection(engine: str) -> None:
 
 
 def test_data_that_is_read_or_reset_stops_counting_toward_the_unread_data_limit(engine: str) -> None:
+    """The limit, `streamed_bytes`, fits about one round's queued data, so any leak would close the connection."""
     wire = wire_with_stalled_streams(engine, 1, streamed_bytes=2 * (100 + CHUNK_OVERHEAD_BYTES))
     for round_number in range(20):
         other, third = 4 * round_number + 3, 4 * round_number + 5
@@ -424,6 +444,7 @@ def test_data_that_is_read_or_reset_stops_counting_toward_the_unread_data_limit(
 
 
 def test_each_queued_chunk_counts_toward_the_unread_data_limit_with_a_fixed_overhead(engine: str) -> None:
+    """The client's window is 0, and the limit is the overhead of 10 chunks, so the 11th one-byte chunk is fatal."""
     wire = wire_with_stalled_streams(engine, 1, streamed_bytes=10 * CHUNK_OVERHEAD_BYTES)
     for _ in range(10):
         wire.server.send_data(1, b"x")
@@ -489,6 +510,7 @@ def test_a_client_resets_a_stream_with_a_malformed_response(engine: str) -> None
 
 
 def test_streams_above_the_goaway_id_are_refused(engine: str) -> None:
+    """The client has opened streams 1 and 3, and the server's GOAWAY names 1 as the last one it will process."""
     server = ScriptedServer(engine)
     server.client.open_stream(REQUEST, end=True)
     server.client.open_stream(REQUEST, end=True)

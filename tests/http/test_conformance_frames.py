@@ -463,4 +463,5 @@ CASES = [
 
 @pytest.mark.parametrize(("engine", "case"), parameters(CASES))
 def test_frames_have_the_outcome_that_rfc_9113_requires(engine: str, case: Case) -> None:
+    """A case lists a client's frames and the expected response, stream error or connection error. `run` asserts it."""
     run(engine, case)

@@ -104,6 +104,7 @@ INVALID = [
 
 @pytest.mark.parametrize(("engine", "case"), parameters([*VALID, *INVALID]))
 def test_header_blocks_have_the_outcome_that_rfc_7541_requires(engine: str, case: Case) -> None:
+    """A valid HPACK block gets a response, and an invalid one is a connection error. `run` asserts the outcome."""
     run(engine, case)
 
 
@@ -147,6 +148,7 @@ def test_a_value_may_have_outer_spaces_but_no_line_break(engine: str) -> None:
 
 @pytest.mark.parametrize("engine", ["native", "h2"])
 def test_responses_other_than_grpc_have_a_date(engine: str) -> None:
+    """Stream 1 gets a date, stream 3 keeps its own, and the gRPC headers and trailers of stream 5 get none."""
     wire = Wire(engine, options=Http2Options(date=lambda: b"today"), auto_respond=False)
     wire.feed(*blocks(HEAD_BLOCK, HEAD_BLOCK, HEAD_BLOCK))
     json = Fields((b":status", b"200"), (b"content-type", b"application/json"))
@@ -169,7 +171,10 @@ def test_the_smallest_of_several_header_table_sizes_is_confirmed_by_a_size_updat
 
 
 def test_the_dynamic_table_is_updated_even_by_rejected_requests() -> None:
-    """A refused or malformed request has still changed the compression state (RFC 9113 section 4.3)."""
+    """A refused or malformed request has still changed the compression state (RFC 9113 section 4.3).
+
+    The first request has only `:method`, but indexes x=y (0x40). The second refers to that entry (0xbe).
+    """
     wire = Wire()
     wire.feed(*blocks(block(PSEUDO[0]) + literal(b"x", b"y", 0x40), HEAD_BLOCK + b"\xbe"))
     (event,) = wire.events_of(RequestReceived)

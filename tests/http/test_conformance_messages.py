@@ -152,4 +152,5 @@ BODIES = [
 
 @pytest.mark.parametrize(("engine", "case"), parameters([*VALID, *FIELDS, *PSEUDO_FIELDS, *BODIES]))
 def test_requests_have_the_outcome_that_rfc_9113_requires(engine: str, case: Case) -> None:
+    """A case lists a request's frames and the expected response or error. `run` sends them and asserts it."""
     run(engine, case)

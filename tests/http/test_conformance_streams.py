@@ -133,6 +133,7 @@ STREAM_IDS = [
 
 @pytest.mark.parametrize(("engine", "case"), parameters([*IDLE, *HALF_CLOSED_REMOTE, *RESET, *STREAM_IDS]))
 def test_frames_in_each_stream_state_have_the_outcome_that_rfc_9113_requires(engine: str, case: Case) -> None:
+    """A case lists a client's frames and the expected response, stream error or connection error. `run` asserts it."""
     run(engine, case)
 
 
@@ -152,6 +153,7 @@ CLOSED = [
 def test_frames_on_a_stream_closed_by_both_ends_have_the_outcome_that_rfc_9113_requires(
     engine: str, case: Case
 ) -> None:
+    """Stream 1 first completes a request and its response. The case's frames then arrive in a second read."""
     opened = Case(case.clause, case.description, (headers(1), *case.frames), case.outcome)
     run_in_two_reads(engine, opened)
 
@@ -171,6 +173,6 @@ def test_frames_for_a_locally_reset_stream_are_dropped(late: bytes) -> None:
     wire.feed(OPEN)
     wire.server.reset_stream(1, E.CANCEL)
     wire.feed(late, headers(3))
-    assert [sent.stream_id for sent in wire.collect() if sent.kind == 3] == [1]
+    assert [sent.stream_id for sent in wire.collect() if sent.kind == 3] == [1]  # type 3 is RST_STREAM
     assert wire.ended is None
     assert [event.stream_id for event in wire.events] == [3]

@@ -200,11 +200,13 @@ PAIRS = [("native", "h2"), ("h2", "native"), ("native", "native")]
 def test_the_same_actions_cause_the_same_events_as_between_an_h2_client_and_server(
     client: str, server: str, actions: list[Any]
 ) -> None:
+    """Random actions run on dualmode's own ("native") HTTP/2 engine, with the h2 library as oracle."""
     assert run_actions(actions, client, server) == run_actions(actions, "h2", "h2")
 
 
 @pytest.mark.parametrize(("client", "server"), [*PAIRS, ("h2", "h2")])
 def test_large_bodies_pass_both_ways_through_small_windows(client: str, server: str) -> None:
+    """`Pair` connects two engines in memory, with windows of at most 100 kB. `settle` exchanges all pending data."""
     pair = Pair(client, server)
     head = Fields(*REQUEST.pairs[:3], (b":path", b"/s"))
     for _ in range(3):

@@ -49,6 +49,10 @@ def test_a_frame_in_many_chunks_is_joined_once() -> None:
 
 
 def test_a_frame_that_is_too_long_is_refused_by_its_header() -> None:
+    """The limit is 100 bytes.
+
+    The 9-byte header of a 101-byte frame is enough, and earlier frames are still returned.
+    """
     reader = FrameReader(100, b"")
     good = frame(0, 0, 1, bytes(100))
     assert len(reader.frames(good, 0.0)) == 1
@@ -58,6 +62,7 @@ def test_a_frame_that_is_too_long_is_refused_by_its_header() -> None:
 
 
 def test_the_start_time_of_an_incomplete_frame_is_tracked() -> None:
+    """`partial_since` is when the first byte of the incomplete frame arrived, or None between frames."""
     reader = FrameReader(100, b"")
     encoded = frame(0, 0, 1, b"abc")
 

@@ -90,6 +90,7 @@ def split_at(encoded: bytes, offsets: list[int]) -> list[bytes]:
 
 
 def test_a_request_that_arrives_in_one_read_is_one_event() -> None:
+    """WHOLE_OR_STREAMED delivers a body with its headers if both arrive in one read (stream 3), or else streams it."""
     server = ServerConnection(lambda head: WHOLE_OR_STREAMED)
     server.start(0.0)
     server.receive(OPENING, 0.0)
@@ -103,6 +104,7 @@ def test_a_request_that_arrives_in_one_read_is_one_event() -> None:
 
 
 def test_buffered_and_streamed_delivery_agree_for_requests_split_in_two() -> None:
+    """Merging the frames of one read into one event (WHOLE_OR_STREAMED) must not change any stream's body or end."""
     expected = summarize_requests(STREAMED, [REQUESTS])
     for offset in range(len(REQUESTS) + 1):
         assert summarize_requests(WHOLE_OR_STREAMED, split_at(REQUESTS, [offset])) == expected, offset
@@ -111,6 +113,7 @@ def test_buffered_and_streamed_delivery_agree_for_requests_split_in_two() -> Non
 @pytest.mark.slow
 @given(st.lists(st.integers(0, len(REQUESTS)), max_size=8))
 def test_buffered_and_streamed_delivery_agree_for_requests_split_at_arbitrary_points(offsets: list[int]) -> None:
+    """Merging the frames of one read into one event (WHOLE_OR_STREAMED) must not change any stream's body or end."""
     assert summarize_requests(WHOLE_OR_STREAMED, split_at(REQUESTS, offsets)) == summarize_requests(
         STREAMED, [REQUESTS]
     )
@@ -167,7 +170,8 @@ def summarize_responses(gathers: bool, chunks: list[bytes]) -> dict[int, list[An
 
 
 def test_a_response_that_arrives_in_one_read_is_one_event() -> None:
-    client = client_with_open_calls(True)
+    """RESPONSES interleaves the frames of 6 streams. Stream 9 has not ended, and the last stream is reset."""
+    client = client_with_open_calls(True)  # merges each response's frames into one event
     events: Any = client.receive(RESPONSES, 0.0)
     assert [type(event) for event in events] == [ResponseReceived] * 6 + [StreamReset]
     assert [(event.stream_id, event.data, event.trailers) for event in events[:5]] == [
@@ -181,6 +185,7 @@ def test_a_response_that_arrives_in_one_read_is_one_event() -> None:
 
 
 def test_buffered_and_streamed_delivery_agree_for_responses_split_in_two() -> None:
+    """The boolean is whether the client merges the frames of one read into one event. The content must not differ."""
     expected = summarize_responses(False, [RESPONSES])
     for offset in range(len(RESPONSES) + 1):
         assert summarize_responses(True, split_at(RESPONSES, [offset])) == expected, offset
@@ -189,12 +194,16 @@ def test_buffered_and_streamed_delivery_agree_for_responses_split_in_two() -> No
 @pytest.mark.slow
 @given(st.lists(st.integers(0, len(RESPONSES)), max_size=8))
 def test_buffered_and_streamed_delivery_agree_for_responses_split_at_arbitrary_points(offsets: list[int]) -> None:
+    """The boolean is whether the client merges the frames of one read into one event. The content must not differ."""
     assert summarize_responses(True, split_at(RESPONSES, offsets)) == summarize_responses(False, [RESPONSES])
 
 
 @pytest.mark.parametrize("body_bytes", [0, 8, 16_384, 16_385, 70_000])
 def test_a_request_is_the_same_bytes_on_the_fast_and_the_general_path(body_bytes: int) -> None:
-    """A request is written directly when nothing blocks it, and otherwise goes through flow control."""
+    """A request is written directly when nothing blocks it, and otherwise goes through flow control.
+
+    The two requests may differ only in their stream IDs, 1 and 3.
+    """
     head = Fields((b":method", b"POST"), (b":path", b"/"))
     client = ClientConnection(Http2Options())
     client.start(0.0)

@@ -148,6 +148,7 @@ def test_bodies_are_parsed_however_they_are_split(raw: bytes, body: bytes) -> No
 
 
 def test_pipelined_requests_are_served_one_after_the_other() -> None:
+    """`has_more` turns true once the current request has its response, and `tick` then parses the next one."""
     wire = Wire(auto_respond=False)
     assert [type(event) for event in wire.feed(POST + GET + POST)] == [RequestReceived]
     assert not wire.server.has_more
@@ -191,6 +192,7 @@ def test_100_continue_is_sent_only_if_the_body_is_within_the_limit() -> None:
 
 
 def test_trailers_need_a_chunked_response() -> None:
+    """Trailers make a response chunked, but are dropped if it has an explicit Content-Length."""
     wire = Wire(trailers=TRAILERS)
     wire.feed(GET)
     assert wire.output.endswith(b"Transfer-Encoding: chunked\r\n\r\n6\r\nanswer\r\n0\r\nGrpc-Status: 0\r\n\r\n")
@@ -301,6 +303,7 @@ def test_closing_lets_the_current_request_finish() -> None:
 
 
 def test_a_reset_closes_the_connection() -> None:
+    """HTTP/1.1 cannot abort a single response, so the connection closes without the terminating chunk."""
     wire = Wire(auto_respond=False)
     wire.feed(GET)
     wire.server.start_response(1, HEAD)
@@ -438,6 +441,7 @@ def test_too_much_pipelined_input_closes_the_connection() -> None:
 
 
 def test_an_unconsumed_streamed_body_pauses_input_and_then_closes_the_connection() -> None:
+    """`wants_input` is false until the application acknowledges the data. Feeding on regardless is fatal."""
     wire = Wire(body_limit=STREAMED, auto_respond=False)
     length = 10 * HTTP1_UNREAD_BYTES
     wire.feed(b"POST /x HTTP/1.1\r\nHost: here\r\nContent-Length: %d\r\n\r\n" % length)
@@ -475,6 +479,7 @@ def test_a_half_closed_client_gets_its_responses() -> None:
 
 
 def test_a_client_that_stays_half_closed_is_presumed_gone() -> None:
+    """Feeding b"" is a half-close, at time 0. `is_awaited(stream_id, now)` is whether a response is still wanted."""
     wire = Wire(auto_respond=False)
     wire.feed(GET)
     assert wire.server.is_awaited(1, 100.0)
@@ -506,6 +511,7 @@ def test_eof_within_a_pipelined_request_closes_the_connection() -> None:
 
 
 def test_responses_have_a_date() -> None:
+    """A Date header is added unless the response has one, even to the error for a request without Host."""
     server = Http1ServerConnection(lambda head: 0, date=lambda: b"today")
     for _ in range(2):  # the second head is cached and takes the fast path
         (event,) = server.receive(GET, 0.0)
@@ -528,6 +534,7 @@ def test_the_upgrade_header_is_dropped_unless_the_connection_header_lists_it() -
 
 
 def test_eof_ends_the_connection() -> None:
+    """Feeding b"" is EOF. It arrives while idle, during a streamed response, and within a request body."""
     assert Wire().feed(b"") == [ConnectionEnded("", 0)]
     wire = Wire(body_limit=STREAMED, auto_respond=False)
     wire.feed(GET)
@@ -541,6 +548,7 @@ def test_eof_ends_the_connection() -> None:
 
 
 def test_a_missing_request_head_times_out() -> None:
+    """A silent client is closed without a response. A slow one gets 408, timed from its first byte."""
     silent = Wire()
     assert silent.server.tick(HEADER_TIMEOUT_SECONDS - 0.1) == []
     assert silent.server.tick(HEADER_TIMEOUT_SECONDS) == [ConnectionEnded("", 0)]

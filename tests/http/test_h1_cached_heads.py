@@ -99,6 +99,7 @@ def serve_without_cache(chunks: list[bytes]) -> tuple[list[Any], bytes]:
 
 @pytest.mark.parametrize("name", REQUESTS)
 def test_a_cached_head_gives_the_same_result_as_parsing(name: str) -> None:
+    """A head (request line and headers) is cached after its first use. `serve` returns the requests and the output."""
     chunks = [REQUESTS[name]] * 3
     assert serve(chunks) == serve_without_cache(chunks)
 
@@ -119,6 +120,7 @@ def test_two_requests_give_the_same_result_at_every_split(name: str) -> None:
     st.lists(st.integers(0, 3000)),
 )
 def test_arbitrary_requests_and_splits_match_the_general_path(names: list[str], last: str, offsets: list[int]) -> None:
+    """A server that caches parsed request headers delivers the same requests and output as one that does not."""
     encoded = b"".join(REQUESTS[name] for name in (*names, last))
     bounds = [0, *sorted(offset for offset in offsets if offset < len(encoded)), len(encoded)]
     chunks = [encoded[start:end] for start, end in itertools.pairwise(bounds) if start < end]
@@ -140,6 +142,7 @@ def test_the_head_cache_is_bounded() -> None:
 
 
 def test_a_cached_head_takes_the_fast_path() -> None:
+    """The second request with identical headers is served without creating a parser."""
     server = Http1ServerConnection(lambda head: 1000)
     server.start(0.0)
     parsers = []

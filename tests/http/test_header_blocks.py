@@ -29,7 +29,7 @@ def test_an_encoded_block_is_cached_and_decodable_by_hpack() -> None:
     fields = Fields((b":status", b"200"), (b":status", b"299"), (b"content-type", b"application/grpc"), (b"x", b"y"))
     first = block_of(fields)
     assert block_of(fields) is first
-    assert first[:1] == b"\x88"
+    assert first[:1] == b"\x88"  # static table entry 8, ":status: 200"
     decoder = hpack.Decoder()
     for _ in range(2):
         assert tuple(map(tuple, decoder.decode(first, raw=True))) == fields.pairs
@@ -39,6 +39,7 @@ def test_an_encoded_block_is_cached_and_decodable_by_hpack() -> None:
 @pytest.mark.slow
 @given(LISTS)
 def test_header_lists_round_trip(pairs: list[tuple[bytes, bytes]]) -> None:
+    """`block_of` encodes with HPACK. True means that decoding left the dynamic table unchanged."""
     encoded = block_of(Fields(*pairs))
     assert [tuple(pair) for pair in hpack.Decoder().decode(encoded, raw=True)] == pairs
     assert HeaderDecoder(1 << 20).decode(encoded) == (tuple(pairs), True)
@@ -178,12 +179,14 @@ def test_an_oversized_list_is_decoded_to_its_end() -> None:
 
 
 def test_a_grossly_oversized_list_is_a_connection_error() -> None:
+    """Each 0x82 (`:method GET`) counts as 42 bytes, so 100 of them are far above the limit of 150."""
     for encoded in (b"\x82" * 100, b"\x20" + b"\x82" * 100):
         with pytest.raises(Http2ConnectionError, match="too large"):
             HeaderDecoder(150).decode(encoded)
 
 
 def test_the_cache_is_cleared_when_full() -> None:
+    """`remember(block, meaning, fields)` caches a decoded header block in `memory`. 7 is an arbitrary meaning."""
     decoder: HeaderDecoder[int] = HeaderDecoder(100, most_remembered=2)
     for encoded in (b"1", b"2", b"3"):
         decoder.remember(encoded, 7, ())
@@ -191,6 +194,7 @@ def test_the_cache_is_cleared_when_full() -> None:
 
 
 def test_long_blocks_and_lists_are_not_cached() -> None:
+    """`remember(block, meaning, fields)` caches a decoded header block in `memory`. 7 is an arbitrary meaning."""
     decoder: HeaderDecoder[int] = HeaderDecoder(100)
     decoder.remember(bytes(HTTP2_REMEMBERED_BLOCK_BYTES + 1), 7, ())
     decoder.remember(b"1", 7, ((b"a", b"b"),) * (HTTP2_REMEMBERED_FIELDS + 1))
@@ -208,6 +212,7 @@ def test_long_blocks_and_lists_are_not_cached() -> None:
     ids=["value", "name", "short values", "many fields"],
 )
 def test_a_block_that_would_take_long_to_decode_is_refused(encoded: bytes) -> None:
+    """The blocks hold large amounts of Huffman-coded text, or 20,000 fields, and would stall the event loop."""
     with pytest.raises(Http2ConnectionError, match="too large") as caught:
         HeaderDecoder(65_536).decode(encoded)
     assert caught.value.code == ErrorCode.ENHANCE_YOUR_CALM

@@ -44,6 +44,7 @@ def test_sending_resets_the_strikes() -> None:
 
 
 def test_a_silent_peer_is_pinged_and_then_abandoned() -> None:
+    """`check(now, may_ping)` returns the action that is due. Nothing has been received since time 0."""
     keepalive = Keepalive(Http2Options(keepalive_interval_seconds=10, keepalive_timeout_seconds=3))
     assert [keepalive.check(now, True) for now in (9, 10, 11, 12, 13)] == [
         Due.NOTHING,
@@ -55,6 +56,10 @@ def test_a_silent_peer_is_pinged_and_then_abandoned() -> None:
 
 
 def test_any_received_data_counts_as_a_ping_response() -> None:
+    """`check(now, may_ping)` returns the action that is due.
+
+    Data at 11 s cancels the timeout and restarts the interval.
+    """
     keepalive = Keepalive(Http2Options(keepalive_interval_seconds=10, keepalive_timeout_seconds=3))
     assert keepalive.check(10, True) is Due.PING
     keepalive.last_received_at = 11

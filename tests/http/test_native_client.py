@@ -79,7 +79,7 @@ def test_a_client_opens_with_the_preface_and_disables_push() -> None:
     server = ScriptedServer()
     assert server.preface.startswith(PREFACE)
     first = parse_frames(server.preface[len(PREFACE) :])[0]
-    assert b"\0\x02\0\0\0\0" in first.payload
+    assert b"\0\x02\0\0\0\0" in first.payload  # ENABLE_PUSH (2) is 0
     assert first.kind == SETTINGS
 
 
@@ -99,6 +99,7 @@ def test_a_unary_call_sends_its_request_and_receives_the_response() -> None:
 
 
 def test_identical_header_blocks_are_decoded_once() -> None:
+    """The decoder's cache, `memory`, keeps the same two objects for the headers and trailers of all three responses."""
     server = ScriptedServer()
     cached: list[object] = []
     for stream_id in (1, 3, 5):
@@ -243,7 +244,7 @@ def test_a_frame_after_the_end_of_the_response_resets_a_half_open_stream() -> No
 def test_a_reset_from_the_server_is_reported() -> None:
     server = ScriptedServer()
     server.client.open_stream(GET, end=True)
-    assert server.feed(reset(1, 7)) == [StreamReset(1, 7, by_peer=True)]
+    assert server.feed(reset(1, 7)) == [StreamReset(1, 7, by_peer=True)]  # 7 is REFUSED_STREAM
     assert server.client.open_streams == 0
 
 
@@ -324,7 +325,7 @@ def test_a_closed_client_sends_goaway_and_finishes_its_open_call() -> None:
     server.client.open_stream(GET, end=True)
     server.collect()
     server.client.close()
-    assert [sent.payload for sent in server.collect()] == [u32(0) + u32(0)]
+    assert [sent.payload for sent in server.collect()] == [u32(0) + u32(0)]  # last stream 0, NO_ERROR
     assert not server.client.can_open_stream()
     server.feed(response(1, end=True))
     assert server.client.is_finished
@@ -351,6 +352,7 @@ def test_server_pings_are_not_limited() -> None:
 
 
 def test_an_invalid_server_preface_ends_the_connection() -> None:
+    """The text "HTT" is read as a frame length of 4.7 MB, hence FRAME_SIZE_ERROR."""
     client = ClientConnection()
     client.start(0.0)
     (event,) = client.receive(b"HTTP/1.1 400 Bad Request\r\n\r\n", 0.0)
@@ -359,6 +361,7 @@ def test_an_invalid_server_preface_ends_the_connection() -> None:
 
 
 def test_credentials_are_sent_as_never_indexed_hpack_literals() -> None:
+    """The prefixes 0x1f and 0x10 mark a field as never indexed, so intermediaries do not compress it."""
     server = ScriptedServer()
     server.client.open_stream(REQUEST.plus((b"authorization", b"secret"), (b"token", b"secret")), end=True)
     (first,) = server.collect()

@@ -95,6 +95,7 @@ def test_start_announces_settings_and_window() -> None:
 
 
 def test_no_window_update_for_the_default_window() -> None:
+    """A configured window below HTTP/2's initial 65,535 bytes needs no WINDOW_UPDATE. Byte 3 is the frame type."""
     server = ServerConnection(lambda head: 0, Http2Options(connection_window_bytes=1))
     server.start(0.0)
     assert server.take_output()[3] == SETTINGS
@@ -143,6 +144,7 @@ def test_an_oversized_body_is_reported_once_and_the_rest_dropped(chunks: tuple[b
 
 
 def test_the_rest_of_a_body_and_its_trailers_are_dropped_after_the_response() -> None:
+    """The body exceeds the 1-byte limit, so `Wire` responds early. The remaining frames cause no error."""
     wire = Wire(body_limit=1)
     wire.feed(OPEN, data(1, b"123"))
     assert not wire.of_kind(RST_STREAM)
@@ -156,7 +158,7 @@ def test_a_streamed_request_is_delivered_as_start_data_and_end_events() -> None:
     head = wire.events[0].head  # type: ignore[union-attr]
     assert wire.events == [
         RequestStarted(1, head),
-        DataReceived(1, b"abc", 6),
+        DataReceived(1, b"abc", 6),  # 6 flow-control bytes, including padding
         StreamEnded(1, ((b"x", b"y"),)),
     ]
 
@@ -202,6 +204,7 @@ def test_identical_data_frames_are_shared_between_connections() -> None:
 
 
 def test_identical_header_blocks_share_one_request_head_and_are_routed_once() -> None:
+    """`classify` is the routing callback. It runs once per distinct header block, and returns the body limit."""
     classified: list[RequestHead] = []
 
     def classify(head: RequestHead) -> int:
@@ -242,6 +245,7 @@ def test_the_header_cache_is_invalidated_when_the_table_changes() -> None:
 
 
 def test_the_header_cache_is_bounded() -> None:
+    """The cache of decoded header blocks has a maximum size, and skips long blocks and those with many fields."""
     wire = Wire()
     for number in range(limits.HTTP2_REMEMBERED_BLOCKS + 10):
         wire.feed(headers(1 + 2 * number, (b"n", b"%d" % number)))
@@ -255,6 +259,7 @@ def test_the_header_cache_is_bounded() -> None:
 
 
 def test_the_last_frame_of_a_response_without_trailers_ends_the_stream() -> None:
+    """An empty response ends with its HEADERS frame, whose last bytes are those of "application/grpc"."""
     wire = Wire(auto_respond=False)
     wire.feed(headers(1), headers(3))
     wire.server.respond(1, HEAD, b"")
@@ -384,6 +389,7 @@ def test_a_window_can_be_negative() -> None:
 
 
 def test_streams_share_the_connection_window_in_round_robin_order() -> None:
+    """Stream 1 fits in the initial connection window. Streams 3 and 5 then alternate, one frame at a time."""
     wire = Wire(auto_respond=False)
     # Setting 4 is INITIAL_WINDOW_SIZE.
     wire.feed(settings((4, 1 << 20)), *(headers(stream_id) for stream_id in (1, 3, 5)))
@@ -401,6 +407,7 @@ def test_streams_share_the_connection_window_in_round_robin_order() -> None:
 
 
 def test_a_closed_stream_leaves_the_send_queue() -> None:
+    """Both streams wait for the connection window and are reset, one by each side. A window update sends nothing."""
     wire = Wire(auto_respond=False)
     wire.feed(settings((4, 1 << 20)), headers(1), headers(3))  # setting 4 is INITIAL_WINDOW_SIZE
     for stream_id in (1, 3):
@@ -459,6 +466,7 @@ def test_buffered_bodies_trigger_a_window_update_when_half_a_window_is_used() ->
 
 
 def test_streamed_bodies_trigger_a_window_update_only_after_the_application_acknowledges_them() -> None:
+    """`acknowledge(stream_id, n)` reports n bytes as consumed. 1,000 bytes are too few for a WINDOW_UPDATE."""
     options = Http2Options(stream_window_bytes=65_535, connection_window_bytes=65_535)
     wire = Wire(body_limit=STREAMED, options=options, auto_respond=False)
     wire.server.receive(OPEN + data(1, bytes(16_384)) * 3, 0.0)
@@ -486,6 +494,7 @@ def test_the_connection_window_is_enforced() -> None:
 
 @pytest.mark.parametrize("end", [reset(1), b""])
 def test_a_closed_streams_buffered_data_is_credited_to_the_connection(end: bytes) -> None:
+    """The client resets the stream, or the server does if `end` is empty. Frame type 8 is WINDOW_UPDATE."""
     options = Http2Options(connection_window_bytes=65_535)
     wire = Wire(body_limit=STREAMED, options=options, auto_respond=False)
     wire.server.receive(OPEN + data(1, bytes(16_384)) * 3, 0.0)
@@ -507,6 +516,10 @@ def test_data_for_a_reset_stream_is_credited_to_the_connection_window() -> None:
 
 
 def test_a_window_below_the_default_is_enforced_once_acknowledged() -> None:
+    """Until the client acknowledges SETTINGS, it may exceed the 10-byte window (stream 1).
+
+    Afterwards it may not (3).
+    """
     wire = Wire(options=Http2Options(stream_window_bytes=10), handshake=False, body_limit=STREAMED, auto_respond=False)
     wire.server.receive(PREFACE + settings() + OPEN + data(1, bytes(100)), 0.0)
     wire.server.acknowledge(1, 100)
@@ -526,17 +539,20 @@ def test_the_peers_reset_is_reported() -> None:
 
 
 def test_a_reset_of_an_undelivered_request_causes_no_event() -> None:
+    """The request's body is incomplete, so the application has not seen the stream yet."""
     wire = Wire()
     assert wire.feed(OPEN, data(1, b"x"), reset(1)) == []
 
 
 def test_a_local_reset_of_an_invalid_stream_is_reported() -> None:
+    """A WINDOW_UPDATE with an increment of 0 is a stream error, so the server resets the stream."""
     wire = Wire(body_limit=STREAMED, auto_respond=False)
     events = wire.feed(OPEN, window_update(1, 0))
     assert events[1:] == [StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False)]
 
 
 def test_eof_resets_streams_and_ends_the_connection() -> None:
+    """Feeding b"" is EOF. Only stream 1 is reported as reset, because the request on stream 3 was never delivered."""
     wire = Wire(auto_respond=False)
     wire.feed(headers(1), headers(3, end=False))
     assert wire.feed(b"") == [StreamReset(1, ErrorCode.CANCEL, by_peer=True), ConnectionEnded("", 0)]
@@ -561,6 +577,7 @@ def test_a_connection_error_resets_streams_and_ends_the_connection() -> None:
 
 
 def test_graceful_shutdown_accepts_requests_until_its_ping_is_acknowledged() -> None:
+    """The first GOAWAY allows all streams. After the ping's ack, a second one names the last accepted stream, 3."""
     wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     wire.server.close()
@@ -580,6 +597,7 @@ def test_graceful_shutdown_accepts_requests_until_its_ping_is_acknowledged() -> 
 
 
 def test_graceful_shutdown_finishes_after_the_grace_period_without_a_ping_acknowledgement() -> None:
+    """The first GOAWAY allows all stream IDs, and the final one names the last accepted stream: 0, for none."""
     wire = Wire()
     wire.server.close()
     wire.tick(limits.HTTP2_GOAWAY_GRACE_SECONDS)
@@ -588,6 +606,7 @@ def test_graceful_shutdown_finishes_after_the_grace_period_without_a_ping_acknow
 
 
 def test_closing_with_an_error_code_sends_one_goaway_with_truncated_debug_data() -> None:
+    """A GOAWAY payload is the last stream ID, the error code (11 is ENHANCE_YOUR_CALM) and debug data."""
     wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     wire.server.close(ErrorCode.ENHANCE_YOUR_CALM, b"d" * 1000)
@@ -633,6 +652,7 @@ def test_unacknowledged_settings_time_out() -> None:
     "partial_frame", [headers(1)[:5], headers(1)[:12], frame(HEADERS, 0, 1, b""), frame(HEADERS, 0, 1, b"") + b"\0"]
 )
 def test_a_trickled_frame_times_out(partial_frame: bytes) -> None:
+    """A frame or header block that is still incomplete times out, measured from its first byte."""
     wire = Wire()
     wire.now = 100.0
     wire.feed(partial_frame)
@@ -660,6 +680,7 @@ def test_a_busy_connection_does_not_hit_the_frame_timeout() -> None:
 
 
 def test_an_unacknowledged_keepalive_ping_closes_the_connection() -> None:
+    """The ping at 60 s is acknowledged at 79 s. The one at 139 s is not, and times out 20 s later."""
     wire = Wire(options=Http2Options(keepalive_interval_seconds=60, keepalive_timeout_seconds=20))
     assert wire.tick(59.0) == []
     assert wire.collect() == []
@@ -680,6 +701,7 @@ def test_an_unacknowledged_keepalive_ping_closes_the_connection() -> None:
 
 
 def test_too_many_pings_close_the_connection() -> None:
+    """As in gRPC, the fourth ping in quick succession is fatal."""
     wire = Wire(auto_respond=False)
     wire.feed(headers(1))
     wire.feed_separately([PING_FRAME] * 3)
@@ -691,6 +713,7 @@ def test_too_many_pings_close_the_connection() -> None:
 
 
 def test_sending_resets_the_ping_strikes() -> None:
+    """A fourth ping in a row would close the connection, but the response to each request resets the count."""
     wire = Wire()
     for number in range(10):
         wire.feed_separately([PING_FRAME] * 3)
@@ -725,6 +748,7 @@ def test_resets_provoked_by_the_client_are_limited() -> None:
 
 @pytest.mark.slow
 def test_completed_calls_and_elapsed_time_refill_the_rapid_reset_allowance() -> None:
+    """A client may cancel only so many fresh streams (CVE-2023-44487). Each completed call or second allows more."""
     wire = Wire(auto_respond=False)
     stream_id = 1
     for number in range(3 * limits.HTTP2_RESET_BUDGET):
@@ -764,6 +788,7 @@ def test_a_flood_of_frames_that_make_no_progress_closes_the_connection(idle: byt
 
 
 def test_data_and_elapsed_time_refill_the_allowance_for_frames_that_make_no_progress() -> None:
+    """Only so many useless frames, such as 1-byte window updates, are allowed in a row. `half` is half that number."""
     half = window_update(0, 1) * (HTTP2_IDLE_FRAMES_BUDGET // 2)
     wire = Wire(auto_respond=False)
     wire.feed(headers(1), OPEN.replace(u32(1), u32(3), 1))
@@ -780,6 +805,7 @@ def test_data_and_elapsed_time_refill_the_allowance_for_frames_that_make_no_prog
 
 
 def test_settings_that_resize_the_windows_of_many_streams_reach_the_flood_limit_sooner() -> None:
+    """Each of these frames touches 6,400 streams, so 1% of the usual allowance for useless frames is already fatal."""
     wire = Wire(auto_respond=False)
     wire.feed(*(headers(1 + 2 * number) for number in range(6400)))
     # Setting 4 is INITIAL_WINDOW_SIZE.
@@ -789,6 +815,7 @@ def test_settings_that_resize_the_windows_of_many_streams_reach_the_flood_limit_
 
 
 def test_interleaved_data_does_not_hide_a_flood_of_window_resizing_settings() -> None:
+    """DATA refills the allowance for useless frames, but not for SETTINGS that resize the windows of 2,000 streams."""
     wire = Wire(auto_respond=False)
     wire.feed(*(headers(1 + 2 * number, end=False) for number in range(2000)))
     pair = settings((4, 1)) + data(1, b"x") + settings((4, 2)) + data(1, b"x")  # setting 4 is INITIAL_WINDOW_SIZE
@@ -802,6 +829,10 @@ def test_interleaved_data_does_not_hide_a_flood_of_window_resizing_settings() ->
 
 @pytest.mark.parametrize("has_response", [True, False])
 def test_a_client_may_cancel_all_its_established_streams(has_response: bool) -> None:
+    """A stream is established once it has a response or has been open a while.
+
+    Resetting it is not counted as a flood.
+    """
     wire = Wire(body_limit=STREAMED, auto_respond=False)
     streams = range(1, 2 * (HTTP2_IDLE_FRAMES_BUDGET + 100), 2)
     wire.feed(*(headers(stream_id, end=False) for stream_id in streams))
@@ -844,6 +875,10 @@ def test_a_short_block_that_expands_beyond_the_limit_is_refused() -> None:
 
 
 def test_the_total_size_of_incomplete_bodies_is_limited() -> None:
+    """`gathered_bytes` limits the buffered request bodies of a connection. The stream that exceeds it is reset.
+
+    A body that is completed or reset frees its space.
+    """
     wire = Wire(options=Http2Options(gathered_bytes=100))
     wire.feed(OPEN, data(1, bytes(60)), headers(3, end=False), data(3, bytes(40)), headers(5, end=False))
     wire.feed(data(5, b"x"))
@@ -853,6 +888,7 @@ def test_the_total_size_of_incomplete_bodies_is_limited() -> None:
 
 
 def test_queued_bytes_are_counted_exactly() -> None:
+    """Three streams each send 100 bytes into a window of 10, which leaves 90 queued per stream."""
     wire = Wire(auto_respond=False)
     wire.feed(settings((4, 10)), headers(1), headers(3), headers(5))  # setting 4 is INITIAL_WINDOW_SIZE
     for stream_id in (1, 3, 5):
@@ -868,6 +904,10 @@ def test_queued_bytes_are_counted_exactly() -> None:
 
 
 def test_the_history_of_reset_streams_is_bounded() -> None:
+    """The server remembers only recent resets.
+
+    Late frames on a forgotten (1) or remembered (8001) stream are harmless.
+    """
     wire = Wire(auto_respond=False)
     for number in range(HTTP2_REMEMBERED_RESETS + 10):
         wire.feed(headers(1 + 2 * number))
@@ -879,6 +919,10 @@ def test_the_history_of_reset_streams_is_bounded() -> None:
 
 
 def test_heads_that_differ_only_in_their_timeout_are_routed_once() -> None:
+    """The routing callback, `classify`, runs again only for a new token or a malformed timeout ("soon").
+
+    Each request still has its own fields and metadata, and a timeout with a line break is rejected.
+    """
     routed: list[RequestHead] = []
 
     def classify(head: RequestHead) -> int:

@@ -16,6 +16,7 @@ ALL = range(len(states.NAMES))
 
 @pytest.mark.parametrize("state", ALL)
 def test_every_state_has_a_rule_for_every_frame_type(state: int) -> None:
+    """`states.RECEIVED` says whether a received frame is accepted, ignored, a stream error or a connection error."""
     assert set(states.RECEIVED[state]) == set(KINDS)
     for scope, _ in states.RECEIVED[state].values():
         assert scope in {"accept", "ignore", "stream", "connection"}
@@ -45,6 +46,7 @@ def table(state: int) -> StreamTable:
 def test_each_frame_type_is_accepted_ignored_or_rejected_as_the_rule_for_its_stream_state_requires(
     state: int, kind: int
 ) -> None:
+    """`check_frame` must follow the rule table `states.RECEIVED`. `table` puts stream 5 in the given state."""
     stream_id = 9 if state == states.IDLE else 5
     streams = table(state)
     assert streams.state_of(stream_id) == state
@@ -63,6 +65,7 @@ def test_each_frame_type_is_accepted_ignored_or_rejected_as_the_rule_for_its_str
 
 
 def test_skipped_stream_ids_are_distinguished_from_closed_ones() -> None:
+    """The client has used stream IDs 1, 5 and 7, so 3 was skipped and 5 is closed."""
     streams = table(states.CLOSED)
     with pytest.raises(Http2ConnectionError, match="opened after"):
         streams.check_frame(HEADERS, 3)

@@ -50,6 +50,7 @@ def test_unusual_but_valid_authorities_are_accepted() -> None:
 
 
 def test_content_length_is_parsed_and_bounded() -> None:
+    """The last item that `request_head` and `response_head` return is the content length. 19 digits are too many."""
     assert request_head(PSEUDO)[1] == UNKNOWN_LENGTH
     assert request_head((*PSEUDO, (b"content-length", b"0017")))[1] == 17
     assert response_head(((b":status", b"200"), (b"content-length", b"5")))[2] == 5

@@ -21,6 +21,7 @@ def test_users_and_their_connections_are_served_round_robin_however_many_request
 
 
 def test_a_removed_request_is_never_taken_from_the_queue() -> None:
+    """The first argument is the user and connection that queued the request. `take` returns None for an empty queue."""
     queue = FairQueue[str]()
     queue.add(ANN_FIRST_CONNECTION, "a")
     queue.add(ANN_FIRST_CONNECTION, "b")

@@ -59,6 +59,7 @@ def assert_released() -> None:
 
 
 def test_a_failed_unary_call_does_not_keep_its_frames_alive() -> None:
+    """The handler raises a shared error object, whose traceback could retain its locals. Weak references check that."""
     for routes, body in ((grpc_routes, frame(b"")), (json_routes, b"{}")):
         for path, route in routes(MethodTable([PUT])).items():
             head = RequestHead(b"POST", b"http", b"h", path, GRPC if routes is grpc_routes else (), b"2")
@@ -70,6 +71,7 @@ def test_a_failed_unary_call_does_not_keep_its_frames_alive() -> None:
 
 @pytest.mark.parametrize("is_reset", [False, True])
 async def test_a_failed_or_reset_stream_does_not_keep_its_frames_alive(nursery: trio.Nursery, is_reset: bool) -> None:
+    """The handler raises a shared error object, whose traceback could retain its locals. Weak references check that."""
     (path, route), *_ = grpc_routes(MethodTable([WATCH])).items()
     link = FakeLink(nursery)
     sink: Any = route.serve(link, 1, RequestHead(b"POST", b"http", b"h", path, GRPC, b"2"), b"")
@@ -84,6 +86,7 @@ async def test_a_failed_or_reset_stream_does_not_keep_its_frames_alive(nursery: 
 
 
 async def test_a_failed_in_process_call_does_not_keep_its_frames_alive() -> None:
+    """The handler raises a shared error object, whose traceback could retain its locals. Weak references check that."""
     with pytest.raises(RpcError) as caught:
         await call_unary(wrapped, b"")
     status_of(caught.value, "x")

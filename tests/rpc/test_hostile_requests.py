@@ -57,6 +57,10 @@ def test_json_with_too_many_values_is_refused_before_it_is_parsed(kind: Any, fil
 
 
 def test_json_with_the_maximum_number_of_operations_is_accepted() -> None:
+    """1,000 nested transactions with one comparison each count as 2,000 operations.
+
+    `serialised` converts to protobuf.
+    """
     compare = b'{"key":"YQ==","range_end":"Yg==","target":"MOD","result":"LESS","mod_revision":"1"}'
     operation = b'{"request_txn":{"compare":[%b],"success":[],"failure":[]}}' % compare
     text = b'{"success":[%b]}' % b",".join([operation] * 1000)
@@ -64,6 +68,7 @@ def test_json_with_the_maximum_number_of_operations_is_accepted() -> None:
 
 
 def test_a_stream_message_of_endless_brackets_is_refused() -> None:
+    """MOST_SIGNS limits the quotes, brackets and escapes in one JSON object, even below the size limit of 4 MiB."""
     splitter = JsonSplitter(1 << 22)
     splitter.feed(b"{" + b"[" * MOST_SIGNS)
     assert error_of(splitter.take) == TOO_MANY_VALUES
@@ -78,12 +83,15 @@ def test_the_operation_limit_includes_nested_transactions() -> None:
 
 
 def test_the_total_size_of_unknown_protobuf_fields_is_limited() -> None:
+    """0x78 0x00 is the unknown field 15. Known fields that are repeated do not count toward the limit."""
     put, unknown = pb.PutRequest(value=bytes(100_000)).SerializeToString(), b"\x78\x00" * (UNKNOWN_FIELD_BYTES // 2)
     assert len(decode(pb.PutRequest, put + put + unknown).value) == 100_000
     assert "too many unknown fields" in error_of(decode, pb.PutRequest, unknown + b"\x78\x00").message
 
 
 def test_identity_is_checked_before_a_large_or_compressed_request_is_read() -> None:
+    """The `check_identity` hook refuses unauthenticated clients before their input is decompressed or parsed."""
+
     def refuse(call: Any, method: Method) -> None:
         raise errors.USER_EMPTY
 
@@ -97,6 +105,8 @@ def test_identity_is_checked_before_a_large_or_compressed_request_is_read() -> N
 
 
 async def test_unfinished_stream_messages_are_limited_per_connection(nursery: trio.Nursery) -> None:
+    """Each stream buffers 10 kB of a 20 kB message. The third exceeds the 25 kB limit, and a reset frees space."""
+
     async def receive(stream: ServerStream) -> None:
         await stream.receive()
 
@@ -117,6 +127,7 @@ async def test_unfinished_stream_messages_are_limited_per_connection(nursery: tr
 
 
 def test_a_long_error_message_is_truncated() -> None:
+    """The 3 extra characters are an ellipsis."""
     assert len(error_only(RpcError(Code.UNKNOWN, "x" * 100_000)).get(b"grpc-message") or b"") == STATUS_CHARACTERS + 3
 
 
@@ -144,6 +155,7 @@ class BrokenLink(FakeLink):
 def test_an_exception_while_a_deferred_response_is_sent_resets_the_stream_and_does_not_propagate(
     is_json: bool, fails: bool
 ) -> None:
+    """`BrokenLink` raises on every send. The code that completes the call later must not see that exception."""
     link, calls = BrokenLink(), list[UnaryCall]()
     head, body = (JSON_HEAD, b"{}") if is_json else (grpc_head(PATH), frame(b""))
     routes(lambda call, _: calls.append(call))[is_json].serve(link, 1, head, body)
@@ -156,6 +168,7 @@ def test_an_exception_while_a_deferred_response_is_sent_resets_the_stream_and_do
 
 @pytest.mark.parametrize("is_json", [False, True])
 async def test_an_exception_while_a_stream_message_is_sent_resets_that_stream(is_json: bool) -> None:
+    """`BrokenLink` raises on every send. The task that sends the message must not see that exception."""
     streams: list[ServerStream] = []
 
     async def wait(stream: ServerStream) -> None:

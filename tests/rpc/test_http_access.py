@@ -56,6 +56,7 @@ def test_the_host_is_extracted_from_an_authority(authority: bytes, host: str) ->
 def test_a_plaintext_request_for_a_host_outside_the_whitelist_is_refused(
     hosts: list[str], authority: bytes, peer: PeerIdentity, status: int | None
 ) -> None:
+    """An empty whitelist or "*" allows every host, case and port are ignored, and TLS requests are exempt."""
     refusal = AccessRules(hosts, []).refusal(head(authority), peer)
     assert (refusal and refusal.status) == status
 
@@ -130,6 +131,10 @@ class AllLinkMethodsRoute:
 
 
 def test_cors_headers_come_with_every_response() -> None:
+    """The wrapped route streams a response on stream 1, and refuses an oversized body on stream 3.
+
+    Its other values (body limit 7, reset code 8, 3 bytes acknowledged) must pass through the wrapper unchanged.
+    """
     link = FakeLink(peer=PLAIN)
     link.unsent = 9
     route = AccessGuard(AccessRules([], []))(head(), PLAIN, AllLinkMethodsRoute())
@@ -145,6 +150,7 @@ def test_cors_headers_come_with_every_response() -> None:
 
 
 async def test_a_cors_route_passes_spawned_tasks_to_its_link() -> None:
+    """`CorsRoute` wraps the connection (link) to add headers. The inner route can still start tasks through it."""
     import trio
 
     ran: list[int] = []

@@ -102,6 +102,7 @@ def test_the_codec_agrees_with_json_format(message_class: Any, data: st.DataObje
     ],
 )
 def test_messages_are_encoded_to_the_expected_text(message: Any, text: str) -> None:
+    """As in etcd's gateway, 64-bit integers are strings, bytes are base64, enums are names and defaults are omitted."""
     assert encode(message) == text
 
 
@@ -139,6 +140,10 @@ def test_messages_are_encoded_to_the_expected_text(message: Any, text: str) -> N
     ],
 )
 def test_accepted_input_is_decoded(text: bytes, message: Any) -> None:
+    """Decoding is lenient: it accepts any base64 variant, UTF-16, camelCase names and any spelling of an integer.
+
+    It ignores nulls, unknown fields and text after the object.
+    """
     assert decode(pb.RangeRequest, text) == message
 
 

@@ -38,6 +38,10 @@ def stalled_response() -> tuple[FakeLink, CountingBody, LargeResponse]:
 
 
 async def test_sending_waits_for_the_client_to_read(autojump_clock: trio.testing.MockClock) -> None:
+    """The send buffer starts at 4 times its limit, so only one chunk is sent until the client has read the excess.
+
+    Each pause is just below the 60 s timeout for a client that reads nothing.
+    """
     link, body, reply = stalled_response()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reply.send, body, iter(CHUNKS), trio.lowlevel.checkpoint)
@@ -52,6 +56,7 @@ async def test_sending_waits_for_the_client_to_read(autojump_clock: trio.testing
 async def test_sending_stays_paused_after_a_drain_notification_if_the_client_has_read_nothing(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
+    """The send buffer starts above its limit. `on_drained` resumes sending only if `link.unsent` has really fallen."""
     link, body, reply = stalled_response()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reply.send, body, iter(CHUNKS), trio.lowlevel.checkpoint)
@@ -66,6 +71,7 @@ async def test_sending_stays_paused_after_a_drain_notification_if_the_client_has
 
 @pytest.mark.parametrize("is_woken", [False, True])
 async def test_a_client_that_never_reads_times_out(autojump_clock: trio.testing.MockClock, is_woken: bool) -> None:
+    """With `is_woken`, drain notifications arrive without any progress, and must not extend the timeout."""
     link = FakeLink()
     link.unsent = 4 * limits.STREAM_UNSENT_BYTES
     reply = LargeResponse(link, 1)
@@ -91,5 +97,5 @@ async def test_sending_stops_when_the_client_disconnects() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(reply.send, body, iter(CHUNKS), trio.lowlevel.checkpoint)
             await trio.testing.wait_all_tasks_blocked()
-            reply.on_reset(8)
+            reply.on_reset(8)  # RST_STREAM with CANCEL
     assert (reply.is_gone, body.sent) == (True, 1)

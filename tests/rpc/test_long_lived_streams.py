@@ -25,6 +25,8 @@ class Stream:
 
 
 async def test_shutdown_ends_open_watches_and_refuses_new_ones_but_leaves_snapshots_running() -> None:
+    """`held` wraps a long-lived method so that `end` can stop its streams, and returns other methods unchanged."""
+
     async def serve(stream: Any) -> None:
         await trio.sleep_forever()
 

@@ -42,6 +42,7 @@ def test_the_longest_recent_iteration_is_reported() -> None:
 
 
 def test_slow_iterations_are_logged_with_their_method_and_rate_limited() -> None:
+    """`iterate` simulates an event-loop iteration of that many seconds. Quick is too short to log, and Put too soon."""
     loop = FakeLoop()
     loop.monitor.begin()
     with structlog.testing.capture_logs() as logged:

@@ -119,6 +119,7 @@ def put_message(key: bytes, value: bytes = b"") -> bytes:
 @pytest.mark.parametrize("compression", [grpc.Compression.NoCompression, grpc.Compression.Gzip])
 @pytest.mark.parametrize("key", [b"now", b"later"])
 async def test_a_unary_call_from_grpcio_succeeds(engine: str, compression: grpc.Compression, key: bytes) -> None:
+    """The handler echoes the value, inline for the key "now" and from a task for "later"."""
     value = bytes(range(256)) * 300
     call = partial(unary, path="/etcdserverpb.KV/Put", message=put_message(key, value), compression=compression)
     response = await with_client(engine, call)
@@ -150,6 +151,8 @@ async def test_a_unary_call_from_grpcio_succeeds(engine: str, compression: grpc.
 async def test_a_failed_call_reports_its_status_to_grpcio(
     engine: str, path: str, message: bytes, more: dict[str, Any], status: tuple[int, str | None]
 ) -> None:
+    """The Put handler raises for the key "error", and does not respond to the key "never"."""
+
     def use(channel: grpc.Channel) -> None:
         with pytest.raises(grpc.RpcError) as caught:
             unary(channel, path, message, **more)
@@ -166,6 +169,8 @@ def watch_message(watch_id: int) -> bytes:
 
 @engines
 async def test_a_bidirectional_stream_from_grpcio_succeeds(engine: str) -> None:
+    """The handler responds to watch ID n with n messages that carry that ID."""
+
     def use(channel: grpc.Channel) -> list[int]:
         requests = iter([watch_message(number) for number in (1, 0, 300, 2)])
         responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(requests, timeout=10)
@@ -176,6 +181,8 @@ async def test_a_bidirectional_stream_from_grpcio_succeeds(engine: str) -> None:
 
 @engines
 async def test_a_stream_reports_an_error_after_its_messages(engine: str) -> None:
+    """The handler responds to watch ID 1 with one message, and fails with COMPACTED for a negative ID."""
+
     def use(channel: grpc.Channel) -> None:
         responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(
             iter([watch_message(1), watch_message(-1)]), timeout=10
@@ -201,6 +208,10 @@ async def test_a_server_stream_delivers_all_responses_in_order(engine: str) -> N
 @pytest.mark.parametrize("http2", [False, True])
 @engines
 async def test_the_json_gateway_serves_calls_errors_and_streams_over_http(engine: str, http2: bool) -> None:
+    """The Put handler echoes the key "later" and fails for "error" (both in base64).
+
+    The Watch handler sends n messages for watch ID n, and fails with OUT_OF_RANGE (11) for a negative ID.
+    """
     async with (
         running(engine) as address,
         httpx.AsyncClient(base_url=f"http://{address}", http1=not http2, http2=http2) as client,

@@ -26,6 +26,7 @@ from dualmode.rpc.resolved_paths import resolved
     ],
 )
 def test_all_spellings_of_a_path_resolve_to_it(written: str) -> None:
+    """Access checks compare normalized paths, so no encoding, case or dot segment may disguise a write."""
     assert resolved(written.encode()) == b"/v3/kv/put"
 
 

@@ -25,6 +25,7 @@ def test_a_limit_error_names_the_limit_and_the_retry_delay() -> None:
 def test_a_rate_limit_error_has_retry_headers(
     seconds: float | None, pushback: bytes, retry_after: bytes | None
 ) -> None:
+    """The delay is rounded up to milliseconds for gRPC and seconds for HTTP. A pushback of -1 means "do not retry"."""
     error = LimitReached("max-range-keys", "a range may read 1000 keys", seconds)
     assert error_only(error).get(b"grpc-retry-pushback-ms") == pushback
     assert error_trailers(error).get(b"grpc-retry-pushback-ms") == pushback

@@ -75,7 +75,7 @@ async def test_a_health_watch_reports_each_change_once(nursery: trio.Nursery) ->
     assert statuses(link) == [Status.SERVING, Status.NOT_SERVING, Status.SERVING]
     assert statuses(link, 3) == [Status.SERVICE_UNKNOWN]
     assert not link.response().is_ended
-    sink.on_reset(8)
+    sink.on_reset(8)  # the client cancels the watch
     await settle()
     service.set_serving(False)
     assert len(statuses(link)) == 3
@@ -147,6 +147,8 @@ async def test_an_awaitable_reply_returns_its_result_or_raises_its_error() -> No
 
 
 async def test_handlers_can_be_called_in_process() -> None:
+    """`call_unary` runs a handler without a connection, and returns its response or raises its error."""
+
     async def later(call: UnaryCall, message: bytes) -> None:
         await trio.lowlevel.checkpoint()
         if message == b"raise":

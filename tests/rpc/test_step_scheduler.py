@@ -14,6 +14,7 @@ from tests.rpc.iterations import IterationCounter
 
 
 async def test_one_step_runs_per_iteration_and_no_task_starves() -> None:
+    """A step is one slice of a long job. Users alternate, so one with 1 connection finishes before one with 20."""
     scheduler, iterations, steps, done = StepScheduler(), IterationCounter(), Counter[int](), list[str]()
     trio.lowlevel.add_instrument(iterations)
 
@@ -33,6 +34,7 @@ async def test_one_step_runs_per_iteration_and_no_task_starves() -> None:
 
 
 async def test_a_task_cancelled_while_it_waits_for_a_step_does_not_block_later_steps() -> None:
+    """`step` waits for the caller's turn to do one slice of a long job. The last call would hang if a turn leaked."""
     scheduler, party = StepScheduler(places=1), Party("", "")
     with trio.fail_after(20):
         for _ in range(3):
@@ -44,6 +46,7 @@ async def test_a_task_cancelled_while_it_waits_for_a_step_does_not_block_later_s
 
 
 async def test_no_other_step_starts_while_the_before_step_callback_is_awaited() -> None:
+    """`step` waits for the caller's turn to do one slice of a long job. A cancelled call must not block the next."""
     events: list[str] = []
 
     async def before_step() -> None:
@@ -70,6 +73,7 @@ async def test_no_other_step_starts_while_the_before_step_callback_is_awaited() 
 
 
 async def test_concurrent_jobs_are_limited_and_cancelled_jobs_release_their_slots() -> None:
+    """`place` holds one of 2 job slots. The last block takes both, and would hang if a slot had leaked."""
     scheduler, active, max_active = StepScheduler(places=2), 0, 0
 
     async def hold_place(number: int) -> None:

@@ -30,6 +30,7 @@ class FakeCall:
 
 
 def test_a_pending_call_expires_after_its_deadline_and_never_before() -> None:
+    """`park(call, timeout)` tracks a call. Its timeout runs from the next `tick(now)`, which also expires calls."""
     deadlines = Deadlines()
     deadlines.tick(100.0)
     call, other = FakeCall(), FakeCall()
@@ -45,6 +46,7 @@ def test_a_pending_call_expires_after_its_deadline_and_never_before() -> None:
 
 
 def test_a_call_gets_its_full_timeout_however_late_the_first_tick() -> None:
+    """`park(call, timeout)` tracks a call. Its timeout runs from the next `tick(now)`, not the previous one."""
     deadlines, call = Deadlines(), FakeCall()
     deadlines.tick(100.0)
     deadlines.park(call, 0.2)  # at 107.9, while the loop was blocked
@@ -57,6 +59,7 @@ def test_a_call_gets_its_full_timeout_however_late_the_first_tick() -> None:
 
 
 def test_a_replacement_call_inherits_the_remaining_time() -> None:
+    """The 1 s timeout starts at the first tick, at 5000 s. `replace` moves it from `call` to `other`."""
     deadlines, call, other = Deadlines(), FakeCall(), FakeCall()
     deadlines.park(call, 1.0)
     deadlines.tick(5000.0)
@@ -66,6 +69,7 @@ def test_a_replacement_call_inherits_the_remaining_time() -> None:
 
 
 def test_a_forgotten_call_does_not_expire() -> None:
+    """`park(call, timeout)` starts tracking a call's timeout, and `forget` stops it, even if called twice."""
     deadlines, call = Deadlines(), FakeCall()
     deadlines.park(call, 0.5)
     deadlines.forget(call)
@@ -76,6 +80,7 @@ def test_a_forgotten_call_does_not_expire() -> None:
 
 
 def test_only_reads_time_out_with_a_code_that_clients_retry() -> None:
+    """etcd's client retries DEADLINE_EXCEEDED, which could apply a write twice. Unknown methods count as writes."""
     assert error_when_late(b"/etcdserverpb.KV/Range") == errors.DEADLINE_EXCEEDED
     for writing in (b"/etcdserverpb.KV/Put", b"/etcdserverpb.KV/Txn", b"/of.a.later.release/Method"):
         assert error_when_late(writing) == errors.TIMEOUT

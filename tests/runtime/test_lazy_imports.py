@@ -42,6 +42,7 @@ async def use():
 @pytest.mark.slow
 @pytest.mark.parametrize(("setup", "library"), [(SCRAPE, "prometheus_client"), (CALL_TO_A_PEER, "httpx")])
 def test_the_event_loop_runs_during_an_import(setup: str, library: str) -> None:
+    """In a fresh process, `setup` first uses the library, and PROGRAM prints which thread imported it."""
     program = PROGRAM.format(setup=setup, library=library)
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (0, "in another thread\n"), done.stderr

@@ -97,6 +97,7 @@ def test_console_has_colours_on_a_terminal(capsys: pytest.CaptureFixture[str], m
 
 
 def test_a_line_is_written_once_to_each_distinct_output(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+    """The outputs "default", "stderr" and "systemd/journal" all mean stderr. A file is appended to."""
     file = tmp_path / "log"
     file.write_text("before\n")
     log.configure(outputs=["default", "stderr", "systemd/journal", "stdout", str(file)])
@@ -149,6 +150,7 @@ def any_format(request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str
 def test_oversized_messages_fields_and_tracebacks_are_truncated(
     value: Any, any_format: Callable[[], None], capsys: pytest.CaptureFixture[str]
 ) -> None:
+    """Each of the 4 truncated texts (message, field, error, traceback) ends with its full length, "... in all)"."""
     any_format()
     log.get("test").error(f"about {value}", field=value, exc_info=ValueError(value), short="kept")
     text = capsys.readouterr().err

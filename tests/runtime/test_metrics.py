@@ -6,6 +6,7 @@ from dualmode.runtime.metrics import Counter, Histogram, exponential_buckets
 
 
 def test_exponential_buckets_match_etcd() -> None:
+    """The arguments are the start, factor and count, as in Prometheus's ExponentialBuckets."""
     assert exponential_buckets(0.001, 2, 4) == (0.001, 0.002, 0.004, 0.008)
     assert len(exponential_buckets(0.001, 2, 14)) == 14
 

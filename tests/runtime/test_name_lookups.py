@@ -42,6 +42,7 @@ async def abandon_lookups(names):
 
 
 async def test_repeated_attempts_share_one_lookup_and_leave_threads_for_the_disk(server):
+    """DNS hangs while 100 lookups are started and cancelled. They must not occupy trio's shared worker threads."""
     await abandon_lookups(["peer.invalid"] * 100)
     assert trio.to_thread.current_default_thread_limiter().borrowed_tokens == 0
     server.responds.set()
@@ -59,6 +60,7 @@ async def test_results_and_errors_are_not_cached(server):
 
 
 async def test_the_number_of_lookups_in_flight_is_limited(server):
+    """DNS hangs, and `abandon_lookups` starts and cancels lookups, whose threads stay blocked."""
     await abandon_lookups(f"peer{number}.invalid" for number in range(CONCURRENT_LOOKUPS))
     with pytest.raises(socket.gaierror, match="check the name server"):
         await trio.socket.getaddrinfo("another.invalid", 2380)

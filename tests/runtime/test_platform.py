@@ -39,6 +39,8 @@ def test_allocation_extends_a_file_and_keeps_its_content(tmp_path):
 
 @pytest.mark.parametrize("sync", [platform.sync_file, platform.sync_data])
 def test_a_failed_full_sync_is_not_retried_as_a_weaker_one(sync, tmp_path, monkeypatch):
+    """An I/O error from macOS's F_FULLFSYNC must be raised, and not hidden by falling back to fsync."""
+
     def fail(descriptor, command):
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
@@ -49,11 +51,13 @@ def test_a_failed_full_sync_is_not_retried_as_a_weaker_one(sync, tmp_path, monke
 
 
 def test_a_private_copy_can_be_read_repeatedly():
+    """`private_copy` returns the path of a temporary file with this content that only this user can read."""
     copy = Path(platform.private_copy(b"key"))
     assert [copy.read_bytes(), copy.read_bytes()] == [b"key", b"key"]
 
 
 def test_every_ready_socket_is_reported_eventually():
+    """`poll(0, 2)` returns at most 2 events without waiting, so three calls must cover all 6 sockets."""
     with closing(platform.new_poll_set()) as poll_set, ExitStack() as stack:
         descriptors = set()
         for _ in range(6):

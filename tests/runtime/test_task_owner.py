@@ -8,6 +8,7 @@ from dualmode.runtime.task_owner import TaskOwner
 
 
 async def test_starting_a_task_during_shutdown_returns_false() -> None:
+    """`start` returns False unless the owner's nursery is running. Every task that it accepts does run."""
     owner, started, finished = TaskOwner(), 0, 0
 
     async def count() -> None:

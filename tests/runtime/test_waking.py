@@ -35,6 +35,7 @@ async def test_all_waiters_are_woken_each_time(nursery: trio.Nursery) -> None:
 
 
 async def test_a_cancelled_waiter_is_removed() -> None:
+    """`Signal.set` wakes only current waiters, so a `set` after the cancellation does not affect the next wait."""
     signal = Signal()
     with trio.move_on_after(0):
         await signal.wait()
@@ -45,6 +46,7 @@ async def test_a_cancelled_waiter_is_removed() -> None:
 
 
 async def test_a_wakeup_while_the_task_is_busy_is_not_lost() -> None:
+    """`WakeUp` is a flag that `wait` consumes. Two `set` calls without a waiter satisfy exactly one later wait."""
     wake = WakeUp()
     wake.set()
     wake.set()

@@ -21,10 +21,12 @@ from dualmode.throttling.clients import Clients
     ],
 )
 def test_a_client_is_keyed_by_its_address_unless_it_is_exempt(address: str, name: str | None) -> None:
+    """The key names the client's rate-limit bucket. The arguments of `Clients` are exempt, and get None."""
     clients = Clients(("10.1.0.0/16", "10.0.0.7", "backup"))
     assert clients.address(PeerIdentity(address, is_tls=False)) == name
 
 
 def test_a_client_is_keyed_by_its_user_unless_it_is_exempt() -> None:
+    """The key names the client's rate-limit bucket. The arguments of `Clients` and root are exempt, and get None."""
     clients = Clients(("10.1.0.0/16", "backup"))
     assert [clients.user(name) for name in ("alice", "backup", "root")] == ["user alice", None, None]

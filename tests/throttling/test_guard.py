@@ -59,6 +59,7 @@ class GuardHarness:
 
 
 def test_grpc_requests_are_rate_limited() -> None:
+    """The limit is per address, and the clock is frozen. The default client is 192.0.2.1, and 192.0.2.9 is exempt."""
     guard = GuardHarness(requests_per_second=2)
     assert [guard.is_served(grpc_head(RANGE)) for _ in range(3)] == [True, True, False]
     response = guard.send(grpc_head(RANGE)).response()
@@ -83,6 +84,7 @@ def test_json_requests_are_rate_limited() -> None:
 
 
 def test_response_bytes_count_toward_the_limit() -> None:
+    """A 4,000-byte response exceeds the burst of 1,000 by 3 s of allowance. Other addresses are unaffected."""
     guard = GuardHarness(bytes_per_second=1000)
     guard.send(grpc_head(RANGE), body=b"x" * 4000)
     response = guard.send(grpc_head(RANGE)).response()
@@ -91,6 +93,7 @@ def test_response_bytes_count_toward_the_limit() -> None:
 
 
 def test_watch_events_do_not_count_toward_the_limit() -> None:
+    """`body` is the response, which would exhaust the byte limit if Watch responses were counted."""
     guard = GuardHarness(bytes_per_second=1000)
     for head in (grpc_head(b"/etcdserverpb.Watch/Watch"), json_head(b"/v3/watch")):
         guard.send(head, body=b"x" * 4000)

@@ -15,6 +15,7 @@ from dualmode.throttling.paced_watches import paced
 
 
 async def test_watch_requests_above_the_rate_are_delayed(autojump_clock: trio.testing.MockClock) -> None:
+    """The limit is 10 requests per second, with a burst of 10. `paced` wraps a method to delay what it receives."""
     limits = ClientLimits(RateSettings(10, 0), lambda metadata, peer: "a", trio.current_time)
     times = []
 
@@ -34,6 +35,7 @@ async def test_watch_requests_above_the_rate_are_delayed(autojump_clock: trio.te
 
 
 def test_lease_keep_alive_streams_are_not_delayed() -> None:
+    """`paced` wraps a streaming method to rate-limit its messages, and returns an exempt method unchanged."""
     limits = ClientLimits(RateSettings(10, 0), lambda metadata, peer: "a", trio.current_time)
     method = Method("etcdserverpb.Lease", "LeaseKeepAlive", Kind.BIDI, None, None, lambda stream: None)
     assert paced(method, limits) is method

@@ -30,6 +30,7 @@ def test_suppressed_lines_are_counted_per_client() -> None:
 
 
 def test_a_refusal_without_a_client_omits_the_field() -> None:
+    """The log message is "met", "max" is the limit's flag, and `untold` counts suppressed lines."""
     with capture_logs() as lines:
         RefusalLog("met").record("max")
     assert lines == [{"event": "met", "limit": "--max", "untold": 0, "log_level": "warning"}]

@@ -15,6 +15,7 @@ def count_allowed(buckets: TokenBuckets, name: str, times: list[float]) -> int:
 
 
 def test_the_burst_is_one_second_of_requests() -> None:
+    """The limit is 100 requests per second, with no byte limit. The lists hold each request's time in seconds."""
     buckets = TokenBuckets(100, 0)
     assert count_allowed(buckets, "user a", [5.0] * 200) == 100
     assert count_allowed(buckets, "user b", [5.0] * 200) == 100, "one client's requests do not use another's tokens"
@@ -23,6 +24,7 @@ def test_the_burst_is_one_second_of_requests() -> None:
 
 
 def test_a_client_that_retries_after_the_hinted_delay_is_served() -> None:
+    """The limit is 7 requests per second. `take` returns None for an allowed request, or else the error."""
     buckets, now = TokenBuckets(7, 0), 100.0
     count_allowed(buckets, "a", [now] * 7)
     for _ in range(20):
@@ -35,6 +37,10 @@ def test_a_client_that_retries_after_the_hinted_delay_is_served() -> None:
 
 
 def test_a_large_response_delays_later_requests() -> None:
+    """The limit is 1,000 bytes per second, so 5,000 bytes at time 0 block that client until 4 s.
+
+    `take(client, now)` returns None for an allowed request, or else the error.
+    """
     buckets = TokenBuckets(0, 1000)
     assert buckets.take("a", 0.0) is None
     buckets.charge("a", 5000, 0.0)
@@ -47,7 +53,7 @@ def test_a_large_response_delays_later_requests() -> None:
 
 def test_reservations_are_spaced_at_the_rate() -> None:
     """`reserve` returns how many seconds a request must wait, instead of refusing it."""
-    buckets = TokenBuckets(10, 0)
+    buckets = TokenBuckets(10, 0)  # 10 requests per second, no byte limit
     assert [buckets.reserve("a", 0.0) for _ in range(12)] == pytest.approx([0.0] * 10 + [0.1, 0.2])
     assert TokenBuckets(0, 10).reserve("a", 0.0) == 0.0
 
@@ -58,6 +64,7 @@ def test_reservations_are_spaced_at_the_rate() -> None:
     pauses=st.lists(st.floats(0, 0.5), min_size=1, max_size=300),
 )
 def test_no_client_exceeds_its_rate_plus_the_burst(rate: int, pauses: list[float]) -> None:
+    """The burst is one second of requests. `take` returns None for an allowed request."""
     buckets, now, count = TokenBuckets(rate, 0), 1000.0, 0
     for pause in pauses:
         now += pause
@@ -68,6 +75,7 @@ def test_no_client_exceeds_its_rate_plus_the_burst(rate: int, pauses: list[float
 
 
 def test_the_number_of_buckets_is_bounded() -> None:
+    """Each client may make 1 request per second, and at most 3 are tracked. `take` returns None if it allows one."""
     buckets = TokenBuckets(1, 0, most=3)
     for number in range(10):
         buckets.take(str(number), 0.0)

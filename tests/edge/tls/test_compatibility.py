@@ -40,6 +40,7 @@ def connect(shape: Shape, certs: Certificates, directory: Path) -> TlsSession:
 def test_a_valid_certificate_shape_is_accepted_without_a_warning(
     name: str, certs: Certificates, tmp_path: Path
 ) -> None:
+    """A shape is a client's certificate chain together with the CAs that the server trusts."""
     shape = shapes()[name]
     assert connect(shape, certs, tmp_path).common_name
     assert find_problems(shape.chain[0].certificate, [one.certificate for one in shape.trusted]) == []

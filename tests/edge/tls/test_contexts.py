@@ -42,6 +42,7 @@ def session_pair(
 
 @pytest.mark.parametrize("chunk_bytes", [1, 7, 1000, 1 << 20])
 def test_data_is_exchanged_with_any_chunk_size(certs: Certificates, chunk_bytes: int) -> None:
+    """`exchange` moves bytes between the sessions, and returns the plaintext that (client, server) received."""
     client, server = session_pair(certs)
     client.start()
     client.send(b"early")  # waits for the handshake
@@ -86,7 +87,7 @@ def test_close_notify_and_truncation_both_count_as_eof(certs: Certificates) -> N
     client, server = session_pair(certs)
     client.start()
     exchange(client, server)
-    assert server.receive(b"") == b""
+    assert server.receive(b"") == b""  # TCP EOF without close_notify
     assert server.is_closed_by_peer
 
 
@@ -94,7 +95,7 @@ def test_garbage_raises_a_peer_error_and_sends_an_alert(certs: Certificates) -> 
     _, server = session_pair(certs)
     with pytest.raises(PeerError, match="TLS handshake"):
         server.receive(b"\x16\x03\x01\x00\x05hello")
-    assert server.take_output()[:1] == b"\x15"
+    assert server.take_output()[:1] == b"\x15"  # the record type of a TLS alert
 
     client, server = session_pair(certs)
     client.start()
@@ -168,6 +169,7 @@ def test_a_missing_or_untrusted_client_certificate_is_refused_when_one_is_requir
 
 @pytest.mark.parametrize("encoding", [serialization.Encoding.PEM, serialization.Encoding.DER])
 def test_a_revoked_client_is_refused(certs: Certificates, tmp_path: Path, encoding: serialization.Encoding) -> None:
+    """The client is accepted again after the CRL file is replaced by one that revokes a different certificate."""
     crl = tmp_path / "crl"
     crl.write_bytes(certificates.revocation_list(certs.authority, certs.client_cert).public_bytes(encoding))
     server_tls = ServerTls(server_settings(certs, trusted_ca_file=certs.ca, crl_file=str(crl)), print)
@@ -204,6 +206,7 @@ def test_a_crl_also_applies_to_intermediate_cas(certs: Certificates, tmp_path: P
 
 
 def test_a_file_may_contain_the_crls_of_several_cas(certs: Certificates, tmp_path: Path) -> None:
+    """Two PEM CRLs with one entry each, separated by other text, give 2 revoked certificates."""
     lists = [
         certificates.revocation_list(certs.authority, file).public_bytes(serialization.Encoding.PEM)
         for file in (certs.cert, certs.client_cert)
@@ -251,6 +254,7 @@ def test_trusting_the_intermediate_ca_is_enough(certs: Certificates, tmp_path: P
     ],
 )
 def test_host_names_match_as_clients_match_them(certs: Certificates, host: str, matches: bool) -> None:
+    """Case and a trailing dot are ignored, a wildcard covers exactly one label, and addresses compare by value."""
     leaf = certs.authority.issue_cert("*.example.org", "exact.EXAMPLE.com", "10.0.0.7", "::1")
     der = ssl.PEM_cert_to_DER_cert(leaf.cert_chain_pems[0].bytes().decode())
     assert is_for_any(der, ["other", host]) is matches
@@ -309,6 +313,7 @@ def test_a_client_without_a_certificate_is_refused_if_common_names_are_restricte
 def test_tls_versions_and_cipher_suites_are_enforced(
     certs: Certificates, server: dict[str, object], client: dict[str, object], works: bool
 ) -> None:
+    """A handshake succeeds only if both ends allow a common TLS version and a cipher suite for that version."""
     client_end, server_end = session_pair(certs, server_settings(certs, **server), client_settings(certs, **client))
     client_end.start()
     if works:
@@ -429,6 +434,7 @@ def served_certificate(server_tls: ServerTls, certs: Certificates, now: float) -
 
 
 def test_changed_files_are_used_at_the_next_handshake(tmp_path: Path) -> None:
+    """The server reloads its certificate files. The last argument of `served_certificate` is the time in seconds."""
     certs = certificates.make(tmp_path)
     reports: list[str] = []
     server_tls = ServerTls(server_settings(certs), reports.append)
@@ -444,6 +450,10 @@ def test_changed_files_are_used_at_the_next_handshake(tmp_path: Path) -> None:
 
 
 def test_files_that_do_not_load_leave_the_old_ones_in_use(tmp_path: Path) -> None:
+    """A mismatched or missing key is reported once each, and the old certificate is served until the pair is valid.
+
+    The last argument of `served_certificate` is the time in seconds.
+    """
     certs = certificates.make(tmp_path)
     reports: list[str] = []
     server_tls = ServerTls(server_settings(certs), reports.append)
@@ -502,6 +512,8 @@ class PublicSslObject:
 
 
 def test_a_session_works_without_the_internals_of_ssl(certs: Certificates, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Sessions use private attributes of `ssl.SSLObject`. With those hidden, the data and peer chain are the same."""
+
     def exchange_and_get_chain() -> object:
         client, server = session_pair(certs)
         client.start()

@@ -31,6 +31,7 @@ def certificate(*names, common_name="unrelated"):
     ],
 )
 def test_matching_hosts_are_accepted(name, host):
+    """`name` is a subject alternative name of the certificate: an IP address after "ip ", or else a DNS name."""
     check_host(certificate("other.test", name), host)
 
 
@@ -55,6 +56,10 @@ def test_matching_hosts_are_accepted(name, host):
     ],
 )
 def test_hosts_that_do_not_match_the_certificate_are_refused(name, host):
+    """A wildcard must be the whole first label and covers one label. An address matches only an "ip" name.
+
+    Names with control characters, spaces or non-ASCII lookalikes never match.
+    """
     with pytest.raises(ssl.SSLCertVerificationError, match="mismatch, certificate is not valid for"):
         check_host(certificate(name), host)
 

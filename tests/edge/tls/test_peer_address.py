@@ -65,6 +65,7 @@ def test_a_certificate_is_checked_against_the_peer_address(
     ],
 )
 def test_reverse_dns_names_are_matched_against_the_certificate(pattern: str, name: str, matches: bool) -> None:
+    """`pattern` is in the certificate and `name` comes from reverse DNS. Here a wildcard may cover several labels."""
     assert is_one_of(["other.example", pattern], ["unknown.test", name]) == matches
 
 
@@ -74,6 +75,10 @@ def verifier_with(table: dict[str, Sequence[str]]) -> PeerNameVerifier:
 
 
 async def test_a_name_matches_by_forward_or_reverse_dns() -> None:
+    """`check(address, names)` passes if DNS links the peer's address to one of its certificate's names.
+
+    The dictionaries are fake DNS records. A wildcard name is never looked up.
+    """
     await verifier_with({"10.0.0.1": ["a.example"]}).check("10.0.0.1", ["a.example"])
     await verifier_with({"a.example": ["10.0.0.9", "10.0.0.1"]}).check("10.0.0.1", ["b.example", "a.example"])
     for table in ({"*.example": ["10.0.0.1"]}, {"a.example": ["10.0.0.9"]}, {}):
@@ -117,6 +122,7 @@ def server_options(
 async def test_a_member_is_served_only_from_an_address_in_its_certificate(
     certs: Certificates, tmp_path: Path, hosts: list[str], checks: bool, is_served: bool
 ) -> None:
+    """The peer connects from 127.0.0.1 (localhost) with a certificate for `hosts`. `checks` enables the check."""
     context = context_trusting(certs)
     context.load_cert_chain(*issue_member_certificate(certs, tmp_path, *hosts))
     verifier = verifier_with({"127.0.0.1": ["localhost"]})

@@ -109,6 +109,7 @@ def test_a_revocation_list_applies_to_the_certificates_of_its_issuer(
 def test_revocation_works_with_a_ca_whose_alternative_name_cannot_be_decoded(
     tmp_path: Path, name: x509.ExtensionType
 ) -> None:
+    """`crl(ca, n)` revokes serial number n, and Alice has 1000. `refusal` returns "" for an accepted client."""
     unusual = issue("old", None, IS_CA, name)
     server_files = TlsServerFiles(tmp_path, crl(ISSUING, 1000) + crl(unusual, 5), unusual)
     assert server_files.refusal(BOB, unusual) == ""
@@ -118,6 +119,7 @@ def test_revocation_works_with_a_ca_whose_alternative_name_cannot_be_decoded(
 
 
 def test_a_client_certificate_that_cannot_be_decoded_is_refused(tmp_path: Path) -> None:
+    """LATIN_1 and EDI_PARTY are alternative names that `ssl` and `cryptography`, respectively, cannot decode."""
     assert "cannot be decoded" in TlsServerFiles(tmp_path, crl(ROOT)).refusal(issue("carol", ISSUING, LATIN_1))
     server_files = TlsServerFiles(tmp_path, crl(ROOT), allowed_hostnames=("a",))
     for name in (LATIN_1, EDI_PARTY):
@@ -125,6 +127,7 @@ def test_a_client_certificate_that_cannot_be_decoded_is_refused(tmp_path: Path) 
 
 
 def test_an_unparsable_extra_certificate_in_the_clients_chain_is_ignored(tmp_path: Path) -> None:
+    """The extra certificate claims X.509 version 9. Bob is still accepted (""), and the revoked Alice is not."""
     der = issue("old", None, LATIN_1).certificate.public_bytes(serialization.Encoding.DER)
     version_9 = ssl.DER_cert_to_PEM_cert(der.replace(b"\xa0\x03\x02\x01\x02", b"\xa0\x03\x02\x01\x08", 1))
     unreadable: Any = SimpleNamespace(pem=version_9.encode())
@@ -164,6 +167,7 @@ DAMAGE: dict[str, Callable[[bytes], bytes]] = {
 @pytest.mark.parametrize("file", ["cert_file", "key_file", "trusted_ca_file", "crl_file"])
 @pytest.mark.parametrize("damage", DAMAGE)
 def test_a_damaged_file_leaves_the_previous_one_in_use(tmp_path: Path, file: str, damage: str) -> None:
+    """The original files revoke Alice (serial number 1000) and accept Bob, for whom `refusal` returns ""."""
     server_files = TlsServerFiles(tmp_path, crl(ROOT, 7) + crl(ISSUING, 1000))
     server_files.write(file, DAMAGE[damage]((tmp_path / file).read_bytes()))
     assert (server_files.refusal(BOB, now=1.0), "revoked" in server_files.refusal(ALICE, now=2.0)) == ("", True)
@@ -172,12 +176,14 @@ def test_a_damaged_file_leaves_the_previous_one_in_use(tmp_path: Path, file: str
 
 
 def test_a_revocation_list_of_an_unknown_version_leaves_the_previous_one_in_use(tmp_path: Path) -> None:
+    """The first list revokes Alice (serial number 1000). Its empty replacement is invalid, and is ignored."""
     server_files = TlsServerFiles(tmp_path, crl(ISSUING, 1000))
     server_files.write("crl_file", with_version_9(crl(ISSUING)))
     assert "revoked" in server_files.refusal(ALICE, now=1.0)
 
 
 def test_a_damaged_certificate_does_not_delay_a_revocation(tmp_path: Path) -> None:
+    """A new CRL that revokes Alice (serial number 1000) is loaded although the server's certificate file is empty."""
     server_files = TlsServerFiles(tmp_path, crl(ISSUING))
     server_files.write("cert_file", b"")
     server_files.write("crl_file", crl(ISSUING, 1000))
@@ -185,6 +191,7 @@ def test_a_damaged_certificate_does_not_delay_a_revocation(tmp_path: Path) -> No
 
 
 def test_an_explicit_reload_applies_a_new_revocation_list_immediately(tmp_path: Path) -> None:
+    """The new list revokes Alice (serial number 1000). No time passes, so only `reload_all` can have loaded it."""
     server_files = TlsServerFiles(tmp_path, crl(ISSUING))
     assert server_files.refusal(ALICE) == ""
     server_files.write("crl_file", crl(ISSUING, 1000))

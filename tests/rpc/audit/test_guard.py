@@ -102,6 +102,7 @@ def test_a_transaction_at_the_default_limit_of_128_operations_is_recorded_comple
 
 @pytest.mark.parametrize("key", [b"", b"\0" * 2000], ids=["empty keys", "long keys"])
 def test_a_refused_transaction_has_a_small_record_with_its_first_key(transport: str, key: bytes) -> None:
+    """`send` returns the call's audit record. REFUSED is the size limit for the records of refused requests."""
     txn = pb.TxnRequest(compare=[{"key": b"first"}] + [{"key": key}] * (100 if key else 5000))
     record = AuditedCall(transport, "KV/Txn", RpcError(Code.RESOURCE_EXHAUSTED, "rate limit")).send(txn)
     assert len(json.dumps(record)) < REFUSED.size_bytes + 1024
@@ -121,6 +122,7 @@ def test_a_refused_transaction_has_a_small_record_with_its_first_key(transport: 
 def test_a_write_is_recorded_even_if_its_transaction_is_padded_with_other_operations(
     transport: str, padding: dict[str, Any], response: Any
 ) -> None:
+    """An audit record lists a limited number of operations, so 1,100 harmless ones must not crowd out the write."""
     call, txn = AuditedCall(transport, "KV/Txn", None), pb.TxnRequest(success=[nested(put(b"hidden"))], **padding)
     audited: Any = call.route.serve(call.link, 1, call.head, call.body(txn))
     FixedResponseRoute(response, call.is_grpc, 0).serve(audited, 1, call.head, b"")
@@ -133,6 +135,10 @@ def test_a_write_is_recorded_even_if_its_transaction_is_padded_with_other_operat
 def test_writes_that_do_not_fit_in_a_record_are_summarized_as_a_count_and_a_key_range(
     transport: str, end: bytes, covered_to: str
 ) -> None:
+    """A record lists `APPLIED.operations` operations.
+
+    The 10 writes beyond them become one range that covers them all.
+    """
     writes = [put(b"k%04d" % number) for number in range(APPLIED.operations + 9)]
     writes.append(pb.RequestOp(request_delete_range={"key": b"z", "range_end": end}))
     record = AuditedCall(transport, "KV/Txn", APPLIED_TXN).send(pb.TxnRequest(success=writes))
@@ -141,6 +147,7 @@ def test_writes_that_do_not_fit_in_a_record_are_summarized_as_a_count_and_a_key_
 
 
 def test_long_keys_and_names_cannot_enlarge_a_record(transport: str) -> None:
+    """APPLIED is the size limit for the audit record of a successful request. `name` is the user's name."""
     txn = pb.TxnRequest(success=[put(b"\1" * 2000)] * 100)
     record = AuditedCall(transport, "KV/Txn", APPLIED_TXN, name="n" * 100_000).send(txn)
     assert len(json.dumps(record)) < APPLIED.size_bytes + 32 * 1024
@@ -157,17 +164,23 @@ def test_the_key_of_a_write_that_protobuf_cannot_parse_is_still_recorded() -> No
 
 
 def test_the_key_of_a_forwarded_write_above_the_size_limit_is_recorded(transport: str) -> None:
+    """WHOLE_OR_STREAMED marks a route that forwards bodies of any size.
+
+    The audit log reads only the start of this one.
+    """
     call = AuditedCall(transport, "KV/Put", pb.PutResponse(), WHOLE_OR_STREAMED)
     record = call.send(pb.PutRequest(key=b"large", value=bytes(call.route.limit_bytes)))
     assert (record["key"], record["unreadable"], record["result"]) == ("large", True, "OK")
 
 
 def test_a_key_field_nested_in_a_malformed_json_value_is_not_recorded() -> None:
+    """A "key" inside the value is user data, and must not leak into the audit record."""
     body = b'{"value": {"key": "%b"}}' % base64.b64encode(b"secret")
     assert "key" not in AuditedCall("json", "KV/Put", errors.EMPTY_KEY()).send(body)
 
 
 def test_a_route_that_ignores_the_body_is_recorded_with_the_key(transport: str) -> None:
+    """The wrapped route accepts no body, so the audit wrapper raises the limit in order to read the key."""
     call = AuditedCall(transport, "KV/Put", errors.PERMISSION_DENIED(), body_limit=0)
     assert call.route.body_limit >= LIMIT_BYTES
     assert call.send(pb.PutRequest(key=b"k"))["key"] == "k"
@@ -176,6 +189,7 @@ def test_a_route_that_ignores_the_body_is_recorded_with_the_key(transport: str) 
 @pytest.mark.parametrize("ending", ["end", "reset", "more"])
 @pytest.mark.parametrize("body_limit", [STREAMED, WHOLE_OR_STREAMED])
 def test_a_refusal_before_the_body_is_recorded_with_the_key(transport: str, body_limit: int, ending: str) -> None:
+    """The route refuses on the headers alone. The body then ends, is reset, or has more to come (`ending`)."""
     call = AuditedCall(transport, "KV/Put", errors.PERMISSION_DENIED(), body_limit)
     sink = present(call.route.serve(call.link, 1, call.head, b""))
     body = call.body(pb.PutRequest(key=b"k", value=bytes(100_000 if ending == "more" else 1)))[:50_000]
@@ -189,11 +203,13 @@ def test_a_refusal_before_the_body_is_recorded_with_the_key(transport: str, body
 
 
 def test_a_lease_is_recorded_with_the_id_that_the_member_chose(transport: str) -> None:
+    """The request has no ID, so the audit record takes it from the response: 171, in hexadecimal."""
     call = AuditedCall(transport, "Lease/LeaseGrant", pb.LeaseGrantResponse(header={"revision": 1}, ID=171, TTL=5))
     assert call.send(pb.LeaseGrantRequest(TTL=5))["id"] == "ab"
 
 
 def test_an_oversized_request_is_recorded_with_its_key(transport: str) -> None:
+    """`refuse_body` handles a body above the limit, and gets only its first bytes."""
     call = AuditedCall(transport, "KV/Put", errors.REQUEST_TOO_LARGE())
     start = call.body(pb.PutRequest(key=b"k" * 1000, value=bytes(100_000)))[:BODY_START_BYTES]
     call.route.refuse_body(call.link, 1, call.head, start)
@@ -204,6 +220,7 @@ def test_an_oversized_request_is_recorded_with_its_key(transport: str) -> None:
     ("hosts", "fields", "result"), [(["other"], (), "HTTP 421"), ([], ((b"origin", b"http://page"),), "HTTP 403")]
 )
 def test_a_refusal_by_host_or_origin_is_recorded(hosts: list[str], fields: Any, result: str) -> None:
+    """`hosts` is --host-whitelist. Requests that the access checks refuse still get an audit record with their key."""
     records: list[Any] = []
     guard = AccessGuard(AccessRules(hosts, []), audit=AuditGuard(records.append, lambda call: "", LIMIT_BYTES))
     link, head = FakeLink(), RequestHead(b"POST", b"http", b"example.org", b"/v3/kv/put", fields)
@@ -212,6 +229,7 @@ def test_a_refusal_by_host_or_origin_is_recorded(hosts: list[str], fields: Any, 
 
 
 def test_a_watch_with_too_many_values_is_recorded_without_being_decoded() -> None:
+    """For a JSON request with 100,000 filters, only the key is extracted. The next request is recorded in full."""
     records: list[Any] = []
     link, head = FakeLink(), RequestHead(b"POST", b"http", b"localhost", b"/v3/watch", ())
     route = AuditGuard(records.append, lambda call: "", LIMIT_BYTES)(

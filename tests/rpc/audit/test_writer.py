@@ -71,6 +71,7 @@ async def test_write_errors_are_counted_and_logged_once(tmp_path: Path, nursery:
 
 
 def test_an_audit_log_that_cannot_be_opened_is_a_start_error(tmp_path: Path) -> None:
+    """The paths are a FIFO without a reader, which must not block the start, and a file in a missing directory."""
     os.mkfifo(tmp_path / "unread")
     for name in ("unread", "missing/audit.log"):
         with pytest.raises(StartError, match="cannot open --audit-log"):

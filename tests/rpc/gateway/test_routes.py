@@ -46,6 +46,7 @@ def echo_key_and_lease(call: UnaryCall, message: bytes) -> None:
 
 
 def test_a_put_is_converted_from_and_to_json() -> None:
+    """The handler echoes the request's key as `prev_kv` and its lease as the revision."""
     response = call(echo_key_and_lease, b'{"key":"YQ==","lease":"5"}').response()
     assert response.body == b'{"header":{"revision":"5"},"prev_kv":{"key":"YQ=="}}'
     assert response.field(b":status") == b"200"
@@ -82,7 +83,7 @@ def test_every_method_but_range_stream_has_json_paths_under_v3_v3beta_and_v3alph
     known = {f"{method.service}/{method.name}" for method in methods}
     assert {row.name for row in ROWS if row.json_paths} == known - {"etcdserverpb.KV/RangeStream"}
     routes = json_routes(MethodTable(methods))
-    assert len(routes) == 3 * (49 + 3)
+    assert len(routes) == 3 * (49 + 3)  # 3 prefixes for each path
     assert {b"/v3/watch", b"/v3alpha/kv/lease/leases", b"/v3beta/maintenance/transfer-leadership"} < set(routes)
     assert routes[b"/v3/lease/revoke"] is routes[b"/v3beta/kv/lease/revoke"]
 
@@ -94,6 +95,8 @@ def test_a_method_may_name_its_own_paths() -> None:
 
 @pytest.mark.parametrize("code", [code for code in Code if code is not Code.OK])
 def test_errors_have_the_json_fields_of_both_etcd_3_5_and_3_6(code: Code) -> None:
+    """The body has both the `error` and the `message` field, so that clients of either release can read it."""
+
     def handler(call: UnaryCall, message: bytes) -> None:
         raise RpcError(code, 'say "why"')
 
@@ -146,6 +149,7 @@ def test_only_post_is_allowed() -> None:
 
 
 def test_a_request_above_the_receive_limit_is_refused_with_429() -> None:
+    """The 6-byte limit applies to the converted protobuf message. The JSON body may be twice as large."""
     shared = Shared(receive_limit_bytes=6)
     fits = b'{"value":"YWFhYQ=="}'
     assert call(echo_key_and_lease, fits, shared=shared).response().field(b":status") == b"200"
@@ -168,6 +172,7 @@ def test_the_error_for_an_oversized_body_states_its_size(announced: bytes | None
 
 
 def test_headers_become_metadata() -> None:
+    """Only Authorization, Grpc-Timeout and Grpc-Metadata-* headers become gRPC metadata. The result is cached."""
     head = json_head(
         b"/v3/kv/put",
         (b"authorization", b"tok.1"),
@@ -198,6 +203,7 @@ def test_headers_become_metadata() -> None:
     ],
 )
 def test_the_timeout_is_parsed_as_by_etcds_gateway(timeout, seconds, refusal) -> None:
+    """A zero or empty timeout means none, and a malformed one is INVALID_ARGUMENT."""
     metadata = json_metadata(RequestHead(b"POST", b"http", b"h", b"/v3/kv/range", ((b"grpc-timeout", timeout),)))
     assert metadata.timeout_seconds == seconds
     error = metadata.refusal
@@ -205,6 +211,8 @@ def test_the_timeout_is_parsed_as_by_etcds_gateway(timeout, seconds, refusal) ->
 
 
 def test_invalid_metadata_or_an_error_from_the_before_call_check_refuses_a_call() -> None:
+    """`before_call` is a server-wide hook that runs before every handler, and refuses a call by raising."""
+
     def refuse(metadata: object, method: Method) -> None:
         raise errors.NO_LEADER
 
@@ -214,6 +222,7 @@ def test_invalid_metadata_or_an_error_from_the_before_call_check_refuses_a_call(
 
 
 def test_a_call_whose_handler_never_replies_times_out_with_504() -> None:
+    """Timeouts are checked by `tick(now)`, and run from the first tick after the call arrives."""
     shared = Shared()
     link = call(lambda call, message: None, b"{}", (b"grpc-timeout", b"1S"), shared=shared)
     shared.deadlines.tick(100.0)
@@ -227,7 +236,7 @@ def test_an_unknown_path_is_not_found() -> None:
     JsonNotFoundRoute().refuse_body(link, 3, json_head(b"/v3/nothing"), b"")
     for stream_id in (1, 3):
         assert link.response(stream_id).field(b":status") == b"404"
-        assert json.loads(link.response(stream_id).body)["code"] == 5
+        assert json.loads(link.response(stream_id).body)["code"] == 5  # NOT_FOUND
 
 
 # --- Streams -------------------------------------------------------------------------------------------------
@@ -246,6 +255,7 @@ def stream_route(handler: Any, kind: Kind = Kind.BIDI, shared: Shared | None = N
 
 
 async def test_a_stream_exchanges_json_objects_in_both_directions(nursery: trio.Nursery) -> None:
+    """`echo` responds to each create request with its start revision as the watch ID."""
     link = FakeLink(nursery)
     route = stream_route(echo)
     assert route.body_limit == STREAMED
@@ -270,6 +280,10 @@ async def test_a_stream_without_messages_has_an_empty_body(nursery: trio.Nursery
 
 
 async def test_an_error_after_messages_is_the_last_line(nursery: trio.Nursery) -> None:
+    """The stray "x" after the first request is invalid JSON.
+
+    Status 200 is already sent, so the error goes in the body.
+    """
     link = FakeLink(nursery)
     sink = present(stream_route(echo).serve(link, 1, json_head(b"/v3/watch"), b""))
     sink.on_data(b'{"create_request":{}} x', 23)
@@ -313,6 +327,8 @@ async def test_an_error_before_the_first_message_sets_the_http_status(
 
 
 async def test_a_malformed_response_ends_only_its_stream(nursery: trio.Nursery) -> None:
+    """0xff is not a valid protobuf message. It becomes an error line, and the message after it is dropped."""
+
     async def handler(stream: ServerStream) -> None:
         stream.send_now(b"")
         stream.send_now(b"\xff")
@@ -326,6 +342,7 @@ async def test_a_malformed_response_ends_only_its_stream(nursery: trio.Nursery) 
 
 @pytest.mark.parametrize("body", [b"", b"{}", b'{"create_request":{}}'])
 async def test_a_server_streaming_call_takes_one_request_message(nursery: trio.Nursery, body: bytes) -> None:
+    """An empty body counts as a request. A body above twice the message limit gets 429, and a PUT gets 501."""
     link = FakeLink(nursery)
     route = stream_route(echo, Kind.SERVER_STREAM, Shared(receive_limit_bytes=11))
     assert route.body_limit == 22

@@ -124,6 +124,7 @@ async def test_the_handshake_response_accepts_the_upgrade(nursery: trio.Nursery)
 async def test_fragmented_text_and_binary_messages_each_get_a_response_for_any_chunk_size(
     nursery: trio.Nursery, chunk_bytes: int
 ) -> None:
+    """A and B are JSON watch requests whose keys the handler echoes. The empty message is ignored."""
     client = WebSocketClient(FakeLink(nursery), upgrade_head())
     half = TextMessage(data=A[:7], message_finished=False)
     rest = TextMessage(data=A[7:])
@@ -181,7 +182,7 @@ async def test_a_client_that_closes_cancels_the_call(nursery: trio.Nursery) -> N
 async def test_a_close_frame_without_a_code_closes_the_socket(nursery: trio.Nursery) -> None:
     client = WebSocketClient(FakeLink(nursery), upgrade_head())
     assert client.sink is not None
-    client.sink.on_data(b"\x88\x80\0\0\0\0", 6)
+    client.sink.on_data(b"\x88\x80\0\0\0\0", 6)  # a masked close frame with no payload
     assert len(client.close_codes()) == 1
     assert client.link.response().is_ended
 
@@ -201,6 +202,7 @@ async def test_a_ping_gets_a_pong(nursery: trio.Nursery) -> None:
 
 
 async def test_a_unary_call_takes_one_message(nursery: trio.Nursery) -> None:
+    """The first message gets its response and the socket closes, so the second is ignored."""
     client = WebSocketClient(FakeLink(nursery), upgrade_head(path=b"/v3/kv/put"))
     client.send(TextMessage(data='{"key":"QQ=="}'), TextMessage(data='{"key":"Qg=="}'))
     assert [response["prev_kv"] for response in client.texts()] == [{"key": "QQ=="}]
@@ -237,7 +239,7 @@ async def test_an_oversized_message_closes_the_socket(nursery: trio.Nursery) -> 
     client.send(*[chunk] * 4)
     assert client.close_codes() == []
     client.send(TextMessage(data="x", message_finished=False))
-    assert client.close_codes() == [1009]
+    assert client.close_codes() == [1009]  # Message Too Big
 
 
 async def test_a_client_that_floods_is_not_read_from(nursery: trio.Nursery) -> None:
@@ -276,6 +278,7 @@ async def test_a_client_that_floods_is_not_read_from(nursery: trio.Nursery) -> N
     ],
 )
 def test_invalid_handshakes_are_refused(head: RequestHead) -> None:
+    """The cases are a POST, a missing key, a missing version, and two malformed keys."""
     client = WebSocketClient(FakeLink(), head)
     response = client.link.response()
     assert response.field(b":status") == b"400"
@@ -299,6 +302,7 @@ PLAIN = PeerIdentity("192.0.2.1:1000", is_tls=False)
 async def test_the_origin_header_is_checked(
     nursery: trio.Nursery, cors: list[str], fields: tuple[tuple[bytes, bytes], ...], status: str
 ) -> None:
+    """An upgrade succeeds (101) if it has no Origin or one that --cors allows, and otherwise gets 403."""
     guard = AccessGuard(AccessRules([], cors), upgraded)
     head = upgrade_head(*fields)
     link = FakeLink(nursery)
@@ -307,6 +311,7 @@ async def test_the_origin_header_is_checked(
 
 
 async def test_the_host_whitelist_applies_and_other_routes_are_not_upgraded(nursery: trio.Nursery) -> None:
+    """The upgrade is for localhost. It gets 421 if only "other" is whitelisted, and a non-gateway route's own 404."""
     head = upgrade_head()
     link = FakeLink()
     AccessGuard(AccessRules(["other"], []), upgraded)(head, PLAIN, routes()[b"/v3/watch"]).serve(link, 1, head, b"")
@@ -317,6 +322,7 @@ async def test_the_host_whitelist_applies_and_other_routes_are_not_upgraded(nurs
 
 
 def test_upgrade_requests_are_recognised() -> None:
+    """Only an HTTP/1.1 request whose Upgrade header lists websocket counts."""
     assert wants_websocket(upgrade_head())
     assert wants_websocket(RequestHead(b"GET", b"", b"", b"/", ((b"upgrade", b"h2c, WebSocket"),), b"1.1"))
     assert not wants_websocket(RequestHead(b"GET", b"", b"", b"/", ((b"upgrade", b"h2c"),), b"1.1"))
@@ -340,6 +346,10 @@ def test_upgrade_requests_are_recognised() -> None:
     ],
 )
 def test_the_token_is_taken_from_the_handshake(fields: tuple[tuple[bytes, bytes], ...], token: bytes | None) -> None:
+    """A token comes from a Bearer subprotocol, the Authorization header, or a cookie that is not cross-origin.
+
+    `as_post` converts the handshake to the POST request that the JSON gateway sees.
+    """
     head = as_post(upgrade_head(*fields))
     assert head.method == b"POST"
     assert head.get(b"authorization") == token

@@ -104,6 +104,7 @@ def test_the_result_for_arbitrary_bytes_does_not_depend_on_the_split(parts: list
 
 
 def test_the_fast_path_unframes_only_chunks_of_complete_uncompressed_messages_within_the_limit() -> None:
+    """`whole` returns the messages of a chunk, or [] to leave it to the general parser. 4 and 3 are size limits."""
     wire = frame(b"") + frame(b"four") + frame(b"")
     assert Unframer(None, 4).whole(wire) == [b"", b"four", b""]
     assert Unframer(None, 4).whole(b"") == []
@@ -139,7 +140,7 @@ def test_eof_within_a_message_is_an_error() -> None:
 
 def test_known_encodings_are_accepted() -> None:
     for encoding in (None, b"identity", b"gzip"):
-        check_encoding(encoding)
+        check_encoding(encoding)  # raises for an unsupported grpc-encoding
 
 
 @pytest.mark.parametrize(
@@ -153,6 +154,10 @@ def test_known_encodings_are_accepted() -> None:
     ],
 )
 def test_the_error_for_an_oversized_body_is_derived_from_its_length_prefix(start: bytes, text: str) -> None:
+    """`start` is the beginning of a body above the limit of 100. Without a full prefix, the size is reported as 101.
+
+    A prefix within the limit means that the body holds more than one message.
+    """
     assert text in refusal_of_size(start, LIMIT).message
 
 
@@ -161,6 +166,10 @@ def test_the_error_for_an_oversized_body_is_derived_from_its_length_prefix(start
 def test_messages_that_differ_only_in_their_middle_are_framed_together(
     head: bytes, middles: list[bytes], tail: bytes
 ) -> None:
+    """`frames_around` frames `head + middle + tail` for many middles at once, such as one event for many watch IDs.
+
+    It needs middles of equal length, which `by_length` groups.
+    """
     data = b"".join(framing.frames_around(head, alike, tail) for alike in framing.by_length(middles))
     expected = [head + middle + tail for alike in framing.by_length(middles) for middle in alike]
     assert list(framing.unframed(data)) == expected

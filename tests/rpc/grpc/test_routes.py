@@ -66,6 +66,7 @@ def test_a_duplicate_method_is_refused() -> None:
 def test_a_request_for_an_unknown_method_is_refused(
     head: RequestHead, http_status: bytes, status: tuple[int, str]
 ) -> None:
+    """An unknown path is UNIMPLEMENTED (12). A wrong HTTP method or content type is reported first, with 405 or 415."""
     link = FakeLink()
     assert UnknownMethodRoute(TABLE).serve(link, 1, head, b"") is None
     assert link.response().field(b":status") == http_status

@@ -129,6 +129,7 @@ async def test_a_stream_without_messages_ends_with_a_trailers_only_response(nurs
 
 
 async def test_flow_control_credit_is_returned_when_messages_are_consumed(nursery: trio.Nursery) -> None:
+    """The second argument of `on_data` is the flow-control size. `acknowledged_bytes` is the credit returned so far."""
     take = trio.Event()
 
     async def slow(stream: ServerStream) -> None:
@@ -154,6 +155,7 @@ async def test_flow_control_credit_is_returned_when_messages_are_consumed(nurser
     [(b"\0\0\0\0\x0b", Code.RESOURCE_EXHAUSTED), (b"\7\0\0\0\0", Code.INTERNAL), (b"\1\0\0\0\1a", Code.INTERNAL)],
 )
 async def test_bad_frames_end_the_stream(nursery: trio.Nursery, data: bytes, code: Code) -> None:
+    """The cases are a length above the limit, an unknown flag, and a compressed message without grpc-encoding."""
     link = FakeLink(nursery)
     sink = present(route_of(echo, Shared(receive_limit_bytes=10)).serve(link, 1, grpc_head(PATH), b""))
     sink.on_data(frame(b"good") + data, 0)
@@ -172,6 +174,8 @@ async def test_eof_within_a_message_is_an_error(nursery: trio.Nursery) -> None:
 
 
 async def test_a_server_streaming_request_is_buffered_before_the_handler_runs(nursery: trio.Nursery) -> None:
+    """The body limit is the message limit plus the 5-byte prefix. `refuse_body` handles a body above it."""
+
     async def count(stream: ServerStream) -> None:
         assert await stream.receive() == b"\3"
         assert await stream.receive() is None
@@ -229,7 +233,7 @@ async def test_the_handler_is_cancelled_when_its_client_disconnects(nursery: tri
     route = route_of(handler)
     sink = present(route.serve(link, 1, grpc_head(PATH), b""))
     await settle()
-    sink.on_reset(8)
+    sink.on_reset(8)  # RST_STREAM with CANCEL
     sink.on_reset(8)
     await settle()
     assert events == ["gone", False, Code.CANCELLED]
@@ -247,12 +251,13 @@ async def test_a_disconnect_callback_registered_late_runs_immediately(nursery: t
 
     sink = present(route_of(handler).serve(FakeLink(nursery), 1, grpc_head(PATH), b""))
     await settle()
-    sink.on_reset(8)
+    sink.on_reset(8)  # RST_STREAM with CANCEL
     streams[0].on_disconnect(lambda: events.append("gone"))
     assert events == ["gone"]
 
 
 async def test_a_client_may_disconnect_before_the_task_starts(nursery: trio.Nursery) -> None:
+    """The stream is reset (8 is CANCEL) before its handler has run. Nothing is sent, and nothing raises."""
     link = FakeLink(nursery)
     present(route_of(echo).serve(link, 1, grpc_head(PATH), b"")).on_reset(8)
     await settle()
@@ -260,6 +265,7 @@ async def test_a_client_may_disconnect_before_the_task_starts(nursery: trio.Nurs
 
 
 async def test_sending_waits_above_the_high_water_mark(nursery: trio.Nursery) -> None:
+    """`link.unsent` fakes the size of the send buffer, and `on_drained` signals that the client has read from it."""
     sent: list[int] = []
 
     async def handler(stream: ServerStream) -> None:
@@ -332,6 +338,8 @@ async def test_a_deadline_ends_the_stream(nursery: trio.Nursery, autojump_clock:
 async def test_a_stream_refused_by_the_before_call_check_or_for_bad_metadata_starts_no_handler_task(
     fields: tuple[tuple[bytes, bytes], ...],
 ) -> None:
+    """`before_call` is a server-wide hook that runs before every handler, and refuses a call by raising."""
+
     def refuse(metadata: object, method: Method) -> None:
         raise errors.NOT_SUPPORTED_FOR_LEARNER
 
@@ -341,6 +349,7 @@ async def test_a_stream_refused_by_the_before_call_check_or_for_bad_metadata_sta
 
 
 async def test_server_shutdown_is_reported_to_the_client(nursery: trio.Nursery) -> None:
+    """Cancelling the nursery that runs the handler stands in for the shutdown."""
     link = FakeLink(nursery)
     async with trio.open_nursery() as inner:
         inner_link = FakeLink(inner)
@@ -352,6 +361,7 @@ async def test_server_shutdown_is_reported_to_the_client(nursery: trio.Nursery) 
 
 
 async def test_a_flood_of_messages_does_not_starve_other_tasks(nursery: trio.Nursery) -> None:
+    """A handler yields to the event loop after MESSAGES_PER_TURN messages, even if more are buffered."""
     link = FakeLink(nursery)
     route = route_of(echo)
     sink = present(route.serve(link, 1, grpc_head(PATH), b""))

@@ -65,6 +65,7 @@ def test_a_handler_may_respond_inline() -> None:
 
 
 def test_a_handler_may_respond_after_it_has_returned() -> None:
+    """`ParkingHandler` stores each call in `calls` without responding."""
     link = FakeLink()
     handler = ParkingHandler()
     route = route_of(handler)
@@ -142,6 +143,7 @@ def test_an_exception_after_the_response_changes_nothing() -> None:
     ],
 )
 def test_invalid_requests_reach_no_handler(fields: tuple[tuple[bytes, bytes], ...], body: bytes, code: Code) -> None:
+    """The cases are no message, a truncated one, two messages, an unknown compression, and two malformed headers."""
     link = FakeLink()
     handler = ParkingHandler()
     route_of(handler).serve(link, 1, grpc_head(PATH, *fields), body)
@@ -163,6 +165,10 @@ def test_an_uncompressed_request_is_accepted_despite_grpc_encoding_gzip() -> Non
 
 
 def test_an_oversized_request_is_refused() -> None:
+    """The body limit is the message limit plus the 5-byte prefix.
+
+    `refuse_body` gets a prefix that announces 20 bytes.
+    """
     link = FakeLink()
     route = route_of(echo, Shared(receive_limit_bytes=10))
     assert route.body_limit == 15
@@ -183,6 +189,7 @@ def test_an_error_from_the_before_call_check_refuses_the_call_without_running_it
 
 
 def test_a_call_without_a_reply_times_out_and_a_late_reply_is_ignored() -> None:
+    """Timeouts are checked by `tick(now)`, and run from the first tick after the call arrives."""
     link = FakeLink()
     handler = ParkingHandler()
     shared = Shared()
@@ -196,6 +203,7 @@ def test_a_call_without_a_reply_times_out_and_a_late_reply_is_ignored() -> None:
 
 
 def test_a_completed_call_is_removed_from_the_deadlines() -> None:
+    """`deadlines` tracks the pending calls that have a timeout. `ParkingHandler` leaves its calls pending."""
     handler = ParkingHandler()
     shared = Shared()
     head = grpc_head(PATH, (b"grpc-timeout", b"1S"))
@@ -209,6 +217,7 @@ def test_a_completed_call_is_removed_from_the_deadlines() -> None:
 
 
 def test_a_handler_can_be_notified_of_a_disconnect() -> None:
+    """The client resets the stream twice (8 is CANCEL). The callback runs once, and no response is sent."""
     events: list[str] = []
     link = FakeLink()
     route = route_of(ParkingHandler(lambda call: call.on_disconnect(lambda: events.append("gone"))))
@@ -261,7 +270,7 @@ async def test_a_task_is_cancelled_when_its_client_disconnects(nursery: trio.Nur
     route = route_of(lambda call, message: call.spawn(wait))
     sink = present(route.serve(link, 1, grpc_head(PATH), frame(b"")))
     await trio.testing.wait_all_tasks_blocked()
-    sink.on_reset(8)
+    sink.on_reset(8)  # RST_STREAM with CANCEL
     await trio.testing.wait_all_tasks_blocked()
     assert ended == ["cleaned up"]
     assert link.responses == {}
@@ -270,6 +279,10 @@ async def test_a_task_is_cancelled_when_its_client_disconnects(nursery: trio.Nur
 async def test_a_task_is_cancelled_at_the_deadline(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
+    """The method is Put.
+
+    A write that times out gets UNAVAILABLE (14), because clients would retry DEADLINE_EXCEEDED.
+    """
     link = FakeLink(nursery)
     route = route_of(lambda call, message: call.spawn(trio.sleep_forever))
     route.serve(link, 1, grpc_head(PATH, (b"grpc-timeout", b"2S")), frame(b""))
