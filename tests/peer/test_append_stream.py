@@ -59,7 +59,10 @@ def test_messages_round_trip_however_the_stream_is_split(messages: list[Message]
 
 
 def test_a_consecutive_append_uses_the_short_form() -> None:
-    """The first byte of an encoded append is 1 for the short form (entries only) and 2 for the full message."""
+    """An append that continues the previous one is sent as entries only (first byte 1), any other in full (2).
+
+    The helper's arguments are `append(term, log_term, index, entry sizes, commit)`.
+    """
     encoder = AppendEncoder()
     first = append(2, 1, 4, [3], 4)
     assert encoder.encode(first) == b"\x02" + len(encode_message(first)).to_bytes(8, "big") + encode_message(first)
@@ -90,7 +93,10 @@ def mixed_appends() -> list[Message]:
 
 
 def test_only_the_most_recently_sent_entries_retain_their_encoded_bytes() -> None:
-    """Otherwise a log of thousands of entries would be held in memory twice."""
+    """`block` encodes entries for sending and caches the bytes on each entry, until the next block is encoded.
+
+    Otherwise a log of thousands of entries would be held in memory twice.
+    """
     blocks = EntryBlocks()
     old, new = append(2, 2, 5, [9, 9], 5).entries, append(2, 2, 7, [9], 5).entries
     blocks.block(old)
@@ -100,7 +106,10 @@ def test_only_the_most_recently_sent_entries_retain_their_encoded_bytes() -> Non
 
 
 def test_the_short_form_is_used_whenever_possible() -> None:
-    """The first byte of an encoded append is 1 for the short form (entries only) and 2 for the full message."""
+    """The first byte is 1 for the short form (entries only) and 2 for the full message.
+
+    Only the first append, the fifth (a new term) and the seventh (a rewind) do not continue their predecessor.
+    """
     encoder = AppendEncoder()
     assert [encoder.encode(message)[0] for message in mixed_appends()] == [2, 1, 1, 1, 2, 1, 2, 1]
 
@@ -115,7 +124,10 @@ def test_leader_appends_decode_at_every_split_point() -> None:
 
 
 def test_the_long_form_is_used_if_term_and_log_term_differ() -> None:
-    """The short form implies that the previous entry has the sender's term."""
+    """The short form (entries only) implies that the previous entry has the sender's term.
+
+    The helper's arguments are `append(term, log_term, index, entry sizes, commit)`.
+    """
     encoder = AppendEncoder()
     encoder.encode(append(3, 3, 10, [6], 0))
     # A first byte of 2 marks the long form, which is the full message.
@@ -123,6 +135,7 @@ def test_the_long_form_is_used_if_term_and_log_term_differ() -> None:
 
 
 def test_an_empty_append_carries_the_commit_index() -> None:
+    """The helper's arguments are `append(term, log_term, index, entry sizes, commit)`."""
     encoder, decoder = AppendEncoder(), AppendDecoder(RECEIVER, SENDER)
     [first] = decoder.feed(encoder.encode(append(3, 3, 5, [6], 0)))
     [second] = decoder.feed(encoder.encode(append(3, 3, 6, [], 6)))
@@ -131,6 +144,7 @@ def test_an_empty_append_carries_the_commit_index() -> None:
 
 
 def test_an_etcd_capture_decodes_at_every_split_point() -> None:
+    """The captured append omits its term and index, so a full message (0x02) precedes it. 0x00 is a heartbeat."""
     begin = encode_message(append(2, 2, 5, [1], 6))
     data = b"\x00\x02" + len(begin).to_bytes(8, "big") + begin + b"\x00" + captures.APPENDED
     for first in range(len(data) + 1):
@@ -158,7 +172,10 @@ def test_an_etcd_capture_decodes_at_every_split_point() -> None:
 def test_the_fast_path_decodes_entries_as_protobuf_does(
     index: int, term: int, sizes: list[int], kind: EntryType
 ) -> None:
-    """An entry that retains its bytes must also retain exactly what the encoder would write."""
+    """The fast path is a handwritten parser that keeps an entry's wire bytes in `encoded`, for reuse.
+
+    Those bytes must be exactly what the encoder would write. `decoder_at` returns a decoder at that log position.
+    """
     entries = [Entry(kind, term, number, b"d" * size) for number, size in enumerate(sizes, index + 1)]
     decoder = decoder_at(term, index)
     [message] = decoder.feed(stream_unit(encode_entries(entries)))
@@ -172,7 +189,10 @@ def test_the_fast_path_decodes_entries_as_protobuf_does(
 
 
 def test_entries_without_a_type_field_take_the_fast_decoding_path() -> None:
-    """The newest etcd omits zero fields, which includes the type of most entries."""
+    """The newest etcd omits zero fields, which includes the type of most entries.
+
+    The fast path is a handwritten parser for normal entries. Only it fills `encoded` with the entry's bytes.
+    """
     entries = [Entry(EntryType.NORMAL, 3, index, b"d" * index) for index in (7, 8, 9)]
     conf_change = Entry(EntryType.CONF_CHANGE, 3, 10, b"c")
     encoded = [*(encode_entry(one).removeprefix(b"\x08\x00") for one in entries), encode_entry(conf_change)]
@@ -184,7 +204,10 @@ def test_entries_without_a_type_field_take_the_fast_decoding_path() -> None:
 @pytest.mark.slow
 @given(st.integers(0, 30), st.integers(0, 255), st.integers(-2, 3))
 def test_a_corrupted_entry_is_decoded_as_by_protobuf(position: int, byte: int, more: int) -> None:
-    """Any input that differs from the encoder's output takes the general path, so it cannot be misread."""
+    """The stream's handwritten entry parser gives the same entry or error as `decode_entry`, which uses protobuf.
+
+    One byte is overwritten, and `more` bytes are appended (or removed, if negative).
+    """
     good = encode_entry(Entry(EntryType.NORMAL, 3, 0x4321, b"some data to be read"))
     bad = bytearray(good)
     bad[position % len(bad)] = byte
@@ -263,11 +286,13 @@ def stream_unit(entries: list[bytes]) -> bytes:
     ],
 )
 def test_invalid_input_is_rejected(data: bytes, error: str) -> None:
+    """The first byte is the unit type: 1 precedes an entry count and entries, 2 a full message. Sizes have 8 bytes."""
     with pytest.raises(PeerError, match=error):
         AppendDecoder(RECEIVER, SENDER).feed(data)
 
 
 def test_an_excessive_entry_count_is_rejected_before_the_entries_arrive() -> None:
+    """The byte 0x01 starts a list of entries, and the next 8 bytes are their count."""
     with pytest.raises(PeerError, match="entries"):
         AppendDecoder(RECEIVER, SENDER).feed(b"\x01" + (PEER_MESSAGE_BYTES // 8 + 1).to_bytes(8, "big"))
     with pytest.raises(PeerError, match="entries"):

@@ -94,6 +94,7 @@ async def errors_of_every_call(url: str) -> list[str]:
 
 
 async def test_connection_errors_name_the_peer_address() -> None:
+    """Nothing listens on port 1. The helper makes each kind of peer call and returns the error messages."""
     messages = await errors_of_every_call("http://127.0.0.1:1")
     # All nine kinds of call fail.
     assert len(messages) == 9
@@ -144,6 +145,7 @@ def http_response(body: bytes, status: int = 200) -> bytes:
     ],
 )
 async def test_malformed_responses_raise_errors_that_name_the_peer(response: bytes) -> None:
+    """`errors_of_every_call` makes nine kinds of peer call and returns the messages of those that fail."""
     async with fixed_response_server(response) as url:
         messages = await errors_of_every_call(url)
         assert len(messages) >= 5, "a few calls may accept the body, for example as an empty protobuf message"
@@ -261,6 +263,7 @@ async def test_connections_made_with_old_certificates_are_closed() -> None:
 
 
 async def test_an_in_flight_call_survives_a_certificate_reload() -> None:
+    """The peer delays its version response until `may_respond` is set. The old connection closes only afterwards."""
     peer, certificates = Peer(), ReloadableCredentials(trustme.CA())
     async with tls_and_plaintext_server(peer, certificates.authority) as (url, _), trio.open_nursery() as nursery:
         client = PeerClient(certificates)

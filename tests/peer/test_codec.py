@@ -25,6 +25,7 @@ LINK_HEARTBEAT = bytes.fromhex("08081000180020002800300040004a0a12080a0228001000
 
 
 def test_zero_fields_are_encoded_as_by_etcd() -> None:
+    """Unlike proto3, etcd 3.4 writes fields whose value is zero. `LINK_HEARTBEAT` is an empty heartbeat from it."""
     assert encode_message(Message(MessageType.HEARTBEAT)) == LINK_HEARTBEAT
     assert encode_entry(Entry()) == bytes.fromhex("080010001800")
 
@@ -97,6 +98,7 @@ def test_arbitrary_bytes_raise_only_peer_errors(data: bytes) -> None:
 
 @pytest.mark.parametrize("data", [b"\x08\x08\x3a\x02\x08\x09", b"\x3a\x7f"])
 def test_invalid_types_and_truncated_messages_are_rejected(data: bytes) -> None:
+    """The first message holds an entry of the unknown type 9. The second ends after a field's length."""
     with pytest.raises(PeerError, match="not a Raft message"):
         decode_message(data)
 
@@ -114,7 +116,7 @@ def test_an_unknown_entry_type_is_rejected() -> None:
 
 @pytest.mark.parametrize("kind", sorted(LOCAL_MESSAGES))
 def test_local_message_types_are_rejected_from_peers(kind: MessageType) -> None:
-    """Raft accepts these messages from its local threads, whose IDs any peer could claim."""
+    """Local types, such as MsgHup, come only from Raft's own threads, whose sender IDs any peer could claim."""
     with pytest.raises(UnknownMessageError, match="from another member"):
         decode_message(encode_message(Message(kind, sender=2**64 - 1)))
 

@@ -33,7 +33,11 @@ ETCD = DataDir("")
 
 
 def test_a_member_of_the_old_cluster_conflicts_with_the_restored_cluster() -> None:
-    """The arguments of `DataDir` are the directory's ID and the revision of its backup (0 for a new cluster)."""
+    """Members remember each other's data directory IDs, so both sides notice when one has been replaced.
+
+    `DataDir` takes the directory's ID and the revision of its backup (0 for a new cluster). `exchange_headers` returns
+    the conflict that each side detects. If there is none, they learn each other's IDs.
+    """
     first, second = Member(1, DataDir("a", 0)), Member(2, DataDir("b", 0))
     assert exchange_headers(first, second) == (None, None)
     assert exchange_headers(second, first) == (None, None)
@@ -46,6 +50,10 @@ def test_a_member_of_the_old_cluster_conflicts_with_the_restored_cluster() -> No
 
 
 def test_members_restored_from_different_backups_conflict() -> None:
+    """`DataDir` takes the directory's ID and the revision of its backup (0 for a new cluster, None if unknown).
+
+    `exchange_headers` returns the conflict that each of the two members detects.
+    """
     one = Member(1, DataDir("a", 41))
     assert exchange_headers(one, Member(2, DataDir("b", 44))) == (Conflict.BACKUP, Conflict.BACKUP)
     assert exchange_headers(one, Member(2, DataDir("c", 0))) == (Conflict.BACKUP, Conflict.BACKUP)
@@ -54,7 +62,10 @@ def test_members_restored_from_different_backups_conflict() -> None:
 
 
 def test_swapped_data_dirs_are_not_mistaken_for_restored_ones() -> None:
-    """The diagnosis must not lead an operator to delete data."""
+    """A known directory ID under another member's ID is reported as MIXED_UP, whose remedy deletes no data.
+
+    `DataDir` takes an ID and a backup revision. `exchange_headers` returns each side's conflict and records the IDs.
+    """
     first, second, third = members = [
         Member(number, DataDir(name, 0)) for number, name in ((1, "a"), (2, "b"), (3, "c"))
     ]
@@ -72,6 +83,7 @@ def test_swapped_data_dirs_are_not_mistaken_for_restored_ones() -> None:
 
 
 def test_etcd_members_send_no_header_and_cause_no_conflict() -> None:
+    """Only dualmode sends its data directory's ID. A missing header is a conflict only if the peer once sent one."""
     dualmode_member, etcd_member = Member(1, DataDir("a", 0)), Member(2, ETCD)
     assert etcd_member.header_for(dualmode_member) is None
     assert exchange_headers(dualmode_member, etcd_member) == (None, None)
@@ -81,6 +93,10 @@ def test_etcd_members_send_no_header_and_cause_no_conflict() -> None:
 
 
 def test_two_processes_with_copies_of_one_data_dir_are_detected() -> None:
+    """The processes "first" and "second" have the same data directory ID, "b".
+
+    `reading_run` is the process that currently serves the peer's address, so another one must be a copy.
+    """
     one, other = Member(1, DataDir("a", 0)), Member(2, DataDir("b", 0), "first")
     exchange_headers(one, other)
     copy = Member(2, DataDir("b", 0), "second")
@@ -101,6 +117,10 @@ def test_a_peers_data_dir_id_is_saved_once_and_forgotten_with_the_peer() -> None
 
 @pytest.mark.parametrize("header", [b"", b"a b", b"\xff"])
 def test_a_malformed_header_is_ignored(header: bytes) -> None:
+    """A valid header has four space-separated fields.
+
+    `learn` returns the process ID from it, or "" if it is invalid.
+    """
     known = KnownDataDirs(DataDir("a"), "r")
     assert known.conflict(2, header) is None
     assert known.learn(2, header) == ""
@@ -108,4 +128,5 @@ def test_a_malformed_header_is_ignored(header: bytes) -> None:
 
 
 def test_extra_header_fields_from_a_later_release_are_ignored() -> None:
+    """The header's four known fields say that peer 2 has directory "b" and knows this member's as "a"."""
     assert KnownDataDirs(DataDir("a"), "r", {2: "b"}).conflict(2, b"b run - a more") is None

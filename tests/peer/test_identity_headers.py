@@ -43,10 +43,12 @@ def head(**fields: str) -> RequestHead:
 def test_a_sender_with_an_incompatible_version_or_another_cluster_id_is_rejected(
     fields: dict[str, str], refusal: str | None
 ) -> None:
+    """The receiver runs 3.6.0 in cluster 0xabc. `fields` overrides a valid sender's headers, and "" omits one."""
     assert refusal_of(head(**fields), IDENTITY) == refusal
 
 
 def test_the_sender_id_and_peer_urls_are_parsed() -> None:
+    """`head()` is a request from member 0x10 with two peer URLs. A keyword overrides a header, and "" omits it."""
     assert sender_of(head()) == (0x10, ("http://a:1", "http://b:2"))
     assert sender_of(head(x_server_from="", x_peerurls="")) == (0, ())
     assert sender_of(head(x_peerurls=",http://a:1,")) == (0x10, ("http://a:1",))

@@ -98,6 +98,10 @@ async def test_a_dualmode_leader_renews_a_whole_batch(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 async def test_an_etcd_leader_gets_single_requests_on_a_limited_number_of_connections() -> None:
+    """etcd has no batch renewal endpoint, so each lease is renewed by its own request.
+
+    The fake leader renews lease 5 (1,000 keys) for 60 s, refuses lease 6 and knows no other lease.
+    """
     async with etcd_leader() as (leader, client):
         assert await client.keep_alive(leader.url, [5, 6, 7]) == [60, RETRY, NOT_FOUND]
         assert len((await client.time_to_live(leader.url, 5, True)).keys) == 1000
@@ -114,6 +118,7 @@ async def test_an_etcd_leader_gets_single_requests_on_a_limited_number_of_connec
 
 
 async def test_a_connection_that_the_leader_has_closed_is_replaced() -> None:
+    """The first call takes two requests, because it tries the batch endpoint first. Three calls make four requests."""
     async with etcd_leader(requests_per_connection=2) as (leader, client):
         for _ in range(3):
             assert await client.keep_alive(leader.url, [5]) == [60]
@@ -121,6 +126,7 @@ async def test_a_connection_that_the_leader_has_closed_is_replaced() -> None:
 
 
 async def test_the_responses_to_a_cancelled_call_are_not_given_to_the_next_one() -> None:
+    """Calls reuse a connection. The last one must get lease 5's new TTL of 60 s, not the abandoned response."""
     async with etcd_leader() as (leader, client):
         assert await client.keep_alive(leader.url, [5]) == [60]
         with trio.CancelScope() as scope:

@@ -33,6 +33,7 @@ stream_messages = strategies.messages().filter(lambda message: message.type is n
 @pytest.mark.slow
 @given(st.lists(stream_messages, max_size=5), st.lists(st.integers(1, 30), min_size=1, max_size=20))
 def test_messages_round_trip_however_the_stream_is_split(messages: list[Message], sizes: list[int]) -> None:
+    """A heartbeat without a sender and a recipient only keeps the stream alive, so the decoder drops it."""
     encoder, decoder = MessageEncoder(), MessageDecoder()
     data = b"".join(encoder.encode(message) + encoder.heartbeat for message in messages)
     expected = [one for one in messages if one.type is not MessageType.HEARTBEAT or one.to or one.sender]
@@ -68,5 +69,6 @@ def test_invalid_input_is_rejected() -> None:
 
 
 def test_a_raft_heartbeat_is_not_mistaken_for_a_link_heartbeat() -> None:
+    """A link heartbeat (`HEARTBEAT`) has no sender or recipient and only keeps the stream alive, so it is dropped."""
     heartbeat = Message(MessageType.HEARTBEAT, to=1, sender=2, term=3, entries=[])
     assert MessageDecoder().feed(HEARTBEAT + MessageEncoder().encode(heartbeat)) == [heartbeat]

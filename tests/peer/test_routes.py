@@ -94,6 +94,7 @@ SNAPSHOT_WITHOUT_DATABASE = encode_message(Message(MessageType.SNAPSHOT, to=A, s
 async def test_invalid_requests_get_the_same_errors_as_from_etcd(
     node: PeerNode, method: str, path: str, content: bytes, fields: dict[str, str], status: int, text: str
 ) -> None:
+    """The node is member a of cluster c1, and does not know the sender b. `fields` overrides b's valid headers."""
     for _ in range(2):  # the first request does not affect the second
         response = await http_request(node, method, path, content, **peer_headers(**fields))
         assert (response.status_code, response.text) == (status, text)
@@ -118,7 +119,10 @@ async def test_a_removed_member_is_notified_of_its_removal(node: PeerNode) -> No
 
 @pytest.mark.slow
 async def test_a_request_for_another_member_gets_no_removal_notice(node: PeerNode) -> None:
-    """The sender may belong to a restored cluster that reuses old IDs, from before this member was added."""
+    """Removed member B addresses member 0xC, but reaches 0xA, which must not respond with "removed" (403 or 410).
+
+    The sender may belong to a restored cluster that reuses old IDs, from before this member was added.
+    """
     node.receiver.removed.add(B)
     other = encode_message(Message(MessageType.HEARTBEAT, to=0xC, sender=B, term=3))
     assert (await http_request(node, "POST", "/raft", other, **peer_headers())).status_code == 204
@@ -172,6 +176,7 @@ async def test_a_newer_stream_replaces_an_older_one(node: PeerNode) -> None:
     ],
 )
 async def test_an_invalid_snapshot_leaves_no_files(node: PeerNode, content: bytes, status: int, text: str) -> None:
+    """A valid body is an 8-byte length, a Raft snapshot message of that length, and the database."""
     response = await http_request(node, "POST", "/raft/snapshot", content, **peer_headers())
     assert response.status_code == status
     assert response.text.startswith("failed to decode raft message (")
@@ -267,6 +272,7 @@ async def test_the_promote_endpoint_maps_errors_to_the_same_statuses_as_etcd(nod
 
 
 async def test_the_lease_endpoints_renew_and_describe_a_lease(node: PeerNode) -> None:
+    """The fake service behind the endpoints has lease 5, granted for 60 s, with 9 s left and the key "k"."""
     body = pb.LeaseKeepAliveRequest(ID=5).SerializeToString()
     response = await http_request(node, "POST", "/leases", body)
     assert response.headers["content-type"] == "application/protobuf"
@@ -301,6 +307,7 @@ async def test_invalid_lease_requests_are_rejected(node: PeerNode, path: str) ->
 
 @pytest.mark.slow
 async def test_the_hash_endpoint_returns_the_hash_or_the_same_errors_as_etcd(node: PeerNode) -> None:
+    """The fake service in cluster c1 returns a fixed hash at revision 9, or raises `refusal` if that is set."""
     response = await http_request(node, "GET", "/members/hashkv", json.dumps({"revision": 4}))
     assert response.json() == {
         "header": {"revision": 9},

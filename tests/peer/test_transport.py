@@ -68,6 +68,7 @@ async def test_two_members_exchange_messages(tmp_path: Path) -> None:
 
 
 async def test_a_peer_that_exits_is_reported_down_once(tmp_path: Path) -> None:
+    """Leaving the inner block stops B. Although A fails to redial it many times, Raft gets a single report."""
     async with running_peer(A, tmp_path) as a:
         async with running_peer(B, tmp_path) as b:
             add_as_peers(a, b)
@@ -112,6 +113,7 @@ async def test_a_message_without_a_known_recipient_is_dropped(tmp_path: Path) ->
 
 
 async def test_sending_to_unknown_members_creates_no_peers(tmp_path: Path) -> None:
+    """Neither sending to an unknown ID nor adding the member's own ID creates a peer."""
     async with running_peer(A, tmp_path) as a:
         a.transport.send([heartbeat(A, B)])
         a.transport.send([heartbeat(A, B), heartbeat(A, 0xC)])
@@ -120,6 +122,7 @@ async def test_sending_to_unknown_members_creates_no_peers(tmp_path: Path) -> No
 
 
 async def test_messages_are_sent_by_http_post_while_no_stream_is_connected(tmp_path: Path) -> None:
+    """A sender that is not a known member becomes a "remote": a peer that is reached only by POST, without streams."""
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         a.transport.add_peer(B, (b.url,))  # b does not know a, so it opens no streams to a
         a.transport.send([heartbeat(A, B)])
@@ -143,6 +146,7 @@ async def test_posts_fail_over_to_the_next_url(tmp_path: Path) -> None:
 
 
 async def test_an_undeliverable_proposal_is_handed_back_to_the_sender(tmp_path: Path) -> None:
+    """Nothing listens on port 1. Both messages are reported unreachable, but only the proposal is `returned`."""
     proposal = Message(MessageType.PROPOSAL, to=B, sender=A, entries=[Entry(data=b"x")])
     async with running_peer(A, tmp_path) as a:
         a.transport.add_peer(B, ("http://127.0.0.1:1",))
@@ -186,6 +190,7 @@ async def test_messages_beyond_the_limits_of_running_and_queued_posts_are_report
 
 @pytest.mark.slow
 async def test_posts_use_a_bounded_number_of_connections(tmp_path: Path) -> None:
+    """A peer added by `add_remote` has no streams, so every message is a POST. `PEER_POSTS` of them run at a time."""
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         a.transport.add_remote(B, (b.url,))
         for number in range(3):
@@ -197,6 +202,7 @@ async def test_posts_use_a_bounded_number_of_connections(tmp_path: Path) -> None
 
 
 async def test_a_proposal_is_handed_back_instead_of_queued_when_all_post_connections_are_busy(tmp_path: Path) -> None:
+    """A peer added by `add_remote` has no streams, so every message is a POST. `PEER_POSTS` of them run at a time."""
     proposals = [Message(MessageType.PROPOSAL, to=B, sender=A, entries=[Entry(data=b"%d" % n)]) for n in range(9)]
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         a.transport.add_remote(B, (b.url,))
@@ -206,7 +212,10 @@ async def test_a_proposal_is_handed_back_instead_of_queued_when_all_post_connect
 
 
 async def test_a_message_for_a_peer_that_is_down_fails_immediately(tmp_path: Path) -> None:
-    """The peer's streams are redialed continuously, so a message does not trigger a dial of its own."""
+    """Once the peer's streams have failed to connect, `send` reports it unreachable without a dial of its own.
+
+    The loop repeats until the report arrives synchronously, and times out if it never does.
+    """
     async with running_peer(A, tmp_path) as a:
         a.transport.add_peer(B, ("http://127.0.0.1:1",))
         unreachable: list[int] = a.receiver.unreachable
@@ -306,6 +315,7 @@ async def test_a_removed_member_is_notified_when_it_posts(tmp_path: Path) -> Non
 
 
 async def test_the_set_of_peers_follows_the_membership(tmp_path: Path) -> None:
+    """`set_peers` replaces the members (B by 0xC), skips the member itself and keeps non-member "remotes" (0xD)."""
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         add_as_peers(a, b)
         await wait_until_connected(a, b)
@@ -367,7 +377,10 @@ async def test_a_snapshot_arrives_intact_and_is_counted_by_both_members(
 
 
 async def test_a_snapshot_fails_over_to_a_working_address(tmp_path: Path) -> None:
-    """Failover is immediate if the first address is dead, and on the next attempt if another server responds there."""
+    """Failover is immediate if the first address is dead, and on the next attempt if another server responds there.
+
+    `receiver.snapshots` lists the (peer, succeeded) result of each attempt.
+    """
 
     async def refuse(stream: trio.SocketStream) -> None:
         with suppress(trio.BrokenResourceError):

@@ -57,7 +57,7 @@ async def test_clock_skew_is_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 
 async def test_a_connected_peer_is_logged_with_the_etcd_message(tmp_path: Path) -> None:
-    """Container images start a member that has data and wait for this line."""
+    """Container images start a member that has data and wait for this line. It appears for each of two streams."""
     with capture_logs() as lines:
         async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
             add_as_peers(a, b)

@@ -85,6 +85,7 @@ def test_a_disabled_status_page_is_not_forwarded_to_a_member() -> None:
 
 
 def test_a_namespaced_proxy_normalizes_a_livez_path_before_deciding_to_forward_it() -> None:
+    """Only /livez/NAME, with one plain segment after decoding, is forwarded. Other paths could escape the namespace."""
     clients, _ = make_muxes("--namespace=a/")
     for path, is_served in {
         "/livez/ping": True,

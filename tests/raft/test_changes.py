@@ -112,10 +112,12 @@ def test_truncated_data_decodes_to_a_shorter_change_or_fails(change: ConfChangeV
     "data", [b"\x08\x09", b"\x12\x02\x08\x09", b"\x08", b"\x08" + b"\xff" * 10, b"\x12\x05\x08", b"\x0b", b"\x3d\x01"]
 )
 def test_an_invalid_conf_change_v2_is_rejected(data: bytes) -> None:
+    """The inputs have an unknown transition or change type, a truncated or overlong field, or a bad wire type."""
     with pytest.raises(ChangeDecodeError):
         ConfChangeV2.decode(data)
 
 
 def test_an_invalid_conf_change_is_rejected() -> None:
+    """The bytes set the change's type (field 2) to the unknown value 7."""
     with pytest.raises(ChangeDecodeError):
         ConfChange.decode(b"\x10\x07")

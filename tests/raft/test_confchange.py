@@ -53,6 +53,7 @@ def _check_step(kind: str, before: Configuration, after: Configuration) -> None:
 def test_every_reachable_configuration_satisfies_the_invariants(
     steps: list[tuple[str, list[ConfChangeSingle], bool]],
 ) -> None:
+    """`_apply_steps` applies random simple and joint changes to a one-voter group, skipping those that are refused."""
     tracker = _apply_steps(steps)
     configuration = tracker.configuration
     check_invariants(configuration, tracker.progress)
@@ -64,6 +65,10 @@ def test_every_reachable_configuration_satisfies_the_invariants(
 @pytest.mark.slow
 @given(_STEPS)
 def test_a_snapshot_restores_the_configuration(steps: list[tuple[str, list[ConfChangeSingle], bool]]) -> None:
+    """A configuration reached by random changes is rebuilt from its ConfState.
+
+    Replication starts at the given index 7.
+    """
     original = _apply_steps(steps)
     restored = Tracker(10)
     restore(restored, 7, original.configuration.conf_state())
@@ -104,6 +109,10 @@ def _progress(*learners: int, known: tuple[int, ...] = (1, 2, 3)) -> dict[int, P
 def test_invariant_violations_are_rejected(
     configuration: Configuration, progress: dict[int, Progress], message: str
 ) -> None:
+    """`Configuration` takes the incoming voters (Voters[0]), the outgoing voters (Voters[1]) and the learners.
+
+    `_progress(n)` has records for nodes 1 to 3, with node n marked as a learner.
+    """
     with pytest.raises(ConfChangeRefused) as refused:
         check_invariants(configuration, progress)
     assert str(refused.value) == message
@@ -115,6 +124,7 @@ def test_an_empty_configuration_cannot_become_joint() -> None:
 
 
 def test_a_promoted_learner_keeps_its_progress() -> None:
+    """Node 2 joins as a learner, acknowledges index 5 and is promoted. `Changer` takes the log's last index."""
     tracker = Tracker(10)
     tracker.install(*Changer(tracker, 0).simple([ConfChangeSingle(ConfChangeType.ADD_NODE, 1)]))
     tracker.install(*Changer(tracker, 5).simple([ConfChangeSingle(ConfChangeType.ADD_LEARNER_NODE, 2)]))

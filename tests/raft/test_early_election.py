@@ -44,6 +44,7 @@ def leaders_and_terms(group: Group) -> set[tuple[int, int]]:
 @pytest.mark.parametrize("is_simultaneous", [True, False])
 @pytest.mark.parametrize("order", [*permutations((2, 3)), *permutations((2, 3, 4, 5))])
 def test_one_election_replaces_a_dead_leader(order: tuple[int, ...], is_simultaneous: bool) -> None:
+    """Leader 1 of term 1 dies, and the followers notice in `order`. No clock ticks, so no election timeout expires."""
     group = group_led_by_node_1(len(order) + 1)
     group.partitioned = {1}
     for number in order:
@@ -58,6 +59,7 @@ def test_one_election_replaces_a_dead_leader(order: tuple[int, ...], is_simultan
 
 @pytest.mark.parametrize("order", [(2, 3), (3, 2)])
 def test_the_follower_with_the_longer_log_wins_the_early_election(order: tuple[int, ...]) -> None:
+    """Node 2 misses an entry before leader 1 is reported down, so node 3 becomes the leader of term 2."""
     group = group_led_by_node_1()
     group.partitioned = {2}
     group.propose(group.members[1])
@@ -70,6 +72,7 @@ def test_the_follower_with_the_longer_log_wins_the_early_election(order: tuple[i
 
 
 def test_a_lost_pre_vote_is_repeated_at_the_next_tick() -> None:
+    """Node 3 ignores node 2's first pre-vote, because it still trusts leader 1. The repeat makes 2 leader of term 2."""
     group = group_led_by_node_1()
     group.partitioned = {1}
     group.members[2].node.report_down(1)

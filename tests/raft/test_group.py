@@ -39,6 +39,7 @@ def test_committed_entries_are_never_lost(kind: str, seed: int) -> None:
 
 @pytest.mark.slow
 def test_reads_complete_despite_faults() -> None:
+    """Each `step` is a random action or fault in a simulated group, which also checks Raft's invariants."""
     groups = [Group(seed, size=3) for seed in range(3)]
     for group in groups:
         for _ in range(6000):

@@ -24,6 +24,7 @@ from tests.raft.language.output import Output
     ],
 )
 def test_directive_arguments_are_parsed(directive: str, arguments: list[tuple[str, tuple[str, ...]]]) -> None:
+    """A directive is a transcript's command line. Its arguments are `key`, `key=value` or `key=(value, value)`."""
     command, parsed = parse_directive(directive)
     assert command == "command"
     assert [(argument.key, argument.values) for argument in parsed] == arguments
@@ -57,6 +58,10 @@ def _outputs(text: str) -> list[tuple[str, str, str]]:
     ],
 )
 def test_transcript_text_is_split_into_cases(text: str, cases: list[tuple[str, str, str]]) -> None:
+    """A case is a command line, its input, "----" and the expected output, parsed as (command, input, output).
+
+    A blank line ends the output, unless the output is enclosed in doubled "----" lines.
+    """
     assert _outputs(text) == cases
 
 
@@ -68,6 +73,7 @@ def test_a_transcript_directive_continues_on_the_next_line_after_a_backslash() -
 
 @pytest.mark.parametrize("text", ["a\n----\n----\nout\n", "a\n----\n----\nout\n----\n----\nb\n", "a =\n----\n"])
 def test_an_invalid_transcript_is_rejected(text: str) -> None:
+    """The texts have an unclosed doubled "----" block, no blank line after such a block, and an empty argument key."""
     with pytest.raises(TranscriptError):
         read_cases(text)
 

@@ -167,6 +167,11 @@ def _tail(*items: Entry, offset: int = 5) -> tuple[Unstable, RecordingLogger]:
 
 
 def test_appending_before_the_unstable_tail_replaces_it() -> None:
+    """The unstable tail holds the entries that are not yet on disk, here 5 and 6.
+
+    `entry` takes an index and a term. `offset` is the tail's first index, and `in_progress` is the first index not yet
+    handed out for writing.
+    """
     for first in (4, 5):
         tail, logger = _tail(entry(5), entry(6))
         tail.accept_in_progress()
@@ -176,6 +181,11 @@ def test_appending_before_the_unstable_tail_replaces_it() -> None:
 
 
 def test_appending_inside_the_unstable_tail_truncates_it() -> None:
+    """The unstable tail holds the entries that are not yet on disk.
+
+    `entry` takes an index and a term (default 1). Entries that replace ones being written must be handed out again, and
+    an earlier slice stays unchanged.
+    """
     tail, logger = _tail(entry(5), entry(6), entry(7))
     tail.accept_in_progress()
     handed_out = tail.slice(5, 8)
@@ -188,6 +198,7 @@ def test_appending_inside_the_unstable_tail_truncates_it() -> None:
 
 
 def test_write_acknowledgements_that_match_no_unstable_entry_are_ignored() -> None:
+    """`stable_to(index, term)` reports a write to disk. Only one that matches an unwritten entry removes it."""
     tail, logger = _tail(entry(5, 2), entry(6, 2))
     tail.snapshot = snapshot_of((1,), index=4)
     tail.stable_to(7, 2)
@@ -204,6 +215,10 @@ def test_write_acknowledgements_that_match_no_unstable_entry_are_ignored() -> No
 
 
 def test_a_snapshot_stays_unstable_until_the_write_of_its_index_is_acknowledged() -> None:
+    """A snapshot is unstable until it is on disk.
+
+    `accept_in_progress` hands it out for writing, and `stable_snapshot_to(index)` reports the write.
+    """
     tail, _ = _tail(entry(5))
     tail.restore(snapshot_of((1,), index=9))
     assert (tail.offset, tail.entries, tail.term(9)) == (10, [], 1)
@@ -251,6 +266,7 @@ def test_out_of_range_operations_and_overwriting_committed_entries_are_fatal() -
 
 
 def test_reading_entries_before_the_snapshot_raises_compacted() -> None:
+    """The log has a snapshot at index 3 in term 1, followed by the entries 4 to 6."""
     log = _log()
     with pytest.raises(Compacted):
         log.slice(3, 5, NO_LIMIT)
@@ -261,6 +277,7 @@ def test_reading_entries_before_the_snapshot_raises_compacted() -> None:
 
 
 def test_no_committed_entries_are_returned_while_a_snapshot_is_unstable() -> None:
+    """Entries 4 and 5 are committed. A restored snapshot is unstable until it is on disk, and must be applied first."""
     log = _log()
     assert log.next_committed(allow_unstable=True) == [entry(4), entry(5)]
     log.restore(snapshot_of((1,), index=9))
@@ -270,6 +287,7 @@ def test_no_committed_entries_are_returned_while_a_snapshot_is_unstable() -> Non
 
 
 def test_delivery_of_committed_entries_pauses_at_the_size_limit_until_they_are_applied() -> None:
+    """The log has the entries 4 to 6, of which 6 is not yet on disk (unstable). Two may be in application at a time."""
     log = _log()
     log.commit_to(6)
     log.max_applying_size = 2 * entry_size(entry(4))

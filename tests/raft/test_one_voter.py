@@ -35,6 +35,11 @@ def _leader(**settings: Any) -> Harness:
 
 
 def test_a_single_voter_elects_itself_after_the_timeout() -> None:
+    """The node starts from a snapshot at index 10, with an election timeout of 5 ticks.
+
+    `settle` returns its Readys: the vote (term 1, for node 1), the new leader's empty entry 11, and that entry's
+    commit.
+    """
     harness = Harness((1,))
     for _ in range(4):
         harness.node.tick()
@@ -50,6 +55,7 @@ def test_a_single_voter_elects_itself_after_the_timeout() -> None:
 
 
 def test_batched_proposals_are_written_in_one_ready_and_applied_in_the_next() -> None:
+    """The leader's log ends at index 11, and `propose_many` returns the index of the batch's first entry."""
     harness = _leader()
     assert harness.node.propose_many([b"a", b"b", b"c"]) == 12
     assert harness.node.propose_many([b"d"]) == 15
@@ -98,6 +104,7 @@ def test_proposals_are_dropped_without_a_leader_or_if_the_batch_is_empty() -> No
 
 
 def test_uncommitted_payload_is_limited() -> None:
+    """`settle` commits all entries, which frees the 10-byte allowance. An empty proposal is always accepted."""
     harness = _leader(max_uncommitted_bytes=10)
     assert harness.node.propose_many([b"x" * 50]) == 12, "the first batch is accepted whatever its size"
     with pytest.raises(ProposalDropped):
@@ -115,6 +122,7 @@ def test_uncommitted_payload_is_limited() -> None:
 
 
 def test_reads_are_served_immediately_after_the_first_commit() -> None:
+    """A read is dropped without a leader, and postponed until the new leader has committed its empty entry 11."""
     harness = Harness((1,), hard_state=HardState(1, 1, 10))
     harness.node.read_index(b"too early")
     assert "INFO 1 no leader at term 1; dropping index reading msg" in harness.logger.take()
@@ -132,6 +140,7 @@ def test_reads_are_served_immediately_after_the_first_commit() -> None:
 
 
 def test_a_restarted_node_resumes_from_its_storage() -> None:
+    """The leader's log ends at index 11, so entries 12 and 13 are committed and entry 14 is only written."""
     harness = _leader()
     harness.node.propose_many([b"a", b"b"])
     harness.settle()
@@ -171,6 +180,7 @@ def test_an_invalid_configuration_is_fatal() -> None:
 
 
 def test_a_second_voter_is_added_and_removed() -> None:
+    """The change is entry 12. Entry 13 needs node 2, which never responds, so it commits only once 2 is removed."""
     harness = _leader()
     harness.node.propose_conf_change(ConfChange(ConfChangeType.ADD_NODE, 2, b"context", id=7))
     harness.handle_ready()
@@ -227,6 +237,7 @@ def test_invalid_settings_are_rejected(settings: dict[str, int]) -> None:
 
 
 def test_status_shows_progress_only_on_a_leader() -> None:
+    """Node 1 leads term 1, and its empty entry 11 is committed. `HardState` takes the term, vote and commit index."""
     harness = Harness((1,))
     assert harness.node.status().progress == {}
     status = _leader().node.status()

@@ -41,7 +41,11 @@ def _sizes(messages: list[Message], to: int) -> list[int]:
 
 
 def test_an_append_holds_the_entries_that_fit_its_size_limit_and_at_least_one() -> None:
-    """`_sizes` returns the number of entries in each append to a peer."""
+    """`_sizes` returns the number of entries in each append to a peer.
+
+    The proposals are entries 12 to 17. Two small entries fit in 40 bytes. The rest follow when peer 3 acknowledges 13,
+    and the large one goes alone.
+    """
     harness = leader(max_message_bytes=40)
     harness.node.report_unreachable(2)
     harness.node.propose_many([b"x" * 10] * 4 + [b"y" * 500] + [b"z"])
@@ -51,6 +55,7 @@ def test_an_append_holds_the_entries_that_fit_its_size_limit_and_at_least_one() 
 
 
 def test_a_message_size_limit_of_zero_sends_one_entry_per_message() -> None:
+    """`_sizes` returns the number of entries in each append to a peer. The proposals are entries 12 to 14."""
     harness = leader(max_message_bytes=0)
     harness.node.propose_many([b"a", b"b", b"c"])
     assert _sizes(harness.messages(), to=2) == [1]
@@ -96,6 +101,10 @@ def _reject(harness: Harness, peer: int) -> None:
 
 @pytest.mark.parametrize("ok", [True, False])
 def test_snapshot_status_reports_update_progress(ok: bool) -> None:
+    """The leader's log is compacted up to 12 and peer 3 is at 11, so its heartbeat response triggers a snapshot.
+
+    After the report, probing resumes after the snapshot if it arrived, and after index 11 if it failed.
+    """
     harness = _needs_snapshot()
     harness.node.report_snapshot(3, ok)
     assert harness.logger.take() == [], "a report is ignored while no snapshot is pending"
@@ -119,6 +128,7 @@ def test_snapshot_status_reports_update_progress(ok: bool) -> None:
 
 @pytest.mark.plain  # It replaces a method of a compiled class.
 def test_a_temporarily_unavailable_snapshot_is_retried() -> None:
+    """Peer 3 is behind the leader's compacted log, so each of its heartbeat responses triggers a snapshot attempt."""
     harness = _needs_snapshot()
     original = harness.storage.snapshot
 
@@ -135,6 +145,7 @@ def test_a_temporarily_unavailable_snapshot_is_retried() -> None:
 
 
 def test_an_inactive_peer_gets_no_snapshot() -> None:
+    """Peer 3 is behind the leader's compacted log, so it would otherwise be sent a snapshot."""
     harness = _needs_snapshot()
     harness.node.core.tracker.progress[3].recently_active = False
     harness.node.propose(b"y")
@@ -143,6 +154,7 @@ def test_an_inactive_peer_gets_no_snapshot() -> None:
 
 
 def test_a_snapshot_that_excludes_this_node_is_not_restored() -> None:
+    """Node 1 is at index 10 and gets a snapshot whose voters are 2 and 3. It responds with its unchanged index."""
     harness = Harness((1, 2))
     harness.node.step(Message(M.SNAPSHOT, to=1, sender=2, term=1, snapshot=snapshot_of((2, 3), index=20)))
     assert any("attempted to restore snapshot but it is not in the ConfState" in line for line in harness.logger.lines)
@@ -216,6 +228,7 @@ def test_a_candidate_follows_the_leader_of_its_term() -> None:
 
 
 def test_a_candidate_ignores_timeout_now() -> None:
+    """`forget_leader` and `transfer_leader` have no effect on a candidate either."""
     harness = Harness((1, 2, 3))
     harness.node.campaign()
     harness.settle()
@@ -239,6 +252,7 @@ def test_a_pre_candidate_that_was_removed_logs_a_warning_when_it_wins_the_pre_vo
 
 
 def test_a_leader_without_an_active_quorum_steps_down() -> None:
+    """The election timeout is 3 ticks. The peers count as active during the first timeout, but not the second."""
     harness = leader(check_quorum=True)
     for _ in range(6):
         harness.node.tick()
@@ -247,6 +261,7 @@ def test_a_leader_without_an_active_quorum_steps_down() -> None:
 
 
 def test_a_snapshot_written_in_an_older_term_is_still_applied() -> None:
+    """The term changes while the storage thread writes the snapshot. The node cannot campaign until that is done."""
     harness = Harness((1, 2), async_storage_writes=True)
     harness.node.step(Message(M.SNAPSHOT, to=1, sender=2, term=1, snapshot=snapshot_of((1, 2), index=20)))
     (work,) = harness.node.ready().messages
@@ -263,6 +278,10 @@ def test_a_snapshot_written_in_an_older_term_is_still_applied() -> None:
 
 
 def test_a_conf_change_superseded_by_a_snapshot_is_not_reapplied() -> None:
+    """`index` is the change's log index.
+
+    The snapshot at 20 covers the first call, so only the second removes node 2.
+    """
     harness = Harness((1, 2))
     change = ConfChange(ConfChangeType.REMOVE_NODE, 2)
     harness.node.step(Message(M.SNAPSHOT, to=1, sender=2, term=1, snapshot=snapshot_of((1, 2, 3), index=20)))
@@ -283,7 +302,10 @@ def test_heartbeats_are_sent_at_the_configured_interval() -> None:
 
 
 def test_entries_of_former_terms_are_not_committed_by_counting() -> None:
-    """A quorum that holds an old entry may still lose it to a candidate with a later one (Raft paper, figure 8)."""
+    """A quorum that holds an old entry may still lose it to a candidate with a later one (Raft paper, figure 8).
+
+    Entry 11 is from term 2, and commits only when peer 2 acknowledges entry 12, from the leader's term 3.
+    """
     harness = Harness((1, 2, 3), hard_state=HardState(2, 0, 10))
     harness.node.step(Message(M.APPEND, to=1, sender=3, term=2, index=10, log_term=1, entries=[entry(11, 2)]))
     harness.settle()
@@ -309,6 +331,10 @@ def test_a_follower_commits_only_what_the_leader_has_confirmed() -> None:
 
 
 def test_a_snapshot_stays_pending_until_the_peer_reaches_the_compacted_index() -> None:
+    """Peer 3 is sent a snapshot at index 12, and the log is then compacted up to 13.
+
+    Acknowledging 12 is not enough to resume replication, because the next entry is gone.
+    """
     harness = _needs_snapshot()
     heartbeat_response(harness, 3)
     harness.settle()
@@ -327,6 +353,10 @@ def test_a_snapshot_stays_pending_until_the_peer_reaches_the_compacted_index() -
 
 
 def test_leaving_a_joint_configuration_is_proposed_once() -> None:
+    """Applying entries 12 and 13 could each trigger the automatic leave, an empty ConfChangeV2.
+
+    Only entry 14 is one.
+    """
     harness = leader()
     harness.node.apply_conf_change(
         ConfChangeV2((ConfChangeSingle(ConfChangeType.REMOVE_NODE, 3),), transition=ConfChangeTransition.JOINT_IMPLICIT)
@@ -379,6 +409,7 @@ def test_non_contiguous_entries_are_rejected(indexes: list[int]) -> None:
 
 
 def test_an_append_below_the_commit_index_is_acknowledged_with_the_commit_index() -> None:
+    """The node starts from a snapshot at index 10, which is therefore its commit index."""
     harness = Harness((1, 2))
     harness.node.step(Message(M.APPEND, to=1, sender=2, term=1, index=4, log_term=1, entries=[entry(5)]))
     (response,) = harness.messages()

@@ -50,6 +50,7 @@ def test_quoted_data_is_one_printable_line(data: bytes) -> None:
 
 
 def test_ids_are_hexadecimal_in_messages_and_configurations() -> None:
+    """`Configuration` takes the incoming voters, outgoing voters, learners, next learners and auto-leave flag."""
     message = Message(MessageType.VOTE, to=0x1F, sender=0xAB, term=20, vote=0xAB, index=11, log_term=10)
     assert printing.message(message) == "ab->1f MsgVote Term:20 Log:10/11 Vote:171"
     configuration = Configuration({10, 2}, {31}, {32}, {31}, True)

@@ -105,6 +105,7 @@ TestProgress.settings = settings(max_examples=60, stateful_step_count=25, deadli
 
 
 def test_one_message_may_exceed_the_in_flight_byte_limit() -> None:
+    """`add(last index, bytes)` records a sent append, and `free_to(index)` releases the acknowledged ones."""
     window = Inflights(max_count=10, max_bytes=10)
     window.add(1, 9)
     assert not window.full
@@ -120,12 +121,14 @@ def test_one_message_may_exceed_the_in_flight_byte_limit() -> None:
 def test_a_commit_index_is_worth_sending_only_if_it_is_newer_and_the_peer_has_entries_to_commit(
     match: int, ahead: int, commit: int
 ) -> None:
+    """The peer has acknowledged index `match` and knows it as committed. `ahead` more entries have been sent to it."""
     progress = Progress(match + 1 + ahead, Inflights(9), match=match)
     progress.sent_commit = match
     assert progress.commit_may_help(commit) == (commit > match and ahead > 0)
 
 
 def test_a_failed_snapshot_resets_the_next_index() -> None:
+    """The peer has acknowledged index 2, so after the snapshot at 10 fails, the leader probes at 3 again."""
     progress = Progress(3, Inflights(9), match=2)
     progress.become_snapshot(10)
     assert progress.next == 11

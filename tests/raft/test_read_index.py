@@ -16,6 +16,11 @@ def _contexts(messages: list[Message]) -> list[bytes]:
 
 
 def test_a_quorum_confirms_reads_in_order() -> None:
+    """Each read sends a heartbeat whose context is a counter.
+
+    Echoing a context also confirms the earlier reads. The leader's own read ends as a ReadState at commit index 11, and
+    node 3's as a response message.
+    """
     harness = leader((1, 2, 3, 4, 5))
     harness.node.read_index(b"first")
     (first,) = _contexts(harness.messages())
@@ -62,6 +67,10 @@ def test_a_new_leader_postpones_reads_until_it_commits_an_entry_of_its_term() ->
 
 
 def test_lease_based_reads_are_served_immediately() -> None:
+    """The leader returns its commit index, 11, without a round of heartbeats.
+
+    A later heartbeat response adds nothing.
+    """
     harness = leader(check_quorum=True, read_only=ReadOnlyOption.LEASE_BASED)
     harness.node.read_index(b"r")
     (ready,) = harness.settle()
@@ -96,12 +105,20 @@ def test_a_follower_turns_a_read_index_response_into_a_read_state() -> None:
 def test_heartbeats_are_skipped_only_if_leader_and_requester_are_a_quorum(
     voters: tuple[int, ...], sender: int, expected: MessageType
 ) -> None:
+    """With `requester_confirms_read`, a voter's read request counts as its confirmation of leader 1.
+
+    The leader then responds directly if the two are a majority, and otherwise sends heartbeats.
+    """
     harness = leader(voters, requester_confirms_read=True)
     harness.node.step(Message(M.READ_INDEX, to=1, sender=sender, entries=[Entry(data=b"r")]))
     assert {message.type for message in harness.messages()} == {expected}
 
 
 def test_a_requester_in_a_later_term_discards_the_response_of_a_deposed_leader() -> None:
+    """The leader responds without heartbeats, counting the requester towards its quorum.
+
+    That is safe only because a requester that has moved to a later term ignores the response.
+    """
     deposed = leader(requester_confirms_read=True)
     deposed.node.step(Message(M.READ_INDEX, to=1, sender=2, entries=[Entry(data=b"r")]))
     (response,) = deposed.messages()

@@ -55,6 +55,7 @@ def _files() -> Iterator[Path]:
 
 @pytest.mark.parametrize("path", list(_files()), ids=lambda path: f"{path.parts[-3]}/{path.parent.name}/{path.stem}")
 def test_a_transcript_replays_without_a_difference(path: Path) -> None:
+    """A transcript is a text file of Raft commands, each followed by the output that it must produce."""
     assert transcripts.first_difference(path) is None
 
 
@@ -75,6 +76,7 @@ def directory(tmp_path: Path) -> Path:
 
 
 def test_runner_counts_passing_files(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """The directory holds one correct transcript (commands with expected output) and a README, which is skipped."""
     assert transcripts.main([str(directory)]) == 0
     assert capsys.readouterr().out == "1 passed, 0 failed\n"
 

@@ -22,7 +22,11 @@ pytestmark = pytest.mark.slow
 
 
 def test_each_row_reports_the_known_state_of_a_member() -> None:
-    """etcd members report no status, but the leader knows their replication progress."""
+    """Member 10 is the leader and builds the rows, at commit index 8.
+
+    The others' lag is measured against that: etcd (11) reports no state, but has replicated up to 6. The leader has
+    applied 5 and trails member 13's 9. The numbers of `MemberState` start with the applied index.
+    """
     names = ("dualmode", "etcd", "gone", "new")
     members = [Member(number, (), name, is_learner=name == "new") for number, name in enumerate(names, 10)]
     behind, ahead = MemberState("3.6.0", 5, 3, 2, 0), MemberState("3.6.0", 9, 3, 2, 0)
@@ -55,6 +59,7 @@ def status_rows(cluster: Cluster, page: str = "members") -> dict[str, Any]:
 
 @pytest.mark.interop
 def test_a_mixed_cluster_lists_its_members_and_watches(cluster: Cluster) -> None:
+    """m1 and m2 run dualmode. m3 runs etcd, which reports neither its size nor its watches. Keys are in base64."""
     found = status_rows(cluster)
     assert [row["fault"] for row in found.values()] == ["", "", ""]
     assert {name for name, row in found.items() if "size_bytes" in row} == {"m1", "m2"}

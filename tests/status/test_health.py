@@ -56,6 +56,10 @@ def unhealthy(reason: str) -> tuple[int, bytes]:
 async def test_health_reflects_the_leader_alarms_and_read_errors(
     changes: dict[str, Any], query: str, expected: tuple[int, bytes], reads: list[str]
 ) -> None:
+    """Alarms that are not excluded, a missing leader (unless serializable) or a failed read make /health fail.
+
+    `changes` alters a healthy fake server, and `reads` lists the test reads that the check performs.
+    """
     facts = facts_with(**changes)
     page = HealthPage(facts)
     result = await page.respond(query_of(grpc_head(b"/health?" + query.encode())))
@@ -129,6 +133,7 @@ async def test_liveness_ignores_alarms_a_missing_leader_and_the_learner_role(cha
 
 
 async def test_check_results_are_counted() -> None:
+    """`last` is 1 if a check's latest run passed and otherwise 0. `totals` counts its runs by result."""
     facts = FakeFacts()
     checks = HealthChecks(facts)
     page = checks.pages()["/livez"]

@@ -25,7 +25,11 @@ def put(
 
 
 def test_a_response_is_cached_per_identity_until_it_is_invalidated() -> None:
-    """`end(identity, watch_id)` invalidates the entry that has this identity and invalidation watch."""
+    """The `put` helper caches b"answer" for the caller identity "a".
+
+    The last argument of `get` is the time. Each entry has a watch on its keys. `end(identity, watch_id)` invalidates
+    it, and `dropped` records the ID.
+    """
     cache, dropped = make_cache()
     entry = put(cache, b"r")
     assert (cache.get("a", b"r", 1.0), cache.get("b", b"r", 1.0), cache.get("a", b"s", 1.0)) == (b"answer", None, None)
@@ -47,6 +51,7 @@ def test_a_cached_response_expires_after_its_lifetime() -> None:
 
 
 def test_a_newer_response_replaces_the_older_one() -> None:
+    """Each entry has an invalidation watch, with IDs from 1. `dropped` lists the IDs of the removed entries."""
     cache, dropped = make_cache()
     put(cache, b"r", b"old")
     newer = put(cache, b"r", b"new")
@@ -57,6 +62,7 @@ def test_a_newer_response_replaces_the_older_one() -> None:
 
 
 def test_the_least_recently_used_entry_is_evicted_first() -> None:
+    """Each entry takes 10 of the 30 bytes: 2 for the request and 8 for the response. Reading r1 makes r2 the oldest."""
     cache, dropped = make_cache(size=30)
     for request in (b"r1", b"r2", b"r3"):
         put(cache, request, b"12345678")
@@ -68,6 +74,7 @@ def test_the_least_recently_used_entry_is_evicted_first() -> None:
 
 
 def test_an_oversized_response_is_not_cached() -> None:
+    """Request and response together must fit both the cache and the limit per entry. A refused `put` returns None."""
     cache, _ = make_cache(size=5)
     assert cache.put("a", b"r", b"12345", 0.0, 1.0) is None
     large, _ = make_cache(size=1 << 30)
@@ -75,6 +82,7 @@ def test_an_oversized_response_is_not_cached() -> None:
 
 
 def test_all_entries_of_an_identity_are_dropped_together() -> None:
+    """An identity is a caller. `dropped` lists the removed entries, which are numbered from 1 in insertion order."""
     cache, dropped = make_cache()
     for identity in ("a", "b", "a"):
         put(cache, b"r%d" % len(cache), identity=identity)

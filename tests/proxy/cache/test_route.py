@@ -78,7 +78,7 @@ async def test_a_cached_response_expires_within_seconds_for_every_caller(
 
 
 async def test_a_response_is_dropped_when_its_invalidation_watch_fails() -> None:
-    """The member refuses the watch or is lost."""
+    """The proxy watches the keys of each cached response. If the member refuses that watch, changes would be missed."""
     member, upstreams = FakeMember([RESPONSE]), cast(Any, FakeUpstreams())
     watches = SharedWatchService(upstreams, TokenUsers(upstreams))
     refusal = pb.WatchResponse(watch_id=-1, created=True, canceled=True, cancel_reason="no")
@@ -96,6 +96,7 @@ async def test_a_response_is_dropped_when_its_invalidation_watch_fails() -> None
 
 @pytest.mark.parametrize("split_at", range(len(RESPONSE) + 1))
 async def test_a_chunked_response_is_cached(split_at: int) -> None:
+    """The same range is requested on streams 1 and 3, and only the first request reaches the member."""
     member = FakeMember([RESPONSE[:split_at], RESPONSE[split_at:]])
     link = await request_twice(member)
     assert member.calls == 1
@@ -123,6 +124,7 @@ async def test_a_failed_or_invalid_response_is_not_cached(member: FakeMember) ->
 
 
 async def test_a_large_request_is_not_cached_because_its_watch_could_end_the_shared_stream() -> None:
+    """All cached ranges are watched on one stream, which a member would close on an oversized watch request."""
     member = FakeMember([RESPONSE])
     await request_twice(member, frame(pb.RangeRequest(key=bytes(100_000), serializable=True).SerializeToString()))
     assert member.calls == 2

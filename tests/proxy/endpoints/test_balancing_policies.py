@@ -24,10 +24,12 @@ def selected_indexes(policy: str, count: int, calls: int, path: bytes = PUT, lea
 
 
 def test_the_stay_policy_always_selects_the_active_endpoint() -> None:
+    """Four calls choose among three endpoints. Index 0 is the active one, and index 2 is the leader."""
     assert selected_indexes("stay", 3, 4, leader=2) == [0] * 4
 
 
 def test_round_robin_selects_each_endpoint_equally_often() -> None:
+    """Six calls choose among three endpoints, and the helper returns the index chosen for each."""
     assert sorted(selected_indexes("round-robin", 3, 6)) == [0, 0, 1, 1, 2, 2]
 
 
@@ -42,6 +44,7 @@ def test_least_in_flight_selects_an_endpoint_with_the_fewest_open_streams(open_s
 
 
 def test_leader_first_sends_possible_writes_to_the_leader() -> None:
+    """Two calls choose among three endpoints. Reads, and writes without a known leader, go to the active one (0)."""
     assert selected_indexes("leader-first", 3, 2, PUT, leader=2) == [2, 2]
     assert selected_indexes("leader-first", 3, 2, RANGE, leader=2) == [0, 0]
     assert selected_indexes("leader-first", 3, 2, PUT) == [0, 0]

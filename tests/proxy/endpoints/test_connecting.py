@@ -20,7 +20,10 @@ from tests.proxy.mock_members import NO_TLS
 async def test_a_silent_endpoint_is_abandoned_even_without_a_dial_timeout(
     autojump_clock: MockClock,
 ) -> None:
-    """The kernel accepts connections for a frozen member, and TLS would wait forever for its first message."""
+    """The kernel accepts connections for a frozen member, and TLS would wait forever for its first message.
+
+    The connector's dial timeout is `math.inf`, and the listener never accepts or responds.
+    """
     async with trio.open_nursery() as nursery:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
         port = listener.socket.getsockname()[1]

@@ -93,18 +93,21 @@ async def running(**problems: str) -> AsyncIterator[FakeCluster]:
 
 
 async def test_a_healthy_endpoint_is_preferred_to_an_unhealthy_one() -> None:
+    """Endpoints a, b and c are tried in that order. A keyword of `running` gives that endpoint a health problem."""
     async with running(a="it has no leader") as cluster:
         assert cluster.active.target == B
         assert not cluster.connections[0].is_open
 
 
 async def test_an_unhealthy_endpoint_is_used_if_none_is_healthy() -> None:
+    """Endpoint a refuses connections, and b and c report health problems, so the first that connects is used."""
     async with running(a=REFUSED, b="it is a learner", c="it has no leader") as cluster:
         assert cluster.active.target == B
         assert [connection.target for connection in cluster.connections if connection.is_open] == [B]
 
 
 async def test_a_silent_endpoint_is_disconnected_if_another_is_available() -> None:
+    """The proxy starts at endpoint A. `check_health` runs a check with the given result; "silent" means no response."""
     async with running() as cluster:
         previous = cluster.active
         await cluster.check_health(EndpointInfo(problem="no answer", is_silent=True))
@@ -130,6 +133,10 @@ async def test_a_recently_failed_endpoint_is_tried_last(
 async def test_a_probe_that_times_out_aborts_no_calls_while_data_arrives(
     quiet_seconds: float, is_aborted: bool, autojump_clock: MockClock
 ) -> None:
+    """The proxy leaves the endpoint either way, but aborts its calls only if no data has arrived recently.
+
+    `quiet_seconds` is the time since the last data when the probe times out.
+    """
     async with running() as cluster:
         previous = cluster.active
 
@@ -151,6 +158,7 @@ async def test_an_endpoint_without_a_leader_is_left_without_aborting_its_calls()
 
 
 async def test_the_only_endpoint_is_kept_through_a_short_pause() -> None:
+    """Endpoints b and c are no better than the active a, so failed health checks do not make the proxy leave it."""
     async with running(b=REFUSED, c="it has no leader") as cluster:
         previous = cluster.active
         cluster.problems["a"] = REFUSED  # new connections fail too
@@ -184,6 +192,10 @@ async def test_a_silent_endpoint_is_redialled_if_no_other_is_available() -> None
 
 
 async def test_a_member_at_its_stream_limit_gets_another_connection() -> None:
+    """Calls that wait for a free stream (`when_capacity`) share one extra connection to the same endpoint.
+
+    It is aborted together with the first connection when the endpoint stops responding.
+    """
     async with running() as cluster:
         full, notified = cluster.active, list[str]()
         full.can_open_stream = False
@@ -199,6 +211,7 @@ async def test_a_member_at_its_stream_limit_gets_another_connection() -> None:
 
 
 async def test_an_endpoint_at_its_stream_limit_is_still_health_checked() -> None:
+    """The check dials a new connection instead of using the full one, and fails over if that is refused."""
     async with running() as cluster:
         full = cluster.active
         full.can_open_stream = False

@@ -57,6 +57,7 @@ class FakeUpstreams:
 
 
 async def test_a_call_waits_for_an_endpoint_and_then_for_a_free_stream() -> None:
+    """`finish_round(result, ready)` ends a round of connection attempts and makes `ready` the current connection."""
     upstreams, connection, found = FakeUpstreams(), FakeConnection(), list[Any]()
 
     async def wait() -> None:
@@ -75,6 +76,7 @@ async def test_a_call_waits_for_an_endpoint_and_then_for_a_free_stream() -> None
 
 
 async def test_a_call_is_unavailable_after_a_failed_round_of_connection_attempts() -> None:
+    """`finish_round(None, None)` reports that no endpoint connected. `may_have_left` is False for an unsent request."""
     upstreams = FakeUpstreams()
 
     async def end_round() -> None:

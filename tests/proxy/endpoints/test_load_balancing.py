@@ -76,6 +76,7 @@ async def test_other_members_serve_immediately_when_the_active_one_is_lost() -> 
 
 
 async def test_leader_first_sends_writes_to_the_leader_and_reads_to_the_active_endpoint() -> None:
+    """`record_health(connection, problem, is_leader)` stands in for a health check. The active endpoint is first."""
     async with balancing_proxy(3, "leader-first") as (channel, members, upstreams):
         assert upstreams.balancer is not None
         leader = upstreams.connections()[-1]
@@ -90,6 +91,7 @@ async def test_leader_first_sends_writes_to_the_leader_and_reads_to_the_active_e
 
 
 async def test_an_unhealthy_member_is_skipped_until_it_recovers() -> None:
+    """`record_health(connection, problem, is_leader)` stands in for a health check. An empty problem means healthy."""
     async with balancing_proxy(2, "round-robin") as (channel, _, upstreams):
         assert upstreams.balancer is not None
         other = upstreams.connections()[-1]

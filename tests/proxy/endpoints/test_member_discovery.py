@@ -84,6 +84,7 @@ async def test_configured_endpoints_need_no_discovery(tmp_path: Path) -> None:
 
 
 async def test_endpoints_are_discovered_from_peers_and_saved(tmp_path: Path) -> None:
+    """`discover` starts member discovery and returns the endpoints. `LISTED` is the client URLs of ONE and TWO."""
     peers = FakePeers({"http://b:2380": [ONE, TWO]})
     assert await discover(tmp_path, "--initial-cluster=one=http://a:2380,two=http://b:2380", peers=peers) == LISTED
     assert peers.queried == ["http://a:2380", "http://b:2380"]
@@ -105,6 +106,7 @@ async def test_unreachable_peers_yield_no_endpoints(tmp_path: Path) -> None:
 
 
 async def test_a_cluster_file_written_by_etcd_is_read(tmp_path: Path) -> None:
+    """etcd's proxy saves only peer URLs. The peer is queried for its members, whose client URL becomes the endpoint."""
     (tmp_path / "cluster").write_text('{"PeerURLs":["http://a:2380"]}')
     assert await discover(tmp_path, "--proxy=on", peers=FakePeers({"http://a:2380": [ONE]})) == LISTED[:1]
 
@@ -117,6 +119,7 @@ async def test_a_corrupt_cluster_file_prevents_startup(tmp_path: Path, text: str
 
 
 def test_the_cluster_file_is_written_only_on_changes(tmp_path: Path) -> None:
+    """The file is deleted after the first write, so its absence shows that the repeated write was skipped."""
     file, known = ClusterFile(tmp_path), KnownCluster(tuple(LISTED[:1]), tuple(LISTED))
     assert file.read() == KnownCluster()
     file.write(known)
@@ -132,6 +135,7 @@ PLAIN = "_etcd-client._tcp.example"
 
 
 async def test_endpoints_are_discovered_from_srv_records(tmp_path: Path) -> None:
+    """`SECURE` and `PLAIN` are the SRV names for HTTPS and HTTP. The latter counts only with --insecure-discovery."""
     records = {SECURE: [SrvRecord("a", 1, 0, 0)], PLAIN: [SrvRecord("b", 2, 0, 0)]}
     assert await discover(tmp_path, "--discovery-srv=example", records=records) == [parse_url("https://a:1")]
     both = await discover(tmp_path, "--discovery-srv=example", "--insecure-discovery", records=records)
@@ -141,6 +145,7 @@ async def test_endpoints_are_discovered_from_srv_records(tmp_path: Path) -> None
 
 
 async def test_srv_records_are_queried_at_each_start_with_the_file_as_fallback(tmp_path: Path) -> None:
+    """The cluster file holds the endpoint of an earlier start. It is used only when the lookup finds no records."""
     saved = KnownCluster((), (parse_url("https://old:1"),), 7, ("srv::example",))
     ClusterFile(tmp_path).write(saved)
     records = {SECURE: [SrvRecord("new", 2, 0, 0)]}
@@ -174,6 +179,10 @@ URL = "http://registry/T"
 async def test_a_discovery_url_is_queried_at_start_and_when_all_endpoints_fail(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
+    """The registry behind the discovery URL lists peer URLs, and those peers list the client URLs (`LISTED`).
+
+    The registry of the `discover` helper is always unreachable.
+    """
     registered, queried = ["http://a:2380"], list[str]()
 
     async def query_registry(url: str) -> list[Url]:
@@ -204,6 +213,8 @@ async def test_a_discovery_url_is_queried_at_start_and_when_all_endpoints_fail(
 
 
 async def test_srv_records_are_ordered_by_priority(tmp_path: Path) -> None:
+    """The arguments are `SrvRecord(host, port, priority, weight)`, and the lowest priority number comes first."""
+
     async def lookup(name: str) -> list[SrvRecord]:
         return [SrvRecord("spare", 1, 5, 100), SrvRecord("first", 1, 0, 1), SrvRecord("last", 1, 9, 0)]
 
@@ -221,6 +232,7 @@ async def test_discovered_endpoints_are_shuffled_so_that_proxies_start_with_diff
 
 
 async def test_the_saved_cluster_id_is_discarded_when_the_endpoints_change(tmp_path: Path) -> None:
+    """The file records cluster ID 7 for --endpoints=http://a:1. An ID of 0 means that any cluster is accepted."""
     ClusterFile(tmp_path).write(KnownCluster((), (), 7, ("http://a:1",)))
     for name, cluster_id in (("a", 7), ("b", 0)):
         discovery = MemberDiscovery(

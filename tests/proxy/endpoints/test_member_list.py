@@ -71,6 +71,7 @@ class AuthenticatingMember:
 
 
 async def test_missing_credentials_are_logged_once_with_a_remedy() -> None:
+    """The member requires authentication and the proxy has no user, so each attempt returns an empty list."""
     member = AuthenticatingMember()
     with capture_logs() as lines:
         assert [await member.list_members() for _ in range(3)] == [[], [], []]
@@ -81,6 +82,7 @@ async def test_missing_credentials_are_logged_once_with_a_remedy() -> None:
 
 
 async def test_a_token_borrowed_from_a_client_is_used_for_only_one_member_list_request() -> None:
+    """A proxy without a user of its own lists the members with the token ("a") of a client that has just logged in."""
     member = AuthenticatingMember()
     assert await member.list_members() == []
     member.list.borrowed_token = "a"
@@ -89,6 +91,7 @@ async def test_a_token_borrowed_from_a_client_is_used_for_only_one_member_list_r
 
 
 async def test_the_proxy_user_lists_members_and_logs_in_again_when_needed() -> None:
+    """The proxy logs in as "own" and gets the token "o". `valid` holds the tokens that the member accepts."""
     member = AuthenticatingMember("own", "p")
     assert [await member.list_members() for _ in range(2)] == [LISTED, LISTED]
     assert member.logins == 1

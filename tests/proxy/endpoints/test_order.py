@@ -9,6 +9,10 @@ A, B, C, D = (parse_url(f"http://{name}:1") for name in "abcd")
 
 
 def test_the_order_rotates_to_start_at_the_active_endpoint() -> None:
+    """`put_first` rotates the list to an endpoint.
+
+    `move_past` moves an endpoint to the end, but only if it is first.
+    """
     order = EndpointOrder([A, B, C])
     order.put_first(C)
     assert list(order) == [C, A, B]
@@ -26,6 +30,7 @@ def test_remaining_endpoints_keep_their_order_after_an_update() -> None:
 
 
 def test_recently_failed_endpoints_come_last() -> None:
+    """The numbers are times in seconds. At 106, A's failure is more than 5 s old, but B's is not."""
     order = EndpointOrder([A, B, C], failure_wait_seconds=5.0)
     order.failed(A, "refused", 100.0)
     order.failed(B, "refused", 103.0)

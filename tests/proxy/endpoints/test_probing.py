@@ -74,6 +74,11 @@ def no_leader(call: ReceivedCall) -> None:
 
 
 async def test_a_watch_serves_as_the_probe_when_authentication_is_enabled() -> None:
+    """The member refuses Status without a token.
+
+    A watch that requires a leader still reveals its state. The arguments of `probe` answer its successive calls. Even a
+    refused watch carries the cluster ID, 7.
+    """
     assert await probe(no_token, refused_watch) == EndpointInfo(7)
     assert await probe(no_token, no_leader, refused_watch) == EndpointInfo(7, NO_LEADER)
     learner = await probe(no_token, lambda call: call.fail(9, b"etcdserver: rpc not supported for learner"))
@@ -119,6 +124,7 @@ async def test_proxies_and_loops_are_detected() -> None:
 async def test_a_member_list_is_trusted_only_from_a_member_at_its_own_address(
     advertised: list[str], fields: Any, is_trusted: bool
 ) -> None:
+    """The proxy dialled 127.0.0.1:2379, and member 1 responds. A `MARK` header shows that a proxy relayed the list."""
     upstreams: Any = FakeUpstreams()
     listed: list[Member] = []
 

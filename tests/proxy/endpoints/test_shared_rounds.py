@@ -57,6 +57,7 @@ async def case() -> AsyncIterator[Case]:
 async def test_requests_forwarded_during_one_read_round_of_the_server_are_written_together_at_its_end(
     case: Case,
 ) -> None:
+    """A round is one pass of the server over its readable client sockets. `received` reads the member's socket."""
     case.forward(b"first")
     case.forward(b"second")
     assert case.received() == b""
@@ -67,7 +68,10 @@ async def test_requests_forwarded_during_one_read_round_of_the_server_are_writte
 
 
 async def test_a_request_reported_as_unsent_is_never_sent(case: Case) -> None:
-    """It is retried at another member, so sending it after all could apply a write twice."""
+    """A protocol error closes the connection while the request is still buffered, so it is reported as unsent.
+
+    It is then retried at another member, and sending it after all could apply a write twice.
+    """
     case.forward(b"a write")
     case.connection._process(b"this is not an HTTP/2 frame", 0.0)
     case.flusher.end_round()

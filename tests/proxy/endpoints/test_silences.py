@@ -25,6 +25,10 @@ TARGET = Url("http", "127.0.0.1", 2379)
 async def test_an_unresponsive_endpoint_counts_as_silent_after_a_timeout_that_is_longer_while_it_drains(
     state: str, seconds: float, autojump_clock: MockClock
 ) -> None:
+    """`until_silent` redials an endpoint and returns once it has not responded for `seconds`.
+
+    One that refuses connections may be finishing its calls before it exits. The three waiters share their dials.
+    """
     dialled_at: list[float] = []
     lost_at = [math.inf] * 3
 
@@ -53,6 +57,11 @@ async def test_an_unresponsive_endpoint_counts_as_silent_after_a_timeout_that_is
 
 
 async def test_a_retired_connection_is_aborted_when_its_endpoint_is_silent(autojump_clock: MockClock) -> None:
+    """A retired connection takes no new calls but still has some.
+
+    `supervise` returns once it has been aborted. The silence counts from the last data on the endpoint's current
+    connection, at 50 s.
+    """
     current = SimpleNamespace(target=TARGET, is_open=True, received_at=50.0)
     retired: Any = SimpleNamespace(target=TARGET, leaving=trio.Event(), ended=trio.Event())
     retired.abort = lambda reason: retired.ended.set()

@@ -36,6 +36,8 @@ def test_the_duration_of_a_write_stall_is_measured(samples: list[Sample], lasts_
 
 
 async def test_a_call_to_a_frozen_member_fails() -> None:
+    """The member sends an empty HTTP/2 SETTINGS frame and never reads. `end_stalls` enforces a 0.2 s write timeout."""
+
     async def greet(stream: trio.SocketStream) -> None:
         await stream.send_all(b"\0\0\0\4\0\0\0\0\0")
         await trio.sleep_forever()

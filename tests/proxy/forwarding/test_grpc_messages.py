@@ -48,6 +48,7 @@ async def unary_call(upstreams: FakeUpstreams, path: bytes) -> AsyncIterator[Out
 
 
 async def test_metadata_is_forwarded_and_the_response_is_returned() -> None:
+    """`unary_call` sends b"question" with a token, a timeout and a `grpc-encoding`, of which the last is dropped."""
     upstreams = FakeUpstreams()
     async with unary_call(upstreams, PUT) as outcome:
         (received,) = upstreams.received
@@ -73,6 +74,10 @@ async def test_a_members_error_is_passed_on(path: bytes) -> None:
 
 @pytest.mark.parametrize(("path", "may_have_left"), [(RANGE, True), (RANGE, False), (PUT, False)])
 async def test_a_read_or_an_unsent_write_is_retried_at_the_next_endpoint(path: bytes, may_have_left: bool) -> None:
+    """`lose` drops the connection, and `may_have_left` says whether the request may have been sent before.
+
+    `finish_round` reports that the proxy has connected to the next endpoint.
+    """
     upstreams = FakeUpstreams()
     async with unary_call(upstreams, path) as outcome:
         upstreams.is_available = False

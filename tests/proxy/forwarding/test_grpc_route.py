@@ -47,6 +47,7 @@ async def proxied(count: int = 1, **limits: float) -> AsyncIterator[tuple[Channe
 
 
 async def test_unary_calls_pass_with_metadata_and_trailers() -> None:
+    """The member echoes the request, adds its name (m0) as a second message, and sets `x-member` and `x-end`."""
     async with proxied() as (channel, (member,), _, _):
         stream = await channel.stream("/any/Thing", [("token", "t"), ("blob-bin", "AAE=")], timeout=7)
         await stream.send(b"hello")
@@ -92,6 +93,7 @@ async def test_streams_pass_both_ways_with_large_messages() -> None:
 
 @pytest.mark.slow
 async def test_the_concurrent_streams_of_a_client_share_one_upstream_connection() -> None:
+    """The 300 streams use one connection, which is reserved for this client, besides the proxy's initial one."""
     async with proxied() as (channel, (member,), _, _):
         responses: list[bytes] = []
 
@@ -190,6 +192,7 @@ async def responder_name(channel: Channel) -> bytes:
 
 
 async def test_a_lost_read_is_retried_at_another_member() -> None:
+    """The first member drops its connections on receiving the call. `responder_name` makes a Range call."""
     async with proxied(2) as (channel, members, _, _):
         members[0].behaviour = members[0].die
         assert await responder_name(channel) == b"m1"
@@ -206,6 +209,7 @@ async def test_a_write_that_may_have_arrived_is_not_sent_again() -> None:
 
 
 async def test_a_write_on_a_refused_stream_is_retried() -> None:
+    """HTTP/2 REFUSED_STREAM guarantees that the request was not processed, so up to `ATTEMPTS` tries are safe."""
     async with proxied(1) as (channel, (member,), _, _):
         refusals = 2
 
@@ -292,6 +296,7 @@ async def test_calls_that_wait_for_an_unresponsive_endpoint_time_out_and_keep_th
 
 
 async def test_calls_beyond_the_members_stream_limit_get_another_connection() -> None:
+    """The member allows two streams per connection and holds ("parks") every call, so six calls need three."""
     member = Member(b"small")
     member.behaviour = member.park
     small = ServerOptions(http2=lambda classify: ServerConnection(classify, Http2Options(concurrent_streams=2)))
@@ -351,7 +356,10 @@ async def test_clients_share_reserved_connections_beyond_the_limit(monkeypatch: 
 
 
 async def test_unread_responses_do_not_use_up_the_members_limit_for_other_clients() -> None:
-    """A member limits the queued response bytes of each connection, so a client that does not read gets its own."""
+    """A member limits the queued response bytes of each connection, so a client that does not read gets its own.
+
+    `reserved_for` names the client that has an upstream connection to itself.
+    """
     member, large = Member(b"m"), bytes(3 * PROXY_STREAM_WINDOW_BYTES)
     async with shared_proxy(member, Http2Options(queued_bytes=100_000)) as (channel, address, upstreams):
         member.behaviour = lambda link, stream_id, head, body: link.respond(
@@ -372,6 +380,7 @@ async def test_unread_responses_do_not_use_up_the_members_limit_for_other_client
 @pytest.mark.slow
 @pytest.mark.plain
 async def test_a_bug_in_one_call_does_not_fail_the_others_on_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One call is held ("parked") at the member while another hits an injected error. The first must still succeed."""
     member = Member(b"m")
     async with shared_proxy(member, Http2Options()) as (channel, address, _), trio.open_nursery() as nursery:
         member.behaviour = member.park

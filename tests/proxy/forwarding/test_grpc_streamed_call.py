@@ -118,6 +118,10 @@ class Case:
 
 
 def test_a_request_received_in_one_read_is_forwarded_in_one_step() -> None:
+    """The headers, body and end of the request go to the member together, and nothing is sent later.
+
+    `send_request` delivers the 8-byte body b"question". `opened` lists (body, is complete) for each upstream stream.
+    """
     case = Case()
     assert case.member.opened == []
     case.send_request()
@@ -126,6 +130,10 @@ def test_a_request_received_in_one_read_is_forwarded_in_one_step() -> None:
 
 
 def test_a_slow_request_is_forwarded_as_it_arrives() -> None:
+    """`run_callbacks` ends the read that brought the headers, so the upstream stream opens without a body.
+
+    `opened` lists (body, is complete) for each upstream stream, and `sent_later` what followed.
+    """
     case = Case()
     case.member.run_callbacks()
     case.client.on_data(b"late", 4)
@@ -135,6 +143,7 @@ def test_a_slow_request_is_forwarded_as_it_arrives() -> None:
 
 
 def test_a_call_cancelled_before_forwarding_is_never_sent() -> None:
+    """`Case()` has received the request's headers, which `run_callbacks` would forward at the end of the read."""
     case = Case()
     case.client.on_reset(ErrorCode.CANCEL)
     case.member.run_callbacks()
@@ -142,6 +151,7 @@ def test_a_call_cancelled_before_forwarding_is_never_sent() -> None:
 
 
 def test_a_call_waits_for_a_free_stream_and_for_a_member() -> None:
+    """`ready` is the connected member, if any. Each `run_callbacks` wakes the waiting call, which is sent only once."""
     case = Case()
     case.member.has_capacity = False
     case.send_request()
@@ -162,6 +172,7 @@ def test_a_call_is_unavailable_if_no_member_is_left_before_it_is_sent() -> None:
 
 
 def test_a_response_received_in_one_read_is_forwarded_in_one_step() -> None:
+    """The headers and chunks that arrive within one read are held back and sent to the client with the trailers."""
     case = Case()
     case.send_request()
     case.member.sink.on_head(200, RESPONSE_FIELDS)
@@ -175,6 +186,7 @@ def test_a_response_received_in_one_read_is_forwarded_in_one_step() -> None:
 
 
 def test_an_incomplete_response_is_forwarded_as_it_arrives() -> None:
+    """`run_callbacks` ends the read that brought the response's headers. Nothing is held back after that."""
     case = Case()
     case.send_request()
     case.member.sink.on_head(200, RESPONSE_FIELDS)
@@ -188,6 +200,7 @@ def test_an_incomplete_response_is_forwarded_as_it_arrives() -> None:
 
 
 def test_data_received_before_the_member_was_lost_is_forwarded() -> None:
+    """A reset with a reason is a lost connection, which becomes UNAVAILABLE. A member's own reset is passed on."""
     for is_lost, reason in ((True, "it died"), (False, "")):
         case = Case()
         case.send_request()
@@ -240,6 +253,10 @@ def test_a_retry_gets_only_the_remaining_time(body: bytes) -> None:
 
 @pytest.mark.parametrize("body", [b"", b"question"])
 def test_the_deadline_also_applies_to_a_chunked_response(body: bytes) -> None:
+    """The call starts at time 1000 with a timeout of 5 s.
+
+    With an empty `body`, its request arrives after the headers.
+    """
     case = call_with_deadline(body)
     case.member.sink.on_head(200, RESPONSE_FIELDS)
     case.member.run_callbacks()
@@ -251,6 +268,7 @@ def test_the_deadline_also_applies_to_a_chunked_response(body: bytes) -> None:
 
 @pytest.mark.parametrize("body", [b"", b"question"])
 def test_a_finished_call_is_removed_from_the_pending_deadlines(body: bytes) -> None:
+    """The call ends with a response, a lost member, a reset by the member, or a cancellation by the client."""
     endings: list[Callable[[Case], None]] = [
         lambda case: case.member.sink.on_response(200, RESPONSE_FIELDS, b"answer", OK_TRAILERS),
         lambda case: case.member.sink.on_reset(ErrorCode.CANCEL, True, "it died"),

@@ -88,6 +88,10 @@ def test_equal_response_headers_share_one_object() -> None:
 def test_http_requests_get_x_forwarded_headers(
     address: str, is_tls: bool, sent: Pairs, expected: dict[bytes, bytes]
 ) -> None:
+    """The client's address is appended to X-Forwarded-For, and an existing X-Forwarded-Host or -Proto is kept.
+
+    `sent` and `expected` omit the "x-forwarded-" prefix. Host, Expect and Connection are removed.
+    """
     fields = tuple((b"x-forwarded-" + name, value) for name, value in sent)
     more = ((b"host", b"proxy:2379"), (b"expect", b"100-continue"), (b"authorization", b"t"), (b"connection", b"close"))
     forwarded = http_request(head(fields + more), PeerIdentity(address, is_tls))
@@ -143,4 +147,8 @@ def test_the_json_gateway_marker_is_not_added_to_a_call_that_already_has_one() -
 def test_a_grpc_timeout_is_rounded_up_to_two_significant_digits_or_left_unchanged(
     sent: bytes, forwarded: bytes
 ) -> None:
+    """A value that would exceed gRPC's eight digits moves to the next unit, if there is one.
+
+    Malformed, zero-padded and already round values are left unchanged.
+    """
     assert rounded_up(sent) == forwarded

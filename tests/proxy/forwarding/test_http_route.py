@@ -118,6 +118,10 @@ def parse_response(response: bytes) -> tuple[int, dict[str, list[str]], bytes]:
 
 
 async def test_a_request_and_its_response_are_forwarded_unchanged() -> None:
+    """The fake member responds with status 203, two cookies, and its name (m0) followed by the request's body.
+
+    The proxy only adds X-Forwarded headers and removes hop-by-hop ones.
+    """
     async with proxied() as (address, (member,), _):
         response = await get(
             await dial(address), "/v3/x?y=%20z", b"body", "x-thing: 1\r\nx-hop: 2\r\nkeep-alive: 5\r\n"
@@ -150,6 +154,7 @@ async def test_the_path_is_forwarded_without_normalization(path: str) -> None:
 
 
 async def test_an_http2_request_is_forwarded_as_http1() -> None:
+    """The fake member responds with status 203 and its name (m0) followed by the request's body."""
     async with proxied() as (address, (member,), _):
         peer = H2Peer(await dial(address))
         assert await peer.request(b"/a", b"body") == (203, b"m0body")
@@ -161,6 +166,7 @@ async def test_an_http2_request_is_forwarded_as_http1() -> None:
 
 @pytest.mark.parametrize("method", ["GET", "HEAD", "PUT", "DELETE", "OPTIONS", "get", "Post"])
 async def test_a_request_without_a_body_is_forwarded_with_its_method_unchanged(method: str) -> None:
+    """The fake member responds with status 203 and its name (m0)."""
     async with proxied() as (address, (member,), _):
         stream = await dial(address)
         await stream.send_all(f"{method} /x HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n".encode())
@@ -208,6 +214,7 @@ async def test_a_slow_client_applies_backpressure_to_the_member() -> None:
 
 
 async def test_a_slow_member_applies_backpressure_to_the_client() -> None:
+    """The member's /lazy path records the size of each chunk in `events`, but never acknowledges any data."""
     async with proxied() as (address, (member,), _):
         stream = await dial(address)
         await stream.send_all(b"POST /lazy HTTP/1.1\r\nhost: a\r\ncontent-length: 100000000\r\n\r\n")
@@ -223,6 +230,7 @@ async def test_a_slow_member_applies_backpressure_to_the_client() -> None:
 
 @pytest.mark.slow
 async def test_a_request_is_cancelled_when_its_client_disconnects() -> None:
+    """The member never responds on /park. A tuple among its events is the reset of that request."""
     async with proxied() as (address, (member,), _):
         stream = await dial(address)
         await stream.send_all(b"GET /park HTTP/1.1\r\nhost: a\r\n\r\n")
@@ -233,7 +241,10 @@ async def test_a_request_is_cancelled_when_its_client_disconnects() -> None:
 
 @pytest.mark.parametrize("path", ["/v3/lock/lock", "/v3beta/election/campaign?x", "/v3/lock%2Flock"])
 async def test_a_lock_request_is_cancelled_as_soon_as_its_client_disconnects(path: str) -> None:
-    """A half-closed client is indistinguishable from a disconnected one, and receives status 499."""
+    """A half-closed client is indistinguishable from a disconnected one, and receives status 499.
+
+    `is_awaited(1)` tells whether the proxy still waits for the member's response to the request.
+    """
     async with proxied() as (address, (member,), _):
         links: list[Link] = []
         member.behaviour = lambda *call: links.append(call[0])
@@ -248,7 +259,11 @@ async def test_a_lock_request_is_cancelled_as_soon_as_its_client_disconnects(pat
 
 
 async def test_a_write_is_not_forwarded_after_its_client_disconnects(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The request may have waited several seconds for an endpoint."""
+    """The request may have waited several seconds for an endpoint.
+
+    Patching `is_awaited` simulates the disconnect. The write gets status 499, while a read still reaches the fake
+    member, which responds with 203.
+    """
     async with proxied() as (address, (member,), _):
         monkeypatch.setattr(Exchange, "is_awaited", lambda exchange: False)
         status, _, body = parse_response(await get(await dial(address), "/v3/kv/put", b"x"))
@@ -257,6 +272,7 @@ async def test_a_write_is_not_forwarded_after_its_client_disconnects(monkeypatch
 
 
 async def test_a_read_is_retried_at_another_member_but_a_write_is_not() -> None:
+    """Every member drops its connections on /die. The helper `get` sends a POST when it is given a body."""
     async with proxied(2) as (address, members, _):
         stream = await dial(address)
         await stream.send_all(b"GET /die HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")
@@ -271,6 +287,7 @@ async def test_a_read_is_retried_at_another_member_but_a_write_is_not() -> None:
 
 
 async def test_a_gateway_read_is_retried_with_its_body() -> None:
+    """The active member drops the connection. The other responds with 203, its name and the request's body."""
     async with proxied(2) as (address, members, upstreams):
         await until(lambda: upstreams.ready is not None)
         first = next(
@@ -334,6 +351,7 @@ async def test_a_request_fails_if_the_member_does_not_read_its_body() -> None:
 
 
 async def test_an_endpoint_that_is_down_is_skipped() -> None:
+    """A fake member responds with 203, its name and the request's body. With both down, the proxy responds with 503."""
     async with proxied(2) as (address, members, _):
         await members[0].server.close(0)
         assert parse_response(await get(await dial(address), "/x", b"precious"))[::2] == (203, b"m1precious")
@@ -349,6 +367,7 @@ async def test_an_endpoint_that_is_down_is_skipped() -> None:
 
 
 async def test_a_truncated_response_is_not_presented_as_complete() -> None:
+    """On /short the member dies in mid-response. HTTP/2 clients get a reset, and HTTP/1.1 clients no final chunk."""
     async with proxied() as (address, _, _):
         peer = H2Peer(await dial(address))
         status, _ = await peer.request(b"/short", b"x")
@@ -399,6 +418,7 @@ async def test_the_requests_in_flight_are_limited_for_each_client(monkeypatch: p
 
 
 async def test_a_body_in_tiny_chunks_is_coalesced_and_can_be_read_again_for_a_retry() -> None:
+    """Each chunk has 2 bytes of data and uses 3 bytes of flow-control credit, which is returned only once."""
     link = FakeLink()
     exchange = Exchange(link, 1, RequestHead(b"POST", b"http", b"here", b"/v3/kv/range", ()))
     for _ in range(50_000):
@@ -413,6 +433,11 @@ async def test_a_body_in_tiny_chunks_is_coalesced_and_can_be_read_again_for_a_re
 async def test_an_http_request_survives_when_the_member_closes_the_grpc_connection_gracefully(
     mock_clock: MockClock,
 ) -> None:
+    """The proxy tracks an endpoint's health on its gRPC connection.
+
+    Replacing that one must not abort the HTTP request, which the member holds on /park and answers several seconds
+    later.
+    """
     mock_clock.rate = 1
     async with proxied() as (address, (member,), upstreams):
         stream = await dial(address)

@@ -40,6 +40,10 @@ class ParkingRoute:
 async def test_a_request_without_a_timely_response_fails(
     head: RequestHead, body_limit: int, autojump_clock: MockClock
 ) -> None:
+    """The 5 s timeout starts when the request is complete, and a late response is discarded.
+
+    `body_limit` selects whether the inner route, which never responds by itself, streams or buffers the body.
+    """
     parked, link = ParkingRoute(body_limit), FakeLink()
     timeouts = ReadTimeouts(5.0)
     async with trio.open_nursery() as nursery:

@@ -20,10 +20,12 @@ def head(*fields: tuple[bytes, bytes]) -> RequestHead:
 
 
 def test_a_call_without_a_proxy_id_header_bypasses_the_loop_guard() -> None:
+    """The guard returns the given route unwrapped. b"me" is this proxy's ID."""
     assert LoopGuard(b"me")(head(), PEER, ROUTE) is ROUTE
 
 
 def test_the_response_lists_the_proxies_that_it_passed_through() -> None:
+    """A request with a proxy ID in its `MARK` header makes each proxy's guard add its own ID to the response."""
     link, request = FakeLink(), head((MARK, b"asker"))
     inner = LoopGuard(b"inner")(request, PEER, ROUTE)
     LoopGuard(b"outer")(request, PEER, inner).serve(link, 1, request, b"")

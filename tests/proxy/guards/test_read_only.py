@@ -125,7 +125,7 @@ def test_a_mutating_path_is_refused_with_any_spelling_and_http_method(method: st
 @pytest.mark.parametrize("method", ["POST", "GET", "HEAD", "OPTIONS"])
 @pytest.mark.parametrize("content_type", ["application/grpc", "Application/gRPC", "APPLICATION/GRPC+proto"])
 def test_a_grpc_call_is_recognised_by_its_content_type(method: str, content_type: str) -> None:
-    """The content type is case-insensitive, as in the mux."""
+    """Whatever the HTTP method and the content type's case, Put is refused and Range passes the read-only guard."""
     fields = ((b"content-type", content_type.encode()),)
     assert not passes(RequestHead(method.encode(), b"http", b"x", b"/etcdserverpb.KV/Put", fields))
     assert passes(RequestHead(method.encode(), b"http", b"x", b"/etcdserverpb.KV/Range", fields))
@@ -202,7 +202,10 @@ JSON_TXNS = {
 @pytest.mark.parametrize("path", ["/v3/kv/txn", "/v3beta/kv/txn?x=1", "/v3/kv%2Ftxn", "//v3/kv/txn"])
 @pytest.mark.parametrize(("body", "status"), JSON_TXNS.items())
 def test_json_transactions_are_forwarded_only_as_inspected(path: str, body: bytes, status: int) -> None:
-    """The member receives the inspected transaction, not the original text, which it might parse differently."""
+    """The member receives the inspected transaction, not the original text, which it might parse differently.
+
+    `status` is 0 for a forwarded read, 501 for a refused write, and 400 for invalid or ambiguous JSON.
+    """
     inner, link = RecordingRoute(), FakeLink()
     head = RequestHead(b"POST", b"http", b"here", path.encode(), ((b"content-length", b"%d" % len(body)),), b"1.1")
     ReadOnlyGuard()(head, PEER, inner).serve(link, 1, head, body)
@@ -217,6 +220,7 @@ def test_json_transactions_are_forwarded_only_as_inspected(path: str, body: byte
 
 @pytest.mark.parametrize("body", [b"", b"\0\0\0\0", frame(b"") + b"x", b"\1" + frame(b"")[1:], frame(b"\xff")])
 def test_an_unparsable_transaction_is_refused(body: bytes) -> None:
+    """`inspected` returns the body that the guard forwards, which is empty if it refuses, and the guard's response."""
     assert inspected(grpc("/etcdserverpb.KV/Txn"), body)[0] == b""
 
 
@@ -230,7 +234,7 @@ def inspected(head: RequestHead, body: bytes) -> tuple[bytes, RecordedResponse]:
 
 @pytest.mark.parametrize("action", ["GET", "ACTIVATE", "DEACTIVATE", 7])
 def test_alarms_can_be_listed_but_not_changed(action: str | int) -> None:
-    """`endpoint health` lists the alarms."""
+    """`endpoint health` lists the alarms. `inspected(...)[0]` is the forwarded body, which is empty on a refusal."""
     request = {"action": action, "alarm": "NOSPACE"}
     for head, body in (
         (grpc("/etcdserverpb.Maintenance/Alarm"), frame(pb.AlarmRequest(**request).SerializeToString())),
@@ -270,6 +274,7 @@ def upgrade(path: str) -> RequestHead:
 
 
 def test_a_websocket_is_checked_as_the_equivalent_post() -> None:
+    """A WebSocket upgrade is a GET, but passes the read-only guard only if a POST to its path would."""
     assert passes(upgrade("/v3/watch"))
     assert not passes(upgrade("/v3/kv/put?method=GET"))
     assert not passes(upgrade("/v3/lease/keepalive"))

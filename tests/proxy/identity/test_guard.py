@@ -125,6 +125,10 @@ def peer(name: str | None) -> PeerIdentity:
 
 
 def test_a_call_waits_for_its_token_and_is_forwarded_with_it() -> None:
+    """`Case()` starts a call from a client whose certificate names alice, and the proxy logs in as her.
+
+    `inner` is the route to the member, which receives nothing until `logins.complete` supplies the token.
+    """
     case = Case()
     case.client.on_data(b"que", 3)
     case.client.on_data(b"ry", 2)
@@ -148,6 +152,7 @@ def test_the_upstream_endpoint_of_a_call_is_exposed_to_the_access_log_after_the_
 
 
 def test_stream_events_after_the_login_are_forwarded_without_buffering() -> None:
+    """Once the proxy has logged in for the client's certificate, data, end, drain and reset go straight to `inner`."""
     case = Case()
     case.logins.complete(Login("t1"))
     case.client.on_data(b"a", 1)
@@ -161,6 +166,7 @@ def test_stream_events_after_the_login_are_forwarded_without_buffering() -> None
 
 
 def test_a_buffered_request_is_forwarded_whole() -> None:
+    """The inner route takes bodies of up to 100 bytes in one piece, so it gets the token and body but no end event."""
     case = Case(InnerRoute(body_limit=100), body=b"whole")
     assert case.route.body_limit == 100
     case.logins.complete(Login("t1"))
@@ -198,6 +204,7 @@ def test_a_permission_error_is_returned_without_a_new_login() -> None:
 
 
 def test_a_request_too_large_to_buffer_is_not_retried() -> None:
+    """A refused token normally causes a retry, for which the proxy keeps at most `RETAINED_BYTES` of the request."""
     case = Case()
     case.logins.complete(Login("t1"))
     case.client.on_data(b"x" * (RETAINED_BYTES + 1), 1)
@@ -213,6 +220,7 @@ def test_a_login_error_is_returned_to_the_client() -> None:
 
 
 def test_no_token_is_sent_when_authentication_is_disabled() -> None:
+    """A `Login` with neither a token nor an error means that the cluster has authentication disabled."""
     case = Case()
     case.logins.complete(Login())
     assert case.inner.tokens == [None]
@@ -256,6 +264,7 @@ def test_no_token_is_added_without_a_certificate_name_or_to_a_call_with_a_token_
     ],
 )
 def test_a_certificate_name_without_credentials_is_refused_or_gets_no_token(path: bytes) -> None:
+    """The proxy has no password for bob. `lets_unknown_pass` decides whether his call is forwarded without a token."""
     fields: Pairs = GRPC if b"KV" in path else ()
     head = RequestHead(b"POST", b"https", b"here", path, fields)
     inner = InnerRoute()
@@ -298,6 +307,10 @@ def test_a_user_removed_from_the_credentials_file_is_unknown_on_the_same_connect
 
 @pytest.mark.parametrize("name", ["alice", "bob"])
 def test_a_browser_with_a_certificate_can_open_a_websocket(name: str) -> None:
+    """`upgraded` finds a JSON gateway route behind the guard and returns a WebSocket route, or None for other routes.
+
+    The proxy has credentials for alice, but not for bob.
+    """
     guard = IdentityGuard(FakeLogins(), lets_unknown_pass=True)  # type: ignore[arg-type]
     head = RequestHead(b"GET", b"https", b"here", b"/v3/watch", ((b"upgrade", b"websocket"),))
     assert upgraded(guard(head, peer(name), JsonNotFoundRoute())) is not None
@@ -338,6 +351,8 @@ async def test_a_rate_limited_login_raises_limit_reached_with_the_members_retry_
 
 @pytest.mark.parametrize("is_streamed", [False, True])
 def test_a_call_that_is_answered_immediately_leaves_no_stream_handler_behind(is_streamed: bool) -> None:
+    """`serve` returns a handler for later stream events only while a call is open, so here it must return None."""
+
     def respond(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         if is_streamed:
             link.start_response(stream_id, HEAD)

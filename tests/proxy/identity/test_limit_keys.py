@@ -34,6 +34,11 @@ class Logins:
 def test_a_call_is_rate_limited_by_verified_user_or_else_by_address_and_root_is_exempt(
     token: str | None, common_name: str | None, name: str | None
 ) -> None:
+    """`name` is the key that the call counts against, or None if it is exempt.
+
+    The credentials file has only alice. A token takes precedence over the certificate's common name, even if it is
+    unknown.
+    """
     users = {"of-bob": "bob", "of-root": "root"}
     logins: Any = Logins()
     names = LimitKeys(Clients(), lambda metadata: users.get(metadata.token or ""), logins)

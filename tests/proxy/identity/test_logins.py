@@ -29,6 +29,7 @@ class AcceptingMember:
 
 
 async def test_a_changed_password_drops_only_that_users_token(tmp_path: Path, autojump_clock: MockClock) -> None:
+    """The fake member issues tokens of the form "password.number of the login", so "same.2" is bob's cached token."""
     file = tmp_path / "users"
     file.write_text("alice:old\nbob:same\n")
     member: Any = AcceptingMember()

@@ -74,6 +74,7 @@ def test_an_interval_round_trips_between_client_and_member(prefix: bytes, key: b
 def test_an_interval_shown_to_the_client_maps_back_to_the_members_interval(
     prefix: bytes, key: bytes, range_end: bytes, candidate: bytes
 ) -> None:
+    """`interval_for_client` strips the prefix, or returns None for an interval that the client cannot express."""
     space = KeySpace(prefix)
     shown = space.interval_for_client(key, range_end)
     if shown is None:

@@ -88,6 +88,9 @@ def test_incremental_rewriting_matches_rewriting_the_parsed_message(case: tuple[
 
 
 def test_a_response_is_rewritten_in_bounded_steps() -> None:
+    """Stripping the prefix from a large response must not block other work: `measure` yields as it computes the new
+    size, and `chunks` produces the output in small pieces.
+    """
     kvs = [{"key": b"ns/%04d" % number, "value": b"v" * 1000} for number in range(5000)]
     inner = pb.RangeResponse(kvs=kvs, count=5000)
     data = pb.TxnResponse(responses=[{"response_range": inner}]).SerializeToString()

@@ -166,6 +166,11 @@ INTERVALS: Final = [
 def test_the_key_range_of_a_request_is_mapped_into_the_namespace(
     method: str, at_client: tuple[bytes, bytes], at_member: tuple[bytes, bytes]
 ) -> None:
+    """The prefix is "<ns>".
+
+    A range end of 0x00 (no upper limit) becomes "<ns?", the first key after the namespace. A request without a key
+    stays invalid, unless its range end is 0x00.
+    """
     request = getattr(pb, f"{method}Request")(key=at_client[0], range_end=at_client[1])
     REWRITTEN[f"etcdserverpb.KV/{method}"].request(SPACE, request)
     assert (request.key, request.range_end) == at_member
@@ -175,6 +180,7 @@ def test_the_key_range_of_a_request_is_mapped_into_the_namespace(
 def test_key_ranges_in_nested_transactions_are_mapped_into_the_namespace(
     at_client: tuple[bytes, bytes], at_member: tuple[bytes, bytes]
 ) -> None:
+    """Each pair is a (key, range end) as the client sends it and as the member receives it, with the prefix "<ns>"."""
     key, range_end = at_client
     nested = pb.TxnRequest(
         compare=[pb.Compare(key=key, range_end=range_end)],
@@ -242,6 +248,7 @@ def test_a_permission_without_a_key_is_refused() -> None:
 
 
 def test_a_role_shows_only_permissions_within_the_namespace() -> None:
+    """The namespace is the range from "<ns>" to "<ns?". Only the first four permissions can be expressed within it."""
     permissions = [
         (b"<ns>a", b""),
         (b"<ns>a", b"<ns>c"),

@@ -97,6 +97,10 @@ async def test_a_grpc_call_gets_the_prefix_and_its_response_loses_it() -> None:
 
 
 async def test_a_lock_call_is_cancelled_when_its_client_disconnects() -> None:
+    """The client abandons all three JSON calls (streams 1, 3 and 5).
+
+    Lock and campaign are cancelled, the put is not.
+    """
     async with namespaced_proxy() as proxy:
         for path in ("/v3/lock/lock", "/v3/election/campaign", "/v3/kv/put"):
             await proxy.json(path, {"key": "YQ=="} if "kv" in path else {"name": "YQ=="})
@@ -271,6 +275,7 @@ async def test_a_streamed_range_is_rewritten() -> None:
 
 @pytest.mark.parametrize("path", ["/etcdserverpb.Lease/LeaseGrant", "/etcdserverpb.KV/Compact"])
 async def test_a_grpc_method_without_keys_is_forwarded_unchanged(path: str) -> None:
+    """The body b"forwarded" comes from the fake pass-through route, so the call has bypassed key rewriting."""
     async with namespaced_proxy() as proxy:
         assert (await proxy.grpc(path)).body == b"forwarded"
 

@@ -78,6 +78,7 @@ async def two_clients() -> AsyncIterator[tuple[Case, list[RecordedResponse]]]:
 
 
 async def test_the_prefix_is_stripped_once_from_a_shared_event() -> None:
+    """Two clients in the namespace "ns/" share upstream watch 1. `case.send` sends a response from the member."""
     async with two_clients() as (case, responses):
         event = {"kv": {"key": b"ns/b", "mod_revision": 11}, "prev_kv": {"key": b"ns/b", "mod_revision": 9}}
         case.send(watch_id=1, events=[event])
@@ -89,6 +90,10 @@ async def test_the_prefix_is_stripped_once_from_a_shared_event() -> None:
 
 @pytest.mark.parametrize("key", [b"other", b"ns", b""])
 async def test_an_event_outside_the_namespace_fails_only_the_affected_streams(key: bytes) -> None:
+    """Two clients in the namespace "ns/" share upstream watch 1.
+
+    Both fail, having received only their create response, and a later client gets a new upstream stream.
+    """
     async with two_clients() as (case, responses):
         case.send(watch_id=1, events=[{"kv": {"key": key, "mod_revision": 11}}])
         await wait_all_tasks_blocked()

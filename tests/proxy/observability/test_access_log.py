@@ -56,6 +56,10 @@ def logged_route(inner: FakeRoute, head: RequestHead) -> Route:
 
 
 def test_a_forwarded_call_is_logged(lines: list[Any]) -> None:
+    """One line is written when the call ends, without its token, bodies or error message (all "SECRET").
+
+    `logged` receives the client's events and `inner.link` sends the response. The fake clock advances by 250 ms.
+    """
     sink = ForwardedSink()
     inner = FakeRoute(sink)
     route, link = logged_route(inner, grpc()), FakeLink()
@@ -114,6 +118,7 @@ def test_the_status_code_is_logged(lines: list[Any], trailers: tuple[bytes, byte
 
 
 def test_a_disconnect_during_a_waiting_call_is_logged(lines: list[Any]) -> None:
+    """The client resets its stream before the response. A response after that adds no second line."""
     inner = FakeRoute()
     sink = logged_route(inner, grpc()).serve(FakeLink(), 1, grpc(), b"abc")
     assert sink is not None

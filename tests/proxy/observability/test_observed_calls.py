@@ -20,6 +20,7 @@ class Sink:
 
 
 def test_a_disconnect_during_a_large_response_is_reported() -> None:
+    """The client resets stream 1. The reset reaches the response's sender (`sink`), and the observer learns why."""
     link, sink, ended = FakeLink(), Sink(), list[str]()
     call: Any = ObservedCall(
         link, grpc_head(b"/a/b"), lambda: 0.0, [lambda finished: ended.append(finished.problem)], 0
@@ -30,7 +31,7 @@ def test_a_disconnect_during_a_large_response_is_reported() -> None:
 
 
 async def test_each_call_task_records_its_own_endpoint() -> None:
-    """Concurrent tasks do not see each other's endpoint."""
+    """`note_endpoint` records where the running task forwarded its call. The last value wins, and None clears it."""
     endpoints = list[str]()
 
     async def run_call(call: ObservedCall, endpoint: str | None) -> None:

@@ -44,6 +44,7 @@ def client_urls(announcements: Announcements) -> list[str]:
 
 
 def test_the_registration_format_matches_etcd() -> None:
+    """A proxy registers by writing a key and a value, which `announcement(prefix, address, host name)` returns."""
     assert announcement(b"___grpc", "127.0.0.1:33791", "vm") == (ETCD_KEY, ETCD_VALUE)
     assert announcement(b"/a/b/", "http://127.0.0.1:1", "vm")[0] == b"/a/b//http://127.0.0.1:1"
 
@@ -61,6 +62,10 @@ def test_the_registration_format_matches_etcd() -> None:
     ],
 )
 def test_a_valid_registration_is_parsed(value: bytes, name: str, address: str) -> None:
+    """A registration is the JSON that a proxy stores under its key.
+
+    Only "Addr" is required; bad metadata is ignored.
+    """
     assert announced(value) == etcdserverpb.Member(name=name, clientURLs=[address])
 
 
@@ -103,6 +108,7 @@ def test_the_list_of_registered_proxies_follows_watch_events() -> None:
 
 
 def test_the_number_of_registrations_is_limited() -> None:
+    """New keys beyond the limit are ignored, but a known key can still be updated."""
     found = Announcements()
     found.apply([put(b"p/%05d" % number, value_of("a:1")) for number in range(REGISTRATIONS + 10)])
     assert len(found) == REGISTRATIONS

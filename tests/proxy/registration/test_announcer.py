@@ -31,6 +31,7 @@ async def announcing(cluster: FakeCluster) -> AsyncIterator[Announcer]:
 
 
 async def test_a_registration_is_created_renewed_and_removed(autojump_clock: trio.testing.MockClock) -> None:
+    """The announcer writes the proxy's addresses (`KEYS`) under a lease. `cluster.keys` maps to (value, lease ID)."""
     cluster = FakeCluster()
     async with announcing(cluster) as announcer:
         assert announcer.is_registered
@@ -48,6 +49,7 @@ async def test_a_registration_is_created_renewed_and_removed(autojump_clock: tri
 
 
 async def test_a_lost_lease_is_granted_again(autojump_clock: trio.testing.MockClock) -> None:
+    """The next renewal, after a third of the TTL, finds lease 1 gone and writes the keys again under lease 2."""
     cluster = FakeCluster()
     async with announcing(cluster) as announcer:
         cluster.end_lease(1)

@@ -27,6 +27,7 @@ def write(cluster: FakeCluster, address: str) -> mvccpb.Event:
 async def test_the_list_of_registered_proxies_is_loaded_watched_and_reloaded_after_an_outage(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
+    """`write` registers a proxy under the watched prefix "p" and returns its event, without delivering it."""
     cluster = FakeCluster()
     write(cluster, "a:1")
     cluster.keys[b"q/b:1"] = announcement(b"q", "b:1", "host")[1], 0

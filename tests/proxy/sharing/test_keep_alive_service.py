@@ -19,6 +19,7 @@ def keep_alive_response(lease: int) -> bytes:
 
 
 def test_responses_arrive_in_request_order() -> None:
+    """The response for lease 6 is held until the earlier one for lease 5 arrives. `owed_to` counts those pending."""
     sent: list[bytes] = []
     keep_alives, client = KeepAlives(sent.append), Client()
     for lease in (5, 6, 5):
@@ -30,7 +31,10 @@ def test_responses_arrive_in_request_order() -> None:
 
 
 def test_a_request_is_not_answered_by_a_renewal_that_preceded_it() -> None:
-    """The lease would expire earlier than the second client was told."""
+    """Two clients renew lease 5, and the response to the first renewal goes only to the first client.
+
+    Otherwise the lease would expire earlier than the second client was told.
+    """
     keep_alives, first, second = KeepAlives(lambda request: None), Client(), Client()
     keep_alives.renew(first, 5)
     keep_alives.renew(second, 5)
@@ -39,6 +43,7 @@ def test_a_request_is_not_answered_by_a_renewal_that_preceded_it() -> None:
 
 
 def test_a_disconnecting_client_does_not_consume_another_clients_response() -> None:
+    """After a failover, `resend` repeats only the remaining client's renewal, which makes three requests in total."""
     sent: list[bytes] = []
     keep_alives, departed, remaining = KeepAlives(sent.append), Client(), Client()
     keep_alives.renew(departed, 5)

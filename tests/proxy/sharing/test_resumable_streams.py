@@ -68,6 +68,7 @@ async def test_unanswered_keep_alives_are_resent_to_the_next_member() -> None:
 
 
 async def test_a_half_closed_client_is_answered_and_the_shared_stream_closes_with_its_last_client() -> None:
+    """`on_end` half-closes the first client. The upstream stream (`proxy.member`) stays until `other` cancels too."""
     async with sharing_proxy() as proxy:
         sink, response = proxy.open(KEEP_ALIVE, keep_alive_request(1))
         other, _ = proxy.open(KEEP_ALIVE)
@@ -116,6 +117,7 @@ async def test_an_election_observe_call_refused_by_authentication_is_not_retried
 
 
 async def test_a_stream_is_not_resumed_at_another_cluster() -> None:
+    """A new `cluster_generation` means that the proxy now reaches a different cluster, so the stream is UNAVAILABLE."""
     async with sharing_proxy() as proxy:
         _, response = proxy.open(KEEP_ALIVE, keep_alive_request(1))
         await proxy.wait_for_calls(KEEP_ALIVE, 1)
@@ -141,6 +143,7 @@ def leader_response(revision: int, create_revision: int = 3) -> bytes:
 
 
 async def test_an_election_observer_receives_each_leader_once_across_a_failover() -> None:
+    """`leader_response(n)` is the leader's key at revision n. `proxy.member` is the newest upstream stream."""
     async with sharing_proxy() as proxy:
         sink, response = proxy.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
         sink.on_end(())
@@ -173,6 +176,7 @@ async def test_an_observer_receives_a_new_leader_whose_key_is_older() -> None:
 
 
 async def test_a_watch_resumes_after_the_last_delivered_revision() -> None:
+    """The proxy recreates the watch at revision 21 on the next member, and drops the repeated event."""
     async with sharing_proxy() as proxy:
         request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k"))
         _, response = proxy.open(WATCH, request)
@@ -204,9 +208,9 @@ def watch_response(**fields: Any) -> bytes:
 async def test_a_client_with_a_stalled_progress_request_gets_a_private_stream(
     is_token_valid: bool, autojump_clock: MockClock
 ) -> None:
-    """On a private stream, other clients' watches cannot delay the response, and requests keep their order.
-
-    A client whose token has expired stays on the shared stream.
+    """If the member does not answer a progress request, the client moves to an upstream stream of its own, where other
+    clients' watches cannot delay the response. Its requests keep their order. The proxy first checks the token with a
+    Range call. If it has expired, the client stays on the shared stream.
     """
     async with sharing_proxy() as proxy:
         creates = [pb.WatchRequest(create_request={"key": key, "watch_id": len(key)}) for key in (b"k", b"kk")]
@@ -246,7 +250,10 @@ async def test_a_client_with_a_stalled_progress_request_gets_a_private_stream(
 async def test_a_failure_while_a_client_moves_to_a_private_stream_does_not_affect_later_clients(
     autojump_clock: MockClock,
 ) -> None:
-    """The result of the token check arrives a few event-loop iterations after the client's watches have ended."""
+    """An unanswered progress request starts a move to a separate upstream stream, with a token check (a Range call).
+
+    The shared stream fails a few event-loop iterations before that check succeeds. A new client is still served.
+    """
     for iterations in 4 * (0, 1, 2, 3, 4, 5):
         async with sharing_proxy() as proxy:
             for _ in range(2):
@@ -277,6 +284,10 @@ async def test_a_failure_while_a_client_moves_to_a_private_stream_does_not_affec
     [((), PROXY_STREAM_LOST_SECONDS), (((b"hasleader", b"true"),), PROXY_STREAM_LEADERLESS_SECONDS)],
 )
 async def test_a_stream_that_no_member_accepts_fails(fields: Pairs, seconds: float, autojump_clock: MockClock) -> None:
+    """The proxy retries for `seconds` before it passes on the error.
+
+    The limit differs if the client requires a leader.
+    """
     async with sharing_proxy() as proxy:
         _, response = proxy.open(KEEP_ALIVE, keep_alive_request(1), fields=fields)
         await wait_all_tasks_blocked()
@@ -328,6 +339,7 @@ async def test_a_shared_watch_resumes_at_the_revision_of_its_oldest_subscriber()
 
 
 async def test_a_private_stream_is_closed_when_its_client_leaves() -> None:
+    """A private stream is an upstream stream that serves one client. The shared stream stays open for the other."""
     async with sharing_proxy() as proxy:
         proxy.open(WATCH, pb.WatchRequest(create_request={"key": b"k"}))
         await wait_all_tasks_blocked()
@@ -358,6 +370,7 @@ UNKNOWN_FIELD = pb.WatchRequest(create_request=pb.WatchCreateRequest.FromString(
 )
 @pytest.mark.parametrize("is_first", [True, False])
 async def test_a_watch_request_that_a_member_refuses_ends_only_its_own_stream(request_: Any, is_first: bool) -> None:
+    """A request that a member might refuse (too large, or with an unknown field) gets an upstream stream of its own."""
     async with sharing_proxy() as proxy:
         responses = {}
         for name in ("bad", "good") if is_first else ("good", "bad"):
@@ -372,6 +385,7 @@ async def test_a_watch_request_that_a_member_refuses_ends_only_its_own_stream(re
 
 
 async def test_an_oversized_watch_request_is_not_retried_after_a_failover(autojump_clock: MockClock) -> None:
+    """The next member refuses the resumed watch as too large. The client gets that error instead of another retry."""
     async with sharing_proxy() as proxy:
         _, response = proxy.open(WATCH, create_request())
         await wait_all_tasks_blocked()
@@ -417,6 +431,9 @@ async def test_a_client_that_floods_a_shared_stream_is_throttled_without_blockin
 
 
 async def test_an_election_observer_that_does_not_read_applies_backpressure_to_the_member() -> None:
+    """While the client has too many unsent bytes, the proxy withholds flow-control credit from the member and reserves
+    the upstream connection for that client. `on_drained` signals that the client has caught up.
+    """
     async with sharing_proxy() as proxy:
         sink, response = proxy.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
         await wait_all_tasks_blocked()

@@ -188,6 +188,7 @@ def create(key: bytes = b"a", **fields: Any) -> Any:
 
 @pytest.mark.slow
 def test_equal_watches_share_one_upstream_watch() -> None:
+    """The member starts at revision 10, so the put is revision 11. `revisions(n)` lists the events of watch n."""
     sim = Simulation()
     for _ in range(1000):
         _, stream = sim.client()
@@ -221,6 +222,10 @@ def test_different_watches_are_not_shared() -> None:
 
 
 def test_an_event_that_overtakes_the_create_response_is_not_lost() -> None:
+    """The member queues events and create responses separately, and `deliver` passes one queue's next item or all.
+
+    It starts at revision 10. `revisions(0)` lists the event revisions that a client's first watch received.
+    """
     sim = Simulation()
     first_client, first = sim.client()
     sim.shared.create(first, create())
@@ -235,6 +240,7 @@ def test_an_event_that_overtakes_the_create_response_is_not_lost() -> None:
 
 
 def test_an_event_before_the_creation_of_a_watch_is_not_delivered() -> None:
+    """The put (revision 11) precedes the second watch, but its event reaches the proxy after that watch's creation."""
     sim = Simulation()
     first_client, first = sim.client()
     sim.shared.create(first, create())
@@ -248,6 +254,10 @@ def test_an_event_before_the_creation_of_a_watch_is_not_delivered() -> None:
 
 
 def test_a_historical_watch_shares_an_equal_live_watch_after_catching_up() -> None:
+    """A watch from a past revision has its own upstream watch until it has caught up.
+
+    The member starts at revision 10, and key "a" was written at 3, 5, 7 and 9.
+    """
     sim = Simulation()
     _, first = sim.client()
     sim.shared.create(first, create())
@@ -264,6 +274,10 @@ def test_a_historical_watch_shares_an_equal_live_watch_after_catching_up() -> No
 
 
 def test_historical_watches_share_future_events() -> None:
+    """Ten watches from revision 3 end up on one upstream watch, also after a failover (`lose_member`).
+
+    The member starts at revision 10, and key "a" was written at 3, 5, 7 and 9.
+    """
     sim = Simulation()
     clients = [sim.client() for _ in range(10)]
     for _, stream in clients:
@@ -279,6 +293,10 @@ def test_historical_watches_share_future_events() -> None:
 
 
 def test_an_interrupted_fragmented_response_is_completed_by_the_next_member() -> None:
+    """The watch, created at revision 10, loses its member after one fragment.
+
+    The next member sends the events again, and the client receives each only once.
+    """
     sim = Simulation()
     client, stream = sim.client()
     sim.shared.create(stream, create(fragment=True))
@@ -303,7 +321,10 @@ def test_an_interrupted_fragmented_response_is_completed_by_the_next_member() ->
 
 
 def test_a_watch_resumes_from_the_last_progress_notification() -> None:
-    """The key has not changed for a long time, and its history is compacted."""
+    """The watch starts at revision 10 and sees no events, while other keys advance the store to 40.
+
+    The proxy's periodic progress requests (`note_progress`) let it resume beyond the compaction at 20.
+    """
     sim = Simulation()
     client, stream = sim.client()
     sim.shared.create(stream, create())
@@ -321,7 +342,10 @@ def test_a_watch_resumes_from_the_last_progress_notification() -> None:
 
 
 def test_earlier_progress_notifications_do_not_advance_the_resume_revision_of_a_new_watch() -> None:
-    """The member is lost while the new watch is still waiting for its historical events."""
+    """The member is lost while the new watch is still waiting for its historical events (3, 5, 7 and 9).
+
+    `note_progress` is the proxy's periodic progress request, which has already reported revision 40.
+    """
     sim = Simulation()
     _, first = sim.client()
     sim.shared.create(first, create(b"b"))
@@ -341,7 +365,10 @@ def test_earlier_progress_notifications_do_not_advance_the_resume_revision_of_a_
 
 
 def test_a_client_keeps_its_progress_when_it_moves_to_another_stream() -> None:
-    """The client's key has not changed since, and its history is compacted."""
+    """The watch starts at revision 10, and the proxy's progress requests (`note_progress`) follow the store to 40.
+
+    `take_over` moves the client to another upstream stream, where it resumes beyond the compaction at 20.
+    """
     sim = Simulation()
     client, stream = sim.client()
     sim.shared.create(stream, create())
@@ -360,7 +387,10 @@ def test_a_client_keeps_its_progress_when_it_moves_to_another_stream() -> None:
 
 
 def test_a_watch_from_the_next_revision_does_not_block_progress_responses() -> None:
-    """A client starts such a watch after it has read the current state."""
+    """A client starts such a watch after it has read the current state, here at revision 10.
+
+    A member ignores progress requests while a watch starts in the future. Watch ID -1 marks a progress response.
+    """
     sim = Simulation()
     (first_client, first), (second_client, second) = sim.client(), sim.client()
     sim.shared.create(first, create(b"b"))
@@ -389,6 +419,10 @@ def test_a_watch_refused_after_failover_ends_its_stream_with_unavailable() -> No
 
 
 def test_a_slow_client_blocks_no_others_and_loses_no_events() -> None:
+    """A client with too many unsent bytes gets no events until `settle` lets it read.
+
+    The puts are revisions 11 to 16.
+    """
     sim = Simulation()
     slow_client, first = sim.client()
     fast_client, second = sim.client()
@@ -440,7 +474,10 @@ def test_a_watch_from_a_compacted_revision_is_cancelled() -> None:
 
 @pytest.mark.parametrize("client_count", [1, 2])
 def test_a_cancel_response_has_the_current_revision(client_count: int) -> None:
-    """The response matches what the member would send, although the proxy cancels the watch itself."""
+    """The response matches what the member would send, although the proxy cancels the watch itself.
+
+    Writes to other keys advance the member from revision 10 to 17. Watch ID -1 refuses the duplicate ID.
+    """
     sim = Simulation()
     clients = [sim.client() for _ in range(client_count)]
     for _, stream in clients:
@@ -464,6 +501,7 @@ def test_a_cancel_response_has_the_current_revision(client_count: int) -> None:
 
 
 def test_the_id_of_a_compacted_watch_stays_in_use_until_it_is_cancelled() -> None:
+    """Watch 3 is ended by the compaction. Reusing its ID is refused until the client has cancelled it, as in etcd."""
     sim = Simulation()
     client, stream = sim.client()
     sim.member.compacted = 5
@@ -479,6 +517,7 @@ def test_the_id_of_a_compacted_watch_stays_in_use_until_it_is_cancelled() -> Non
 
 
 def test_cancelling_a_watch_does_not_affect_other_clients() -> None:
+    """Each client's first watch has ID 0, and ID 9 does not exist. The upstream watch ends with its last client."""
     sim = Simulation()
     first_client, first = sim.client()
     second_client, second = sim.client()
@@ -516,7 +555,11 @@ def test_requests_reach_the_member_in_the_clients_order() -> None:
 
 
 def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None:
-    """The client's watches resume at their positions, and progress for other clients is not blocked."""
+    """A watch from a future revision blocks progress responses (watch ID -1) for its whole upstream stream.
+
+    `on_future` reports its client, and `take_over` moves it to a stream of its own, where its watches resume. Both fake
+    members start at revision 10.
+    """
     sim = Simulation()
     private_member = FakeMember()
     private = SharedWatches(private_member.receive)
@@ -561,7 +604,10 @@ def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None
 
 
 def test_a_client_moved_to_a_private_stream_gets_pending_cancel_responses() -> None:
-    """This holds even if the previous stream has no clients left and closes."""
+    """A watch from the future revision 99 moves its client to an upstream stream of its own (`on_future`).
+
+    Every earlier create and cancel still gets its response, whether or not the member had confirmed the first watch.
+    """
     for is_unconfirmed in (True, False):
         sim = Simulation()
         private_member = FakeMember()
@@ -619,7 +665,9 @@ def test_progress_is_reported_after_all_earlier_events() -> None:
 
 
 def test_progress_is_reported_after_failover_without_new_events() -> None:
-    """Members ignore progress requests while a watch's start revision is in the future."""
+    """Members ignore progress requests while a watch's start revision is in the future, so a resumed watch must not
+    start there. The member is at revision 10, and watch ID -1 marks a progress response.
+    """
     sim = Simulation()
     client, stream = sim.client()
     sim.shared.create(stream, create(b"a"))
@@ -666,6 +714,11 @@ def test_a_stale_progress_response_does_not_cover_a_newer_watch() -> None:
 
 
 def test_a_resumed_watch_is_cancelled_only_by_a_compaction_beyond_its_resume_revision() -> None:
+    """The watch starts at revision 10 and survives a failover with a compaction at 11.
+
+    It then sees revision 21, so a failover with a compaction at 30 cancels it. `put_elsewhere(10)` adds 10 revisions on
+    other keys.
+    """
     sim = Simulation()
     client, stream = sim.client()
     sim.shared.create(stream, create(b"a"))
@@ -735,6 +788,10 @@ STEPS = st.lists(
 # A client resumes reading before its progress request is answered, so the missed events follow that response.
 @example([("stall", 0), ("create", 0, b"a", 0), ("put", b"a"), ("progress", 0), ("events",), ("read", 0)])
 def test_every_client_receives_the_same_events_as_without_sharing(steps: list[tuple[Any, ...]]) -> None:
+    """Three clients create, cancel, stall and read in a random order, with puts, failovers and reordered responses.
+
+    Each watch must receive exactly the matching events of the member's log, or a prefix if it was cancelled.
+    """
     sim = Simulation()
     for _ in range(3):
         sim.client()
@@ -808,7 +865,10 @@ def test_a_malformed_response_raises_a_decode_error() -> None:
 
 
 def test_the_events_buffered_for_joining_watches_do_not_pile_up() -> None:
-    """One watch of the group's kind is being created at all times."""
+    """Equal watches form a group on one upstream watch, which keeps `recent` events for watches still being created.
+
+    Here one is being created at all times, because each create response is delayed by one iteration.
+    """
     sim = Simulation()
     client, stream = sim.client()
     request, member = pb.WatchCreateRequest(key=b"a"), sim.member

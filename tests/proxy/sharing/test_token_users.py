@@ -61,6 +61,10 @@ async def confirm_watches(stream: ReceivedCall, answered: int = 0) -> int:
 
 
 async def test_equal_watches_are_shared_across_the_tokens_of_a_user() -> None:
+    """The proxy learns a token's user from the login, and checks it with the member before it may share a watch.
+
+    `confirm_watches` returns the number of watches left at the member.
+    """
     async with sharing_proxy() as proxy:
         tokens = [f"t{number}" for number in range(6)]
         for token in tokens:
@@ -87,6 +91,7 @@ async def test_different_users_and_unknown_tokens_get_separate_watch_streams() -
 
 
 async def test_an_invalid_token_cannot_join_the_watches_of_a_valid_one() -> None:
+    """Both tokens are alice's, but the member rejects "stolen" when the proxy checks it before sharing the watch."""
     async with sharing_proxy() as proxy:
         await log_in(proxy, "alice", "stolen")
         await log_in(proxy, "alice", "new")

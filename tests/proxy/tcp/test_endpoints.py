@@ -35,6 +35,7 @@ async def test_the_default_endpoint_is_the_member_on_localhost() -> None:
 
 
 async def test_srv_records_provide_priorities_and_weights() -> None:
+    """The keys stand for `_etcd-client-ssl` and `_etcd-client`. `SrvRecord` takes host, port, priority and weight."""
     records = {"_ssl": [SrvRecord("a.example.org", 2379, 1, 30)], "": [SrvRecord("b.example.org", 2379, 2, 0)]}
     secure = Remote(parse_url("https://a.example.org:2379"), 1, 30)
     assert await discover("--discovery-srv=example.org", **records) == [secure]
@@ -43,6 +44,7 @@ async def test_srv_records_provide_priorities_and_weights() -> None:
 
 
 async def test_discovery_srv_name_selects_the_srv_records_with_that_suffix() -> None:
+    """The key "_ssl_blue" stands for the SRV name `_etcd-client-ssl-blue._tcp.example.org`."""
     records = {"_ssl_blue": [SrvRecord("a.example.org", 2379, 0, 0)]}
     found = await discover("--discovery-srv=example.org", "--discovery-srv-name=blue", **records)
     assert [str(remote) for remote in found] == ["a.example.org:2379"]

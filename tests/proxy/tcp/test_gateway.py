@@ -138,6 +138,7 @@ async def echoes(nursery: trio.Nursery) -> list[Echo]:
 
 
 async def test_remotes_are_rediscovered_when_none_is_reachable(echoes: list[Echo]) -> None:
+    """Discovery repeats until it finds a live server. `server_name` is "" if the gateway closes the new connection."""
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         unreachable = Remote(Url("http", "127.0.0.1", closed.getsockname()[1]))
@@ -175,6 +176,7 @@ async def test_a_failed_remote_is_skipped_until_it_recovers(echoes: list[Echo]) 
 
 
 async def test_clients_are_disconnected_until_a_remote_recovers(echoes: list[Echo]) -> None:
+    """`server_name` connects and returns the name of the echo server reached, or "" if the connection is closed."""
     first, second = echoes
     async with serving(first.remote, second.remote) as running:
         first.stop()
@@ -227,6 +229,8 @@ async def test_clients_above_the_file_descriptor_limit_wait_to_be_accepted(echoe
 
 
 async def test_a_local_resource_shortage_does_not_deactivate_a_remote(echoes: list[Echo]) -> None:
+    """The first dial fails with EMFILE, which closes that client (name ""). The next one reaches echo server "a"."""
+
     async def exhausted(host: str, port: int) -> trio.SocketStream:
         problem = OSError(errno.EMFILE, os.strerror(errno.EMFILE))
         raise OSError("all attempts failed") from ExceptionGroup("all attempts failed", [problem])
@@ -241,6 +245,8 @@ async def test_a_local_resource_shortage_does_not_deactivate_a_remote(echoes: li
 
 @pytest.mark.slow
 async def test_an_internal_error_closes_only_one_connection(echoes: list[Echo]) -> None:
+    """The first dial raises, which closes that client (name ""). The next one reaches echo server "a"."""
+
     async def broken(remote: Remote, timeout_seconds: float) -> trio.SocketStream:
         raise ZeroDivisionError
 

@@ -162,7 +162,10 @@ async def test_a_slow_reader_applies_backpressure_to_its_sender() -> None:
 
 
 async def test_at_most_one_read_is_buffered() -> None:
-    """Uses in-memory streams, which add no buffering of their own."""
+    """While the destination is blocked, the relay reads only one of the source's five chunks.
+
+    The streams are in memory, so they add no buffering of their own.
+    """
     read_bytes = 0
     gate = trio.Event()
     written = bytearray()

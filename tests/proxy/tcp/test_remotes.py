@@ -37,6 +37,7 @@ def test_remotes_without_weights_are_picked_round_robin() -> None:
 
 
 def test_an_inactive_remote_is_skipped_until_it_is_reachable() -> None:
+    """`failed(remote, time)` deactivates a remote and `reached` reactivates it. Both return whether that changed it."""
     remotes = Remotes([A, B, C], DELAY_SECONDS)
     assert remotes.failed(B, 10.0)
     assert not remotes.failed(B, 11.0), "the remote was already inactive"
@@ -48,6 +49,7 @@ def test_an_inactive_remote_is_skipped_until_it_is_reachable() -> None:
 
 
 def test_nothing_is_picked_when_no_remote_is_available() -> None:
+    """The second argument of `pick` lists the remotes that this connection has already tried."""
     remotes = Remotes([A, B], DELAY_SECONDS)
     assert remotes.pick(no_random_draw, [A, B]) is None
     remotes.failed(A, 0.0)
@@ -58,6 +60,7 @@ def test_nothing_is_picked_when_no_remote_is_available() -> None:
 
 
 def test_a_failed_remote_is_due_for_a_probe_after_the_retry_delay() -> None:
+    """The retry delay is 60 s, and the numbers are times in seconds."""
     remotes = Remotes([A, B], DELAY_SECONDS)
     assert remotes.next_probe_at is None
     remotes.failed(A, 100.0)
@@ -106,7 +109,7 @@ def test_a_remote_is_picked_only_when_all_with_a_lower_priority_number_have_fail
 
 @pytest.mark.slow
 def test_picks_are_proportional_to_weights() -> None:
-    """The seed makes it deterministic, and the bounds are wide enough for other seeds."""
+    """The weights of a, b and c are 1, 3 and 0. The seed is fixed, and the bounds are wide enough for other seeds."""
     draw = random.Random(7).randrange
     remotes = Remotes([remote("a", 0, 1), remote("b", 0, 3), remote("c", 0, 0)], DELAY_SECONDS)
     counts = Counter(

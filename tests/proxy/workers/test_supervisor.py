@@ -44,6 +44,7 @@ def port_of(proxy: Server) -> int:
 
 
 def test_workers_share_the_port_and_a_crashed_one_is_replaced(tmp_path: Path, etcd: Server) -> None:
+    """The replacement starts with fresh counters. A second proxy cannot join the port, and shutdown releases it."""
     with start_proxy(tmp_path, etcd.url, flags=TWO_WORKERS) as proxy:
         first, _ = worker_pids(proxy, 2)
         for _ in range(40):  # all 40 connections reach the same worker once in 2**39 runs

@@ -41,6 +41,7 @@ def test_text_is_found_in_names_and_values(screen: Screen, member: dualmode.Memb
 
 
 def test_a_folder_is_copied_renamed_and_deleted(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    """Copying skips a key that exists, renaming stops at one, and deleting stops if a key changed after the preview."""
     pairs = {b"a/%03d" % number: b"%d" % number for number in range(130)}
     for start in range(0, 130, 100):
         client.transact(then=[Put(key, value) for key, value in list(pairs.items())[start : start + 100]])
@@ -146,6 +147,7 @@ def import_keys(screen: Screen, member: dualmode.Member, file: Path, keys: list[
 def test_a_failed_import_reports_its_cause_and_progress(
     screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path
 ) -> None:
+    """Keys are written in batches of 40. Key 95 exceeds the member's request limit, so the third batch fails."""
     keys = [{"key": f"a/{number:03}", "value": "v" * (150_000 if number == 95 else 1)} for number in range(100)]
     import_keys(screen, member, tmp_path / "keys.json", [*keys])
     screen.wait_for_text("dialog [role=alert]", "80 keys written, then stopped", "too large")

@@ -12,6 +12,7 @@ pytestmark = needs_browser
 
 
 def test_prefix_usage_updates_live(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    """The `member` fixture limits the prefix "team/" to 2 keys."""
     client.put("team/a", "1")
     screen.open(member.url)
     screen.element("#limits summary").click()

@@ -81,6 +81,7 @@ class AnotherSite(BaseHTTPRequestHandler):
 
 @needs_browser
 def test_a_cross_origin_page_cannot_write(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    """`AnotherSite` serves a page whose script posts a put of the key "evil" to the member, then sets its title."""
     AnotherSite.target = member.url
     # Browsers open idle connections in advance, so each connection needs its own thread.
     with ThreadingHTTPServer(("127.0.0.1", 0), AnotherSite) as site:

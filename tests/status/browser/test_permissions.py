@@ -51,6 +51,7 @@ def with_users(member: dualmode.Member, client: Client) -> Iterator[None]:
 
 @pytest.mark.usefixtures("with_users")
 def test_users_see_what_their_roles_allow(screen: Screen, member: dualmode.Member) -> None:
+    """The reader may read open/, solo and the range from apple to cz. "nobody" has no role, and "admin" has root."""
     sign_in(screen, member.url, "reader")
     assert screen.wait_for_text("#tree", "solo").split() == ["apple", "banana", "cherry", "▸", "open/", "solo"]
     screen.press("open/", "#tree")

@@ -16,6 +16,10 @@ _ROWS = """
 
 
 def test_bars_show_the_live_and_history_bytes_that_the_user_may_read(browser: Screen) -> None:
+    """A row is the prefix, its key count, its live and history sizes, and the widths of their two bars in percent.
+
+    Sizes include the keys. History is the old versions that have not been compacted.
+    """
     with dualmode.Member(bcrypt_cost=4) as member, member.client() as client:
         client.put("a/b/1", "compacted")
         client.compact(client.put("a/b/1", "x" * 95).revision)

@@ -54,6 +54,7 @@ def message(*fields: tuple[int, int | str | bytes]) -> bytes:
 
 
 def test_kubernetes_objects_are_shown_as_yaml(screen: Screen, member: dualmode.Member, client: Client) -> None:
+    """`message` encodes (field number, value) pairs as protobuf. Fields without a known name are shown by number."""
     created_at = message((1, 1766000000), (2, 0))
     labels = [(11, message((1, "app"), (2, "web"))), (11, message((1, "canary"), (2, "true")))]
     metadata = message((1, "web-1"), (2, ""), (3, "shop"), (8, created_at), *labels)
@@ -187,6 +188,10 @@ def open_editor(screen: Screen, url: str) -> None:
 def test_editing_changes_only_the_edited_text(
     screen: Screen, member: dualmode.Member, client: Client, value: str, typed: str, expected: str
 ) -> None:
+    """`typed` is inserted at the start.
+
+    Existing line endings and a byte order mark survive, and new lines follow CRLF.
+    """
     client.put("k", value.encode())
     open_editor(screen, member.url)
     field = screen.element("textarea")
