@@ -288,6 +288,7 @@ def put_with_a_short_lease(client: Client, lease_id: int, *keys: bytes) -> None:
 def test_watch_and_lease_responses_match_etcd_at_every_step_of_a_scenario(
     clients: tuple[Client, Client], scenario: Script
 ) -> None:
+    """A scenario is a generator that makes calls and yields the responses. It runs on etcd and dualmode in step."""
     start = reset_servers(*clients)
     watches = [WatchCall(client) for client in clients]
     try:

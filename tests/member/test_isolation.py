@@ -79,6 +79,7 @@ async def test_a_burst_of_reads_is_queued_and_another_client_overtakes_it(
 
 @pytest.mark.slow
 async def test_reads_wait_while_their_client_has_too_many_unread_response_bytes(tmp_path: Path) -> None:
+    """The first read is served and the other three wait, without blocking another client. One is then abandoned."""
     async with running_member(tmp_path) as member:
         await put_large_value(member)
         served: list[str] = []
@@ -109,6 +110,7 @@ async def test_an_exception_in_a_waiting_read_fails_only_that_read() -> None:
 
 @pytest.mark.slow
 async def test_nested_transactions_cannot_multiply_operations_without_limit(tmp_path: Path) -> None:
+    """Each level nests the previous one in both branches, so 13 levels hold about 16,000 operations."""
     request = pb.TxnRequest()
     for _ in range(13):
         request = pb.TxnRequest(success=[{"request_txn": request}], failure=[{"request_txn": request}])
@@ -120,6 +122,7 @@ async def test_nested_transactions_cannot_multiply_operations_without_limit(tmp_
 
 @pytest.mark.slow
 async def test_client_api_version_labels_are_limited_and_the_excess_is_counted_as_other(tmp_path: Path) -> None:
+    """Of 103 calls, 31 distinct versions get a label. The overlong version and 70 later ones count as "other"."""
     async with running_member(tmp_path) as member:
         calls = ClientCalls(member.replica)
         for version in (b"3" * 100, b"3.5", *(b"%d" % number for number in range(100)), b"3.5"):
@@ -131,6 +134,7 @@ async def test_client_api_version_labels_are_limited_and_the_excess_is_counted_a
 
 @pytest.mark.slow
 async def test_the_memory_of_watches_is_limited_per_connection(tmp_path: Path) -> None:
+    """A watch with a 10,000-byte key fits twice into a connection's limit. "a:1" and "a:2" are two connections."""
     async with running_member(tmp_path, watch_bounds=WatchBounds(connection_bytes=50_000)) as member:
         hub = member.watch_hub
 

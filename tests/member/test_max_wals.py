@@ -17,6 +17,7 @@ SEGMENT_BYTES = 1 << 16
 
 @pytest.mark.parametrize("max_wals", [0, 1, 5])
 async def test_max_wals_limits_the_number_of_wal_files(tmp_path: Path, max_wals: int) -> None:
+    """A limit of 0 keeps all files, which are numbered from 0."""
     kept = load("member", [f"--max-wals={max_wals}"], {}).settings(Mode.MEMBER).core.wal_segments_kept
     async with running_member(
         tmp_path, segment_bytes=SEGMENT_BYTES, snapshot_count=1, wal_segments_kept=kept

@@ -98,6 +98,7 @@ def test_an_invalid_data_dir_is_rejected(tmp_path: Path) -> None:
 
 
 async def test_an_export_is_refused_while_the_member_runs_and_inside_its_directory(tmp_path: Path) -> None:
+    """An export writes a snapshot file from a stopped member. Its third argument is a custom WAL directory."""
     data_dir, file = tmp_path / "data", tmp_path / "snapshot.db"
     datadir.claim(data_dir, Mode.MEMBER)
     async with running_member(data_dir) as member:
@@ -109,7 +110,7 @@ async def test_an_export_is_refused_while_the_member_runs_and_inside_its_directo
     with pytest.raises(StorageError, match="no write-ahead log"):
         offline.export(data_dir, file, tmp_path / "elsewhere", lambda *_: None)
     assert os.listdir(tmp_path) == ["data"]
-    assert offline.export(data_dir, file, None, lambda *_: None) == Exported(4, 3, 0, 0)
+    assert offline.export(data_dir, file, None, lambda *_: None) == Exported(4, 3, 0, 0)  # revision 4, 3 records
 
 
 async def test_an_export_detects_a_truncated_log(tmp_path: Path) -> None:

@@ -22,6 +22,7 @@ def test_a_member_starts_and_restarts_on_a_new_volume(tmp_path: Path, place: str
 
 
 def test_creating_a_wal_reuses_the_mount_point_and_discards_an_interrupted_attempt(tmp_path: Path) -> None:
+    """A crashed creation leaves .staging.tmp, here with the metadata "old". The directory's inode must not change."""
     WriteAheadLog.create(tmp_path / "other", b"old", 0).close()
     volume = tmp_path / "volume"
     (volume / "lost+found").mkdir(parents=True)

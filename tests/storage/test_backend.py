@@ -73,6 +73,7 @@ def test_a_batch_is_applied_in_order(backend: Backend) -> None:
 
 
 def test_a_view_does_not_see_later_writes(backend: Backend) -> None:
+    """A view is a read snapshot of RocksDB. It also survives a flush and a compaction in the middle of a scan."""
     before = {b"%04d" % number: b"old" for number in range(700)}
     put_rows(backend, before)
     view = backend.view()
@@ -204,6 +205,7 @@ def test_a_damaged_block_is_an_error_and_never_a_partial_result(tmp_path: Path) 
 
 
 def test_corruption_found_in_another_thread_is_raised_by_the_next_recovery_check(tmp_path: Path) -> None:
+    """The member polls `has_recovered`, which raises any fatal error that another thread has recorded."""
     backend = open_damaged_store(tmp_path / "store")
     assert backend.has_recovered
     with ThreadPoolExecutor(1) as pool:
@@ -261,6 +263,7 @@ def test_compacting_reclaims_blob_files_that_hold_one_live_value(backend: Backen
 def test_the_files_that_stay_open_depend_on_the_descriptor_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, descriptor_limit: int, open_files: int
 ) -> None:
+    """RocksDB keeps about `open_files` of its more than 200 files open, given RLIMIT_NOFILE of `descriptor_limit`."""
     monkeypatch.setattr(resource, "getrlimit", lambda _: (descriptor_limit, descriptor_limit))
     before = open_descriptor_count()
     backend = Backend.open(tmp_path / "store")
@@ -326,4 +329,5 @@ def test_creating_a_store_syncs_its_parent_directory(tmp_path: Path, monkeypatch
 
 @pytest.mark.slow
 def test_a_store_on_a_small_disk_recovers_automatically_from_a_full_disk(tmp_path: Path) -> None:
+    """The assertions are in a child program, which mounts a 100 MB file system and fills it."""
     run_with_own_mounts("tests.storage.on_a_small_disk", tmp_path)

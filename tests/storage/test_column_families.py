@@ -45,6 +45,7 @@ def assert_consistent(store: Store) -> None:
 
 @pytest.mark.slow
 def test_both_families_are_consistent_after_any_kill(tmp_path: Path) -> None:
+    """RocksDB keeps records and their indexes in separate column families, which must recover to the same point."""
     rng = Random(1)
     revision = 0
     for kill in range(KILLS):
@@ -63,6 +64,7 @@ def test_both_families_are_consistent_after_any_kill(tmp_path: Path) -> None:
 
 
 def test_the_records_column_family_starts_at_the_prefix_of_revision_rows() -> None:
+    """The backend routes keys from RECORDS_FROM on to a second column family, which is meant for the MVCC records."""
     assert RECORDS_FROM == rows.REVISION
 
 
@@ -102,6 +104,7 @@ def test_families_are_written_together_and_scanned_separately(
     deleted_low: bytes,
     deleted_high: bytes,
 ) -> None:
+    """Keys from RECORDS_FROM on are in a second column family. A batch may span both, but a scan stays in one."""
     assume(not low < RECORDS_FROM < high)
     backend = Backend.open(tmp_path_factory.mktemp("families") / "store")
     batch = backend.new_batch()

@@ -36,6 +36,7 @@ def test_rocksdb_and_os_errors_map_to_an_exception_type_and_a_suggested_remedy(
 
 
 def test_transient_errors_are_not_recorded_as_fatal(tmp_path: Path) -> None:
+    """The latch records storage errors. After a fatal one, `check` raises, and corruption also leaves a marker file."""
     latch = FailureLatch(tmp_path)
     for text in ("IO error: Too many open files", "IO error: No space left on device"):
         latch.record("read", Exception(text))

@@ -22,6 +22,7 @@ def test_damaged_leases_are_refused(damaged: bytes) -> None:
 
 
 def test_lease_attachments_follow_puts_and_deletions(store: Store) -> None:
+    """`save` takes (ID, TTL, remaining TTL), and the third argument of `put` is a lease ID."""
     leases = store.leases
     store.begin_batch()
     leases.save(9, 60)

@@ -82,6 +82,7 @@ def test_writes_pause_during_a_flush_on_a_nearly_full_disk() -> None:
 
 
 def test_without_disk_space_the_memtable_grows_to_a_limit_and_is_flushed_later() -> None:
+    """Writes continue unflushed. Once `check_for_flush` finds too little space, they pause until there is enough."""
     harness = FlushHarness()
     harness.free_bytes = 0
     harness.write(STORE_HELD_MEMTABLE_BYTES // 2)

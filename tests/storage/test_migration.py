@@ -77,6 +77,7 @@ def format_of(directory: Path) -> int:
 def test_opening_an_old_store_moves_all_records_to_the_records_column_family(
     tmp_path: Path, content: Rows, write: Writer
 ) -> None:
+    """The old layouts have all records in the main column family, or have them split between the two."""
     write(tmp_path, content)
     assert_migrates_to(tmp_path, content)
 
@@ -84,6 +85,7 @@ def test_opening_an_old_store_moves_all_records_to_the_records_column_family(
 def test_a_record_copied_by_an_interrupted_migration_and_compacted_since_does_not_reappear(
     tmp_path: Path, content: Rows
 ) -> None:
+    """The extra record is only in the new column family. The main family is authoritative for its revision."""
     write_mixed(tmp_path, content)
     families = open_families(tmp_path, read_only=False)
     families.records.put(rows.revision_row(1, 0), b"copied by an interrupted migration")
@@ -116,6 +118,7 @@ def test_a_damaged_record_stops_the_migration_before_anything_is_deleted(tmp_pat
 
 
 def test_an_unmigrated_store_does_not_look_empty_to_a_reader(tmp_path: Path, content: Rows) -> None:
+    """A read-only open cannot migrate the old layout, so reading records raises instead of finding none."""
     write_single_family(tmp_path, content)
     backend = Backend.open(tmp_path, read_only=True)
     assert Store(backend).applied_index == 40

@@ -21,16 +21,17 @@ def make_applicant(name: str, host: str, size: int = 3) -> Applicant:
 @pytest.mark.parametrize(
     ("applicant", "listed", "connected", "former_id"),
     [
-        (make_applicant("m2", "m2"), THREE_VOTERS, {1, 2}, 3),
-        (make_applicant("m2", "moved"), THREE_VOTERS, {1, 2}, 3),
-        (make_applicant("renamed", "m2", size=0), THREE_VOTERS, {1, 2}, 3),
-        (make_applicant("m6", "m6", size=7), THREE_VOTERS, {1, 2}, None),
-        (make_applicant("m3", "m3", size=5), WITH_LEARNER, {1, 2}, 4),
+        (make_applicant("m2", "m2"), THREE_VOTERS, {1, 2}, 3),  # same name and URL
+        (make_applicant("m2", "moved"), THREE_VOTERS, {1, 2}, 3),  # matched by name
+        (make_applicant("renamed", "m2", size=0), THREE_VOTERS, {1, 2}, 3),  # without a size, matched by URL
+        (make_applicant("m6", "m6", size=7), THREE_VOTERS, {1, 2}, None),  # a new member
+        (make_applicant("m3", "m3", size=5), WITH_LEARNER, {1, 2}, 4),  # replaces the learner
     ],
 )
 def test_a_member_without_data_is_admitted_and_matched_to_its_former_identity(
     applicant: Applicant, listed: Any, connected: set[int], former_id: int | None
 ) -> None:
+    """`make_applicant` takes a name, a host and --cluster-size. The members m0, m1, ... have the IDs 1, 2, ..."""
     former = former_identity(applicant, listed)
     assert (refusal_of(applicant, listed, connected), former and former.id) == ("", former_id)
 
@@ -48,6 +49,7 @@ def test_a_member_without_data_is_admitted_and_matched_to_its_former_identity(
 def test_an_unsafe_admission_is_refused_with_its_reason(
     applicant: Applicant, listed: Any, connected: set[int], reason: str
 ) -> None:
+    """`make_applicant` takes the name and host of a member that asks to join. m0, m1, ... have the IDs 1, 2, ..."""
     assert reason in refusal_of(applicant, listed, connected)
 
 

@@ -34,6 +34,7 @@ def put(key: bytes) -> pb.PutRequest:
 
 @pytest.mark.parametrize("version", [None, "3.4.0", "3.6.0"])
 async def test_members_announce_themselves_in_a_format_that_all_support(tmp_path: Path, version: str | None) -> None:
+    """To announce is to publish a name and client URLs through the Raft log. `version` is the cluster version."""
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         if version is not None:
@@ -93,6 +94,7 @@ async def test_etcd_3_4_members_are_detected_by_the_cluster_version_or_else_by_q
     peer_release: str | None,
     expected: bool,
 ) -> None:
+    """A cluster version of None or 3.0.0 is undecided, so the peers are queried. A release of None is no response."""
     monkeypatch.setattr(announcing, "PEER_VERSIONS_TIMEOUT_SECONDS", 0.3)
     async with running_group(tmp_path) as group:
         leader = await group.leader()
@@ -120,7 +122,10 @@ async def test_a_joining_member_waits_for_the_membership_before_announcing_itsel
 
 @pytest.mark.slow
 async def test_the_log_is_compacted_past_entries_that_the_newest_etcd_rejects(tmp_path: Path) -> None:
-    """A joining member gets a snapshot and none of the earlier entries."""
+    """Legacy entries are v2 requests, which etcd 3.4 needs and 3.7 rejects.
+
+    Once they are compacted, a member that is behind gets a snapshot instead of them.
+    """
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         await leader.announcer.announce_version("3.4.0")

@@ -53,6 +53,10 @@ def test_a_dead_lagging_or_unstarted_learner_is_not_promoted(kinds: str, dead: s
     st.lists(st.tuples(st.sets(st.integers(2, 7)), st.sets(st.integers(2, 7))), min_size=1, max_size=6),
 )
 def test_no_promotion_or_removal_reduces_fault_tolerance(kinds: str, failures: list[tuple[set[int], set[int]]]) -> None:
+    """`kinds` has a letter per member: V is a voter, L a learner, and n a learner that has not started.
+
+    `spare_voters(voters, alive)` is the number of further failures that the quorum survives.
+    """
     autopilot, kinds = Autopilot(SETTINGS), "V" + kinds  # the first member is the leader
     for step, (dead, lagging) in enumerate(failures):
         listed = members(kinds)
@@ -68,6 +72,7 @@ def test_no_promotion_or_removal_reduces_fault_tolerance(kinds: str, failures: l
 
 
 def test_a_learner_that_disconnects_restarts_its_10_second_promotion_delay() -> None:
+    """`decisions_at` takes the members (V: voter, L: learner), the dead IDs, and the times at which to decide."""
     autopilot = Autopilot(SETTINGS)
     decisions_at(autopilot, "VVVL", set(), [0.0, 9.0])
     decisions_at(autopilot, "VVVL", {4}, [9.5])
@@ -81,10 +86,12 @@ def test_a_dead_voter_is_removed_if_all_others_are_healthy() -> None:
 
 @pytest.mark.parametrize(("kinds", "dead"), [("VVV", {3}), ("VV", {2}), ("VVVVV", {4, 5}), ("VVVV", {2, 3})])
 def test_a_dead_voter_is_kept_if_fewer_than_three_would_remain_or_another_is_dead(kinds: str, dead: set[int]) -> None:
+    """Each V is a voter. The autopilot decides at 0 s and at 1000 s, long after the 100 s removal delay."""
     assert decisions_at(Autopilot(SETTINGS), kinds, dead, [0.0, 1000.0]) == [None, None]
 
 
 def test_a_dead_learner_is_removed_after_the_removal_delay() -> None:
+    """Member 3, the learner (L) after two voters (V), is dead at 0 s and at 100 s, which is the removal delay."""
     assert decisions_at(Autopilot(SETTINGS), "VVL", {3}, [0.0, 100.0]) == [None, Removal(3)]
 
 
@@ -94,6 +101,7 @@ def test_a_learner_that_has_not_started_is_not_removed() -> None:
 
 
 def test_a_reset_for_a_new_term_restarts_the_100_second_removal_delay() -> None:
+    """Member 4 of four voters (V) is dead. The last argument of `decisions_at` lists the times of the decisions."""
     autopilot = Autopilot(SETTINGS)
     decisions_at(autopilot, "VVVV", {4}, [0.0])
     autopilot.reset()
@@ -101,6 +109,7 @@ def test_a_reset_for_a_new_term_restarts_the_100_second_removal_delay() -> None:
 
 
 def test_the_autopilot_is_disabled_by_default() -> None:
+    """Neither the ready learner (L) is promoted nor the dead voter 4 (V) removed, however much time passes."""
     assert not AutopilotSettings().is_wanted
     assert decisions_at(Autopilot(AutopilotSettings()), "VVVVL", {4}, [0.0, 1e9]) == [None, None]
 
@@ -108,6 +117,7 @@ def test_the_autopilot_is_disabled_by_default() -> None:
 @pytest.mark.slow
 @given(st.integers(1, 7), st.sets(st.integers(1, 7)))
 def test_the_cluster_tolerates_one_failure_after_a_removal(count: int, dead: set[int]) -> None:
+    """Of `count` voters (V), those in `dead` stay down for the whole removal delay of 100 s."""
     dead = {member_id for member_id in dead if 1 < member_id <= count}
     [_, decision] = decisions_at(Autopilot(SETTINGS), "V" * count, dead, [0.0, 100.0])
     if decision is not None:

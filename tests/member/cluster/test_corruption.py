@@ -159,6 +159,8 @@ async def test_a_member_whose_hash_differs_from_its_reachable_peers_does_not_sta
 
 
 async def test_a_starting_member_queries_a_second_peer_only_if_the_first_does_not_confirm_it(cluster: Cluster) -> None:
+    """The start is refused only if one peer's hash differs and no peer's hash is the same."""
+
     def fail(found: KvHash) -> KvHash:
         raise PeerError("connection refused")
 
@@ -221,6 +223,7 @@ async def test_a_check_that_missed_a_member_is_retried_with_backoff_before_the_n
 @pytest.mark.slow
 @pytest.mark.parametrize("is_etcd", [False, True])
 async def test_a_different_auth_revision_is_detected(cluster: Cluster, is_etcd: bool) -> None:
+    """A mismatch is always logged, but raises the CORRUPT alarm only while authentication is enabled."""
     follower, leader = cluster.follower, cluster.leader
     if is_etcd:
         cluster.peers.etcd_members.add(follower)
@@ -245,6 +248,7 @@ async def test_a_different_auth_revision_is_detected(cluster: Cluster, is_etcd: 
 
 @pytest.mark.slow
 async def test_an_auth_revision_is_not_compared_if_the_metrics_come_from_another_member(cluster: Cluster) -> None:
+    """An etcd member's auth revision is read from /metrics at its client URL, which may be a load balancer."""
     cluster.peers.etcd_members.add(cluster.follower)
     await cluster.leader.announcer.announce_version("3.5.0")
     await cluster.follower.announcer.publish("etcd", ["http://localhost:2379"])
@@ -284,6 +288,7 @@ def test_members_whose_hash_differs_from_the_majority_are_identified(
 
 @given(st.integers(0, 4), st.integers(0, 4))
 def test_the_majority_is_never_reported_as_corrupt(same: int, other: int) -> None:
+    """Member 1 and `same` peers have the hash 1, and `other` peers have the hash 9."""
     others = {number: kv_hash(1 if number < 2 + same else 9) for number in range(2, 2 + same + other)}
     differing = differing_members(1, kv_hash(1), others, 1 + same + other)
     if 1 + same > other:
@@ -293,5 +298,6 @@ def test_the_majority_is_never_reported_as_corrupt(same: int, other: int) -> Non
 
 
 def test_members_ahead_of_the_leaders_revision_or_compacted_revision_are_identified() -> None:
+    """`KvHash` is (revision, hash, compacted revision). The leader is at revision 10, compacted at 5."""
     others = {2: KvHash(11, 0, 5), 3: KvHash(10, 0, 6), 4: KvHash(10, 0, 5), 5: KvHash(3, 0, -1)}
     assert members_ahead(others, 10, 5) == [2, 3]

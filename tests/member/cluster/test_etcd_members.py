@@ -57,6 +57,7 @@ def test_each_etcd_release_maps_to_the_checks_it_omits_and_its_minimum_patch_rel
 
 
 def test_a_validation_check_counts_as_missing_if_any_etcd_release_omits_it() -> None:
+    """The result has a bit for each validation that one of the releases skips when it applies log entries."""
     assert missing_in_any([]) == 0
     assert missing_in_any(["3.7.1", "3.7.0", "3.6.14"]) == NESTED_SPACE | RANGES
 
@@ -109,6 +110,10 @@ class FakeCluster:
 
 
 async def test_no_validation_check_is_disabled_for_dualmode_peers() -> None:
+    """To stay consistent with etcd peers, a member proposes to skip the validations that their releases lack.
+
+    A dualmode peer has them all, whichever etcd release it reports.
+    """
     cluster = FakeCluster()
     cluster.set_release(2, "3.6.0", is_dualmode=True)
     cluster.set_release(3, "3.6.0", is_dualmode=True)
@@ -117,6 +122,7 @@ async def test_no_validation_check_is_disabled_for_dualmode_peers() -> None:
 
 
 async def test_checks_that_an_outdated_etcd_member_omits_are_proposed_and_logged_once(capsys: Any) -> None:
+    """etcd 3.6.13 skips two validations when it applies entries, so a log entry makes dualmode skip them too."""
     cluster = FakeCluster()
     cluster.set_release(2, "3.6.13")
     assert await cluster.monitor.check()
@@ -129,6 +135,10 @@ async def test_checks_that_an_outdated_etcd_member_omits_are_proposed_and_logged
 
 
 async def test_a_disabled_check_is_enabled_again_once_every_member_is_known_to_have_it() -> None:
+    """Each proposal is a bit mask of the apply-time validations to skip because an etcd member lacks them.
+
+    `check` returns False while it postpones a change.
+    """
     cluster = FakeCluster()
     cluster.set_release(2, "3.6.13")
     cluster.set_release(3, "3.6.14")
@@ -149,6 +159,7 @@ async def test_a_disabled_check_is_enabled_again_once_every_member_is_known_to_h
 
 
 async def test_the_checks_that_etcd_members_omit_are_proposed_again_after_a_snapshot_without_them() -> None:
+    """The mask of validations to skip is a row in the store. Clearing the rows simulates a snapshot from etcd."""
     cluster = FakeCluster()
     cluster.set_release(2, "3.6.14")
     cluster.set_release(3, "3.6.14")

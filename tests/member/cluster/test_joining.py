@@ -19,6 +19,7 @@ UNREACHABLE_URL = "http://127.0.0.1:1"
 
 
 def test_members_are_matched_by_peer_url() -> None:
+    """`match_members` takes the local name, --initial-cluster, the members that a peer lists, and the cluster ID."""
     found = match_members("new", {"old": ("http://a:2", "http://a:1"), "new": ("http://b:1",)}, [ONE, TWO], 9)
     assert (found.member_id, found.cluster_id, found.members) == (2, 9, (ONE, TWO))
 
@@ -33,6 +34,7 @@ def test_members_are_matched_by_peer_url() -> None:
     ],
 )
 def test_a_membership_mismatch_is_explained(initial: dict[str, tuple[str, ...]], message: str) -> None:
+    """`initial` is --initial-cluster. The running cluster has ONE (http://a:1 and a:2) and TWO (http://b:1)."""
     with pytest.raises(StartError, match=message):
         match_members("new", initial, [ONE, TWO], 9)
 
@@ -148,6 +150,7 @@ async def test_joining_resolves_hostnames_to_member_addresses(peer: PeerNode, mo
 async def test_a_member_can_join_a_cluster_that_is_downgrading_to_its_version(
     peer: PeerNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """This member supports 3.7. It may join a 3.8 cluster only while a downgrade is enabled, and never a 3.9 one."""
     old, new = Member(1, (peer.url,), "old"), Member(2, ("http://new:1",))
     initial = {"old": old.peer_urls, "new": new.peer_urls}
     supported, too_new = (False, "3.7.0", True), (False, "3.8.0", False)
@@ -185,6 +188,7 @@ async def test_a_member_that_lost_its_data_cannot_bootstrap_again_if_a_peer_know
 
 
 def test_joining_matches_all_members_by_url() -> None:
+    """Member "b" takes its ID and the cluster ID (99) from a peer's list, although the names there differ."""
     listed = [Member(7, ("http://a:1", "http://a:2"), "old-name"), Member(8, ("http://b:1",))]
     joined = match_members("b", {"a": ("http://a:2", "http://a:1"), "b": ("http://b:1",)}, listed, 99)
     assert (joined.member_id, joined.cluster_id, joined.members) == (8, 99, tuple(listed))

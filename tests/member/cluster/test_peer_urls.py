@@ -25,6 +25,7 @@ from dualmode.member.cluster.peer_urls import normalize
     ],
 )
 def test_valid_peer_urls_are_normalized(url: str, normalized: str | None) -> None:
+    """A `normalized` of None means that the URL is unchanged."""
     assert normalize([url, "http://m2:1"], has_old_members=False) == [normalized or url, "http://m2:1"]
 
 
@@ -54,6 +55,7 @@ def test_urls_that_crash_etcd_members_are_rejected(url: str) -> None:
 
 @pytest.mark.parametrize(("url", "is_valid"), [("unix://m1:2380", True), ("unix://m1", False), ("unix:///m:1", False)])
 def test_socket_urls_are_restricted_with_etcd_3_4_members(url: str, is_valid: bool) -> None:
+    """etcd 3.4 accepts a Unix socket URL only in the form host:port."""
     try:
         assert (normalize([url], has_old_members=True) == [url]) == is_valid
     except RpcError:

@@ -55,6 +55,7 @@ async def rejection_of(member: MemberServer, request: Any, token: str = "") -> R
 
 
 async def test_a_nested_put_under_a_nospace_alarm_is_rejected_before_the_raft_log(member: MemberServer) -> None:
+    """The cluster has an old etcd member that would apply this put, so it must be refused before it is proposed."""
     await txn(member, NESTED_PUT)
     await submit(member, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
     assert await rejection_of(member, NESTED_PUT) == errors.NO_SPACE

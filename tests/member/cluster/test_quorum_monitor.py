@@ -27,6 +27,7 @@ def test_the_no_leader_message_describes_the_cause(missing: list[Member], messag
 
 
 async def test_a_lasting_leader_loss_and_its_recovery_are_logged(autojump_clock: Any) -> None:
+    """With a 1 s election timeout, 3 s without a leader are not logged, and 100 s are logged once a minute."""
     membership = SimpleNamespace(members=lambda: [*VOTERS, Member(4, ("http://d:1",), "learner", is_learner=True)])
     replica: Any = SimpleNamespace(
         has_leader=True, node=SimpleNamespace(id=1), applier=SimpleNamespace(membership=membership)

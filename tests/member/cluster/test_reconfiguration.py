@@ -48,7 +48,10 @@ def error_from(check: object, *arguments: object) -> RpcError | None:
 def test_adding_a_voter_requires_a_healthy_quorum(
     kinds: str, connected: dict[int, float], expected: RpcError | None
 ) -> None:
-    """`kinds`: S is a started voter, n an unstarted one, l a learner. `connected` maps IDs to connection times."""
+    """`kinds`: S is a started voter, n an unstarted one, l a learner. `connected` maps IDs to connection times.
+
+    Member 1 checks at time 10, and a peer counts as healthy once it has been connected for 5 s.
+    """
     assert error_from(check_addition, members(kinds), 1, connected.get, 10.0) == expected
 
 
@@ -68,7 +71,10 @@ def test_adding_a_voter_requires_a_healthy_quorum(
 def test_adding_a_learner_requires_connected_voters(
     kinds: str, connected: dict[int, float], expected: RpcError | None
 ) -> None:
-    """`kinds`: S is a started voter and l a learner. `connected` maps IDs to connection times."""
+    """`kinds`: S is a started voter and l a learner. `connected` maps IDs to connection times.
+
+    Member 1 checks at time 10. The connected voters must still be a quorum after the learner's promotion.
+    """
     assert error_from(check_learner_addition, members(kinds), 1, connected.get, 10.0) == expected
 
 
@@ -89,7 +95,10 @@ def test_adding_a_learner_requires_connected_voters(
 def test_removing_a_member_must_leave_a_healthy_quorum(
     kinds: str, removed: int, connected: dict[int, float], expected: RpcError | None
 ) -> None:
-    """`kinds`: S is a started voter, n an unstarted one, l a learner. `connected` maps IDs to connection times."""
+    """`kinds`: S is a started voter, n an unstarted one, l a learner. `connected` maps IDs to connection times.
+
+    Member 1 checks at time 10. IDs count from 1.
+    """
     assert error_from(check_removal, members(kinds), removed, 1, connected.get, 10.0) == expected
 
 

@@ -38,6 +38,7 @@ def members(voters: int, learners: int = 0) -> list[Member]:
 def test_replacement_requires_a_quorum_without_the_lost_member(
     voters: int, learners: int, responding: set[int], message: str | None
 ) -> None:
+    """Member 1 is the lost one. `responding` has the IDs that respond, and a `message` of None means safe."""
     if message is None:
         check_is_safe(LOST, members(voters, learners), responding)
     else:
@@ -59,6 +60,7 @@ def test_a_learner_must_be_replaced_manually() -> None:
 async def test_a_change_is_retried_while_the_cluster_is_unhealthy(
     autojump_clock: Any, error: RpcError, failing_seconds: float, succeeds: bool
 ) -> None:
+    """A membership change is retried for 15 s after UNHEALTHY, and not at all after another error."""
     started_at, attempt_times = trio.current_time(), list[float]()
 
     async def change() -> str:

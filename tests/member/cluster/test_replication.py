@@ -105,6 +105,7 @@ async def test_a_read_index_request_is_retried_if_its_response_is_lost(tmp_path:
 
 
 async def test_a_partitioned_leader_serves_no_reads_and_loses_uncommitted_writes(tmp_path: Path) -> None:
+    """The read stays pending during the partition. Its payload b"stale" is only a marker that it was served."""
     async with running_group(tmp_path) as group:
         former = await group.leader()
         await submit(former, put(b"before"))

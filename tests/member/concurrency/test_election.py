@@ -36,6 +36,7 @@ async def test_a_campaign_without_a_lease_gets_a_new_one(client: MemberClient) -
 
 
 async def test_campaigning_again_updates_the_value_and_keeps_the_position(client: MemberClient) -> None:
+    """`campaign` grants lease 1 and campaigns with it. The position in the queue is the key's create revision."""
     leader = await campaign(client, 1, b"a")
     again = await client.call("Campaign", name=b"e", lease=1, value=b"b")
     assert again.leader == leader
@@ -62,6 +63,7 @@ async def test_a_canceled_campaign_withdraws_the_candidate(client: MemberClient)
 
 
 async def test_only_the_leader_can_proclaim_a_value(client: MemberClient) -> None:
+    """A leader key with another create revision (`rev`) does not identify the leader."""
     leader = await campaign(client, 1, b"a")
     response = await client.call("Proclaim", leader=leader, value=b"b")
     assert response.header.revision == 3
@@ -95,6 +97,10 @@ async def test_elections_with_different_names_are_independent(client: MemberClie
 
 
 async def test_observers_receive_each_leader_update(client: MemberClient) -> None:
+    """`received(n)` waits for n Observe responses and returns all as (key, value, header revision).
+
+    `campaign` takes a lease ID and a value. The key "ea" is outside the election "e".
+    """
     stream: Any = FakeStream(pb.LeaderRequest(name=b"e").SerializeToString())
 
     async def received(count: int) -> list[tuple[bytes, bytes, int]]:

@@ -28,6 +28,7 @@ def local_client(handler: Any) -> LocalClient:
 
 
 async def test_calls_carry_the_identity_of_the_caller() -> None:
+    """The Lock and Election services call KV in-process, with the metadata and address of their own client."""
     received: list[UnaryCall] = []
 
     def handler(call: UnaryCall, message: bytes) -> None:
@@ -55,6 +56,8 @@ async def test_errors_keep_their_message_and_get_code_unknown(fails_asynchronous
 
 
 async def test_a_session_uses_the_given_lease_or_grants_one_for_lease_id_0() -> None:
+    """`session` returns the ID of the lease that a lock or campaign will use."""
+
     def handler(call: UnaryCall, message: bytes) -> None:
         assert pb.LeaseGrantRequest.FromString(message) == pb.LeaseGrantRequest(TTL=60)
         call.reply(pb.LeaseGrantResponse(ID=9, TTL=60).SerializeToString())
@@ -99,6 +102,7 @@ async def test_a_rejected_watch_reports_the_reason(client: MemberClient) -> None
 
 
 async def test_a_slow_reader_misses_no_events(tmp_path: Path) -> None:
+    """50 KB of events are written before the first read, ten times the watch's limit on unsent bytes."""
     bounds = WatchBounds(unsent_bytes=5000)
     async with running_member(tmp_path, watch_bounds=bounds) as member, trio.open_nursery() as nursery:
         client = MemberClient(member, nursery)

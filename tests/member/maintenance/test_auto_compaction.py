@@ -63,6 +63,7 @@ def test_a_retention_is_rounded_up_to_whole_sampling_intervals() -> None:
 
 
 def test_an_idle_store_is_compacted_once() -> None:
+    """The store stays at revision 7 for about 5 hours. `due(now, revision)` returns a revision to compact, or None."""
     plan = PeriodicPlan(HOUR, 0.0)
     targets = []
     for step in range(1, 50):
@@ -75,6 +76,7 @@ def test_an_idle_store_is_compacted_once() -> None:
 
 
 def test_a_compaction_that_was_not_marked_done_is_due_again_in_the_next_interval() -> None:
+    """`sample` records the current revision once per interval. `due(now, revision)` returns the one to compact."""
     plan = PeriodicPlan(HOUR, 0.0)
     for _ in range(11):
         plan.sample(7)
@@ -84,6 +86,7 @@ def test_a_compaction_that_was_not_marked_done_is_due_again_in_the_next_interval
 
 
 def test_revision_mode_retains_a_number_of_revisions() -> None:
+    """`due(now, revision)` returns the revision to compact, or None. `done(now, revision)` records a compaction."""
     plan = RevisionPlan(1000)
     assert plan.interval_seconds == 300
     assert plan.due(0, 1000) is None
@@ -94,6 +97,7 @@ def test_revision_mode_retains_a_number_of_revisions() -> None:
 
 
 def test_the_mode_selects_periodic_or_revision_compaction_and_zero_retention_disables_it() -> None:
+    """`make_plan` takes the mode, the retention in seconds, the retention in revisions, and the start time."""
     assert make_plan("periodic", 0, 0, 0.0) is None
     assert make_plan("revision", 0, 0, 0.0) is None
     by_age, by_count = make_plan("periodic", HOUR, 0, 0.0), make_plan("revision", 0, 10, 0.0)
@@ -141,6 +145,7 @@ async def test_a_due_compaction_is_proposed_once(autojump_clock: MockClock) -> N
 
 
 async def test_a_follower_proposes_nothing_until_it_leads(autojump_clock: MockClock) -> None:
+    """The store is at revision 1500 and retains 1000. `become_leader` is called halfway through the 1400 s run."""
     store = FakeStore()
     store.is_leader = False
 
@@ -157,6 +162,7 @@ async def test_a_follower_proposes_nothing_until_it_leads(autojump_clock: MockCl
 async def test_a_failed_compaction_is_retried_unless_the_revision_is_already_compacted(
     autojump_clock: MockClock, error: type[RpcError], proposed: list[int]
 ) -> None:
+    """The store is at revision 1500 and retains 1000. The compactor runs for 1000 s and checks every 300 s."""
     store = FakeStore()
     store.error = error()
     assert await run_compactor(RevisionPlan(1000), store, 1000) == proposed

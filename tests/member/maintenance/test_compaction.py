@@ -22,6 +22,7 @@ from tests.rpc.calling import call_unary
 async def test_a_physical_compaction_requested_while_the_compactor_pauses_responds_after_the_deletion(
     tmp_path: Path,
 ) -> None:
+    """The compactor is still in the pause after one compaction when the physical one arrives."""
     async with running_member(tmp_path, compaction_pause_seconds=0.05) as member:
         store, compactor = member.store, member.compactor
         for _ in range(3):
@@ -42,7 +43,10 @@ async def test_a_physical_compaction_requested_while_the_compactor_pauses_respon
 
 
 async def test_compaction_hashes_match_etcd(tmp_path: Path) -> None:
-    """The expected values are the responses of etcd 3.5.30 after the same requests."""
+    """The expected values are the responses of etcd 3.5.30 after the same requests.
+
+    A step puts (+), deletes (-) or compacts (@). A result is (hash, compacted revision, current revision).
+    """
     async with running_member(tmp_path) as member:
         member.compactor.before_deletion = member.maintenance.hasher.keep_compaction_hash
         for step in ("+a", "+b", "+c", "+a", "-b", "@6", "+c", "+d", "-a", "+d", "@9"):

@@ -50,6 +50,7 @@ def test_the_hash_of_an_empty_store_covers_only_bucket_names(tmp_path: Path) -> 
 
 @pytest.mark.parametrize("budget_rows", [1, 2, 3, 20, 21, 1000])
 def test_the_hash_is_independent_of_the_step_size(store: Store, budget_rows: int) -> None:
+    """`full_hash` hashes all buckets incrementally, reading the given number of rows per step."""
     assert full_hash(store, budget_rows) == full_hash(store, 7)
 
 
@@ -88,6 +89,7 @@ def test_the_hash_covers_auth_and_meta_rows_but_not_the_term(
 
 
 def test_the_step_size_adapts_to_the_step_duration() -> None:
+    """`note` takes a step's duration in seconds. Fast steps double the rows up to a limit, and slow ones halve them."""
     size = StepSize()
     for _ in range(20):
         size.note(0.0)
@@ -100,6 +102,7 @@ def test_the_step_size_adapts_to_the_step_duration() -> None:
 
 
 async def test_hashing_yields_to_the_event_loop_between_steps(store: Store) -> None:
+    """The store has 20 keys, and each step hashes one row. Revision 0 means the current one."""
     iterations = 0
 
     async def count_iterations() -> None:

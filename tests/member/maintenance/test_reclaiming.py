@@ -44,6 +44,7 @@ async def run_inline(work: Callable[[], None]) -> None:
 async def test_blob_files_are_rewritten_only_if_compacted_values_exceed_the_garbage_limit(
     backend: Backend, autojump_clock: trio.testing.MockClock, garbage_bytes: int, values_on_disk: int
 ) -> None:
+    """The fixture's RocksDB blob file holds one live value and 19 that were compacted away."""
     store = Store(backend, compaction_bounds=CompactionBounds(garbage_bytes=garbage_bytes))
     expected = store.hash_by_revision()
     compactor = Compactor(
@@ -60,6 +61,7 @@ async def test_blob_files_are_rewritten_only_if_compacted_values_exceed_the_garb
 
 
 def test_blob_files_are_not_rewritten_without_disk_space_for_the_copy(backend: Backend) -> None:
+    """A rewrite copies the live values, here one of VALUE_BYTES, out of RocksDB blob files that are mostly garbage."""
     compaction = Store(backend, compaction_bounds=CompactionBounds(garbage_bytes=0)).compaction
     assert compaction.wants_rewrite(free_bytes=lambda: 3 * VALUE_BYTES)
     assert not compaction.wants_rewrite(free_bytes=lambda: VALUE_BYTES)
@@ -71,6 +73,7 @@ def test_blob_files_are_not_rewritten_without_disk_space_for_the_copy(backend: B
 def test_a_compaction_with_a_backlog_takes_more_steps_between_pauses_to_outpace_writes(
     written_rows: int, backlog_seconds: float, steps: int
 ) -> None:
+    """With more than 0.5 s of work left, a compaction scans twice the rows that were written, up to 1000."""
     pace = CompactionPace(1000, 0)
     assert pace.rows == 100
     assert pace.steps(written_rows, backlog_seconds) == steps

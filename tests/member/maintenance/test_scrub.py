@@ -38,6 +38,10 @@ def write_store(directory: Path, prefix: bytes, value_bytes: int, suffix: str, i
 async def test_a_background_scrub_detects_a_flipped_bit_in_sst_and_blob_files(
     tmp_path: Path, autojump_clock: object, prefix: bytes, value_bytes: int, suffix: str, is_damaged: bool
 ) -> None:
+    """A scrub reads the whole store, here every 60 s, and leaves a marker file if it finds corruption.
+
+    The prefixes H and R select the two column families. 1234.0 is the fake Unix time.
+    """
     write_store(tmp_path, prefix, value_bytes, suffix, is_damaged)
     backend = Backend.open(tmp_path)
     try:

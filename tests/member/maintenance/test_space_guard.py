@@ -52,6 +52,7 @@ def assert_put_is_rejected(guard: SpaceGuard) -> None:
 
 
 def test_a_request_within_the_quota_is_admitted(guard: SpaceGuard, log: FakeLog) -> None:
+    """The second argument of `admit` receives the reply and is unused here. `admit` raises if the quota is exceeded."""
     guard.admit(pb.PutRequest(key=b"k"), guard)
     guard.admit(pb.DeleteRangeRequest(key=b"k"), guard)
     assert log.alarms == []
@@ -65,6 +66,7 @@ def test_puts_over_the_quota_share_one_nospace_alarm_proposal(guard: SpaceGuard,
 
 
 def test_a_failed_alarm_proposal_is_retried(guard: SpaceGuard, log: FakeLog) -> None:
+    """Each put over the quota tries to propose NOSPACE. The first proposal times out, and the second is refused."""
     assert_put_is_rejected(guard)
     log.replies[0].fail(errors.TIMEOUT())
     log.propose_error = errors.NO_LEADER

@@ -37,6 +37,7 @@ def call_from(address: str) -> LocalCall:
 async def test_a_client_that_fills_a_queue_does_not_block_other_clients(
     tmp_path: Path, method: str, message: bytes, limit: int
 ) -> None:
+    """Beyond `limit` waiting requests, each address gets a small allowance of `limit // 64` more."""
     async with running_group(tmp_path) as group:
         serve = getattr((await group.follower()).kv, method)
         flood = call_from("10.0.0.1:1")
@@ -54,6 +55,7 @@ async def test_a_client_that_fills_a_queue_does_not_block_other_clients(
 
 @pytest.mark.slow
 async def test_the_bytes_of_pending_large_writes_are_limited_per_connection(tmp_path: Path) -> None:
+    """Only the third 100 KB write from port 1 exceeds the 250 KB limit. Small writes and other ports still succeed."""
     message = pb.PutRequest(key=b"a", value=bytes(100_000)).SerializeToString()
     async with running_group(tmp_path) as group:
         member = await group.leader()

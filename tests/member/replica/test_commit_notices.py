@@ -32,13 +32,20 @@ def after_two_writes(gap_seconds: float = 0.5) -> CommitNotices:
 
 
 def test_a_new_commit_index_is_sent_immediately_if_writes_are_infrequent():
+    """An append without entries may be delayed only if the last write came within 1 s of the previous commit.
+
+    `append` takes (follower, commit index). `filter(messages, may_delay, now)` returns the messages to send now.
+    """
     notices = after_two_writes(gap_seconds=1.5)
     assert notices.filter([append(2, 2)], True, 10) == [append(2, 2)]
     assert notices.deadline == math.inf
 
 
 def test_an_append_with_entries_replaces_a_delayed_commit_notice():
-    """A commit notice is an append without entries that only advances a follower's commit index."""
+    """A commit notice is an append without entries that only advances a follower's commit index.
+
+    `append` takes (follower, commit index). `filter(messages, may_delay, now)` returns the messages to send now.
+    """
     notices = after_two_writes()
     assert notices.filter([append(2, 2)], True, 10) == []
     assert notices.filter([append(2, 2, entries=1)], False, 10.5) == [append(2, 2, entries=1)]
@@ -46,6 +53,10 @@ def test_an_append_with_entries_replaces_a_delayed_commit_notice():
 
 
 def test_a_later_commit_notice_replaces_a_delayed_one_without_extending_the_delay():
+    """A commit notice, `append(follower, commit)`, has no entries and is delayed by up to 1 s under write load.
+
+    `filter(messages, may_delay, now)` returns the messages to send now, and `release` the delayed ones.
+    """
     notices = after_two_writes()
     assert notices.filter([append(2, 2)], True, 10) + notices.filter([append(2, 3)], True, 10.9) == []
     assert (notices.deadline, notices.release()) == (11, [append(2, 3)])
@@ -54,6 +65,10 @@ def test_a_later_commit_notice_replaces_a_delayed_one_without_extending_the_dela
 
 @pytest.mark.parametrize("kind", [MessageType.READ_INDEX_RESPONSE, MessageType.HEARTBEAT, MessageType.TIMEOUT_NOW])
 def test_a_delayed_commit_notice_is_sent_before_any_other_message_to_its_follower(kind):
+    """A commit notice, `append(follower, commit)`, has no entries and only advances the commit index.
+
+    `filter(messages, may_delay, now)` returns the messages to send now, and `release` the delayed ones.
+    """
     notices = after_two_writes()
     notices.filter([append(2, 2), append(3, 2)], True, 10)
     assert notices.filter([Message(kind, to=2)], False, 10) == [append(2, 2), Message(kind, to=2)]
@@ -61,7 +76,10 @@ def test_a_delayed_commit_notice_is_sent_before_any_other_message_to_its_followe
 
 
 def test_commit_notices_are_not_delayed_while_a_follower_waits_for_its_forwarded_write():
-    """Follower 2 has forwarded the write at index 3; follower 3 is not waiting for anything."""
+    """Follower 2 has forwarded the write at index 3; follower 3 is not waiting for anything.
+
+    A commit notice is `append(follower, commit)`. `filter(messages, may_delay, now)` returns those sent now.
+    """
     notices = after_two_writes()
     notices.note_forwarded(2, 3)
     sent = [notices.filter([append(2, commit), append(3, commit)], True, 10) for commit in (2, 3, 4)]
@@ -69,6 +87,7 @@ def test_commit_notices_are_not_delayed_while_a_follower_waits_for_its_forwarded
 
 
 def test_an_empty_append_without_a_new_commit_index_is_sent_immediately():
+    """`append` takes (follower, commit index). `filter(messages, may_delay, now)` returns the messages to send now."""
     assert after_two_writes().filter([append(2, 1)], False, 10) == [append(2, 1)]
 
 
@@ -97,6 +116,7 @@ async def without_heartbeats(directory: Path, delay_seconds: float) -> AsyncIter
 
 
 async def test_clients_of_a_follower_never_wait_for_a_delayed_commit_notice(tmp_path):
+    """A commit notice is an empty append with a new commit index. The one for revision 4 is delayed by 1000 s."""
     async with without_heartbeats(tmp_path, delay_seconds=1000) as (group, leader):
         reader, writer = (member for member in group.members.values() if member is not leader)
         assert reader.store.revision < leader.store.revision == 4
@@ -107,11 +127,13 @@ async def test_clients_of_a_follower_never_wait_for_a_delayed_commit_notice(tmp_
 
 
 async def test_followers_apply_the_last_write_after_the_commit_notice_delay_without_heartbeats(tmp_path):
+    """A commit notice is an empty append with a new commit index. The helper has made three writes."""
     async with without_heartbeats(tmp_path, delay_seconds=0.1) as (group, _):
         await group.assert_converged()
 
 
 async def test_the_commit_notice_of_a_lease_grant_is_not_delayed(tmp_path):
+    """A commit notice is an empty append with a new commit index. Delaying it by 1000 s would prevent convergence."""
     async with without_heartbeats(tmp_path, delay_seconds=1000) as (group, leader):
         await submit(leader, pb.LeaseGrantRequest(ID=7, TTL=60))
         await group.assert_converged()

@@ -15,6 +15,7 @@ from dualmode.member.replica.disk_sync import DiskSync
 
 
 async def test_let_finish_waits_for_the_sync_thread() -> None:
+    """Long-running work on the event loop calls `let_finish` between its steps, so that a disk sync can complete."""
     sync, may_finish, order = DiskSync(lambda _: None), threading.Event(), list[str]()
 
     async def work() -> None:
@@ -39,6 +40,7 @@ async def test_let_finish_waits_for_the_sync_thread() -> None:
 
 
 async def test_let_finish_waits_only_briefly_for_a_busy_sync_thread(autojump_clock: trio.testing.MockClock) -> None:
+    """`let_finish` pauses other work during a disk sync, but for at most LET_FINISH_SECONDS."""
     sync = DiskSync(lambda _: None)
     sync._is_busy = True
     began = trio.current_time()
@@ -51,6 +53,7 @@ async def test_let_finish_waits_only_briefly_for_a_busy_sync_thread(autojump_clo
 def test_time_spent_waiting_for_a_cpu_does_not_count_as_disk_latency(
     processor_wait_seconds: int, is_quick: bool
 ) -> None:
+    """Every sync exceeds the 1 ns threshold, so the disk counts as fast only if CPU waits explain the time."""
     waited_seconds = itertools.count(step=processor_wait_seconds)
     waits = SimpleNamespace(seconds=lambda: float(next(waited_seconds)), close=lambda: None)
     disk = DiskSync(lambda _: None, quick_seconds=1e-9, processor_waits=waits)
@@ -64,6 +67,7 @@ def test_time_spent_waiting_for_a_cpu_does_not_count_as_disk_latency(
 async def test_syncs_return_to_the_event_loop_only_once_they_are_fast_in_the_sync_thread(
     monkeypatch, sync_seconds, is_quick
 ):
+    """Syncs run on the event loop while the disk `is_quick`. Syncs of 8 ms first move them to a thread."""
     now = 1.0
 
     def sync_for(seconds):

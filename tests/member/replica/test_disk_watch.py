@@ -11,6 +11,7 @@ from dualmode.member.replica.disk_watch import DiskWatch
 
 
 def test_a_disk_stall_and_its_recovery_are_each_logged_once() -> None:
+    """`since` is the time at which the current disk operation began, which a watchdog thread polls."""
     since = 0.0
     logged: list[str] = []
 

@@ -11,6 +11,7 @@ def disk(size: int, free: int) -> os.statvfs_result:
 
 
 def test_has_space_tracks_the_free_disk_space(tmp_path: Path) -> None:
+    """The reserve is 10 bytes of a 500-byte disk. `on_short` is called when the free space falls to the reserve."""
     free_blocks = iter((50, 10, 11))
     has_space, reported = [], []
     space = FreeSpace(
@@ -24,6 +25,7 @@ def test_has_space_tracks_the_free_disk_space(tmp_path: Path) -> None:
 
 
 def test_free_disk_space_counts_only_while_the_store_is_writable(tmp_path: Path) -> None:
+    """The disk always has 50 bytes free, well above the reserve of 10."""
     store_is_writable = iter((True, False, True))
     space = FreeSpace([tmp_path], 10, lambda _: disk(500, 50), lambda: next(store_is_writable))
     has_space = []
@@ -40,6 +42,7 @@ def test_free_space_is_read_from_the_real_file_system(tmp_path: Path) -> None:
 
 
 def test_space_is_short_if_either_of_two_disks_is_full() -> None:
+    """/ and /proc stand for two devices of 500 bytes, each with a reserve of 10 bytes."""
     free_blocks = {"/": 50, "/proc": 50}
     space = FreeSpace(map(Path, free_blocks), 10, lambda path: disk(500, free_blocks[str(path)]))
     has_space = []
@@ -51,6 +54,7 @@ def test_space_is_short_if_either_of_two_disks_is_full() -> None:
 
 
 def test_a_small_disk_has_a_smaller_space_reserve_and_smaller_wal_segments(tmp_path: Path) -> None:
+    """The reserve is a tenth of the disk, here at most 160. A WAL file is a sixteenth, between 4 and 64 MB."""
     assert [reserve_bytes(size, 160) for size in (0, 200, 1600, 9999)] == [0, 20, 160, 160]
     sizes = (10_000_000, 200_000_000, 10**12)
     wal_dir = tmp_path / "not" / "made" / "yet"
@@ -59,6 +63,7 @@ def test_a_small_disk_has_a_smaller_space_reserve_and_smaller_wal_segments(tmp_p
 
 
 def test_a_file_system_without_a_size_is_not_full(tmp_path: Path) -> None:
+    """Some file systems report 0 for both their size and their free space."""
     space = FreeSpace([tmp_path], 1000, lambda _: disk(0, 0))
     space.check()
     assert space.has_space

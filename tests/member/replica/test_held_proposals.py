@@ -21,6 +21,7 @@ def test_proposals_waiting_for_a_leader_are_limited_and_retried_in_order_after_a
 
 
 def test_proposals_waiting_for_a_leader_expire_individually() -> None:
+    """Each proposal is dropped two ticks after its own arrival."""
     held = HeldProposals(ticks=2)
     held.hold(proposal(b"a"))
     held.tick()

@@ -45,6 +45,7 @@ def propose(member: MemberServer, request: object) -> AwaitableReply:
 
 
 async def test_a_large_deletion_is_atomic_and_does_not_block_reads(tmp_path: Path) -> None:
+    """`fill` writes COUNT keys, enough for the deletion to be prepared in steps over several loop iterations."""
     async with running_member(tmp_path) as member:
         await fill(member)
         before = member.store.revision
@@ -127,6 +128,7 @@ async def test_an_interrupted_deletion_completes_after_a_restart(tmp_path: Path,
 
 @pytest.mark.plain  # It replaces a method of a compiled class.
 async def test_a_large_deletion_does_not_time_out_between_its_incremental_steps(tmp_path: Path) -> None:
+    """A large deletion is prepared in steps. Here they are stalled while the request timeout passes."""
     async with running_member(tmp_path) as member:
         await fill(member)
         deletions = member.replica.applying.large_deletions

@@ -7,6 +7,7 @@ from dualmode.member.replica.replica_counters import ReplicaCounters
 
 
 def test_late_heartbeats_are_logged_once_a_minute_with_a_count() -> None:
+    """The heartbeat interval is 0.1 s. `note` takes the current time and the measured delay, both in seconds."""
     counters = ReplicaCounters()
     late = LateHeartbeats(0.1, counters)
     with capture_logs() as lines:

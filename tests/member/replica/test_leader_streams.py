@@ -20,6 +20,7 @@ class FakeStream:
 
 
 def test_only_active_require_leader_streams_are_closed_and_only_once() -> None:
+    """`has_leader` is the client's require-leader metadata. `holding` registers a stream during its block."""
     streams = LeaderStreams()
     requires_leader, indifferent, finished = (FakeStream(has_leader) for has_leader in (True, False, True))
     fakes: Any = (requires_leader, indifferent, finished)
@@ -34,6 +35,7 @@ def test_only_active_require_leader_streams_are_closed_and_only_once() -> None:
 
 
 def test_streams_close_after_three_consecutive_leaderless_election_timeouts() -> None:
+    """`check` is called once per election timeout. The streams carry the require-leader metadata."""
     streams = LeaderStreams()
     fake: Any = FakeStream(has_leader=True)
     with streams.holding(fake):

@@ -53,6 +53,7 @@ def test_each_leader_change_is_reported_once() -> None:
 
 
 def test_a_dropped_proposal_blocks_proposals_until_the_next_tick_or_leader() -> None:
+    """`refused` records that Raft dropped a proposal, and `update(now)` reads the node's current leader."""
     node, leadership, _ = make_leadership()
     assert not leadership.takes_proposals
     node.leader = 2

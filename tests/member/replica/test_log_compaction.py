@@ -34,6 +34,7 @@ def entries_in_memory(member: MemberServer) -> int:
 
 @pytest.mark.slow
 async def test_large_entries_trigger_compaction_by_size(tmp_path: Path) -> None:
+    """`put` writes 50 values of 10,000 bytes. `newest` is the snapshot up to which the Raft log was compacted."""
     async with running_member(tmp_path, snapshot_bytes=100_000) as member:
         await put(member, 50, 10_000)
         assert member.log_compactor.newest.index > 30
@@ -43,6 +44,7 @@ async def test_large_entries_trigger_compaction_by_size(tmp_path: Path) -> None:
 
 
 async def test_small_entries_trigger_compaction_by_count(tmp_path: Path) -> None:
+    """`put` writes 50 values of 1 byte. `newest` is the snapshot up to which the Raft log was compacted."""
     async with running_member(tmp_path, snapshot_count=20) as member:
         await put(member, 50, 1)
         assert member.log_compactor.newest.index >= 40
@@ -51,6 +53,7 @@ async def test_small_entries_trigger_compaction_by_count(tmp_path: Path) -> None
 
 @pytest.mark.slow
 async def test_a_nearly_full_disk_retains_only_the_wal_needed_for_startup(tmp_path: Path) -> None:
+    """`shorten` requests a Raft log compaction, which normally keeps some old WAL files."""
     disk_space = FakeFreeSpace()
     async with running_member(tmp_path, segment_bytes=1 << 14, environment=Environment(statvfs=disk_space)) as member:
         for _ in range(2):
@@ -70,6 +73,7 @@ async def test_a_nearly_full_disk_retains_only_the_wal_needed_for_startup(tmp_pa
 
 
 async def test_the_log_is_not_compacted_below_both_thresholds(tmp_path: Path) -> None:
+    """50 values of 1 byte reach neither the default entry count nor the default size for a Raft snapshot."""
     async with running_member(tmp_path) as member:
         await put(member, 50, 1)
         assert member.log_compactor.newest.index == 0
@@ -86,6 +90,7 @@ def test_the_newest_entries_within_the_budget_are_retained_for_followers(budget_
 
 @pytest.mark.slow
 async def test_entries_that_every_member_has_are_dropped_from_memory(tmp_path: Path) -> None:
+    """Only about the 10 catch-up entries remain of the 40 puts, although no Raft snapshot has been taken."""
     async with running_group(tmp_path, snapshot_catch_up_entries=10) as group:
         await put(await group.leader(), 40, 1)
         await group.assert_converged()

@@ -39,6 +39,10 @@ def recovered(directory: Path):
 
 
 async def test_a_writer_stopped_early_does_not_commit_unwritten_entries(tmp_path: Path) -> None:
+    """`write_of` takes (term, entry indexes, commit index). The held lock keeps the term 2 writes from the disk.
+
+    `recovered` returns the entries as (index, term), and the hard state as (term, vote, commit).
+    """
     async with running_writer(tmp_path / "wal") as writer:
         writer.submit(write_of(1, [1, 2], 0))
         writer.submit(write_of(1, [], 1))
@@ -52,6 +56,10 @@ async def test_a_writer_stopped_early_does_not_commit_unwritten_entries(tmp_path
 
 @pytest.mark.plain
 async def test_a_writer_stopped_during_a_snapshot_does_not_write_an_older_hard_state(tmp_path: Path) -> None:
+    """The writer is canceled just after the snapshot's hard state (term 2, vote 0, commit 9) reaches the WAL.
+
+    `write_of` takes (term, entry indexes, commit index); the earlier commit index 1 must not be written after it.
+    """
     wal, disk_sync = WriteAheadLog.create(tmp_path / "wal", b"metadata", 10_000), DiskSync(lambda _: None)
     writer, run = LogWriter(wal, MemoryStorage(), disk_sync, fsync=True), disk_sync.run
 
@@ -81,6 +89,10 @@ async def test_a_writer_stopped_during_a_snapshot_does_not_write_an_older_hard_s
 async def test_a_later_queued_write_replaces_the_conflicting_entries_of_an_earlier_one(
     tmp_path: Path, first_replaced: int, terms: list[int]
 ) -> None:
+    """`write_of` takes (term, entry indexes, commit index). Holding the lock makes two writes queue up.
+
+    `recovered` returns the entries as (index, term), and the hard state as (term, vote, commit).
+    """
     async with running_writer(tmp_path / "wal") as writer:
         writer.submit(write_of(1, [1, 2], 0))
         await writer.drain()
@@ -93,6 +105,7 @@ async def test_a_later_queued_write_replaces_the_conflicting_entries_of_an_earli
 
 
 async def test_a_new_commit_index_is_written_immediately_only_if_it_commits_a_membership_change(tmp_path: Path) -> None:
+    """Entry 2 is the membership change. For each commit index, `found` has (must be synced, commit index on disk)."""
     entries = [Entry(term=1, index=1), Entry(EntryType.CONF_CHANGE, term=1, index=2), Entry(term=1, index=3)]
     found = []
     async with running_writer(tmp_path / "wal") as writer:

@@ -26,15 +26,18 @@ def acknowledgement(index: int, *, to: int = 7, term: int = 2, reject: bool = Fa
 
 
 def test_a_commit_update_merges_with_the_following_append() -> None:
+    """`append` takes the previous log index, the entries and the commit index."""
     assert merged([append(5, [], 4), append(5, entries(6, 7), 5)]) == [append(5, entries(6, 7), 5)]
 
 
 def test_consecutive_appends_are_merged() -> None:
+    """`append` takes the previous log index, the entries (first to last index) and the commit index."""
     messages = [append(5, entries(6, 7), 5), append(7, entries(8, 8), 6), append(8, [], 7)]
     assert merged(messages) == [append(5, entries(6, 8), 7)]
 
 
 def test_messages_are_merged_per_recipient() -> None:
+    """`append` takes the previous log index, the entries (first to last index) and the commit index."""
     messages = [append(5, [], 5, to=7), append(5, [], 5, to=8), append(5, entries(6, 6), 5, to=7)]
     assert merged(messages) == [append(5, entries(6, 6), 5, to=7), append(5, [], 5, to=8)]
 
@@ -44,11 +47,11 @@ def test_messages_are_merged_per_recipient() -> None:
     [
         (append(5, entries(6, 6), 5), append(5, entries(6, 6), 5)),  # a duplicate
         (append(5, entries(6, 6), 5), append(7, entries(8, 8), 5)),  # a gap
-        (append(5, [], 5, term=2), append(5, [], 5, term=3)),
+        (append(5, [], 5, term=2), append(5, [], 5, term=3)),  # different terms
         (append(5, entries(6, 6, term=1), 5), append(6, entries(7, 7), 5)),  # the log terms do not match
         (append(5, [], 5, log_term=1), append(5, [], 5, log_term=2)),
-        (append(5, [], 5), append(5, [], 4)),
-        (acknowledgement(6), acknowledgement(5)),
+        (append(5, [], 5), append(5, [], 4)),  # the commit index decreases
+        (acknowledgement(6), acknowledgement(5)),  # the index decreases
         (acknowledgement(5, reject=True), acknowledgement(6)),
         (acknowledgement(5), acknowledgement(6, reject=True)),
         (acknowledgement(5, term=2), acknowledgement(6, term=3)),
@@ -56,6 +59,7 @@ def test_messages_are_merged_per_recipient() -> None:
     ],
 )
 def test_incompatible_messages_are_not_merged(first: Message, second: Message) -> None:
+    """`append` takes the previous log index, the entries and the commit index; `acknowledgement` takes an index."""
     assert merged([first, second]) == [first, second]
 
 
@@ -93,6 +97,7 @@ class Follower:
 @pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(0, 3)), max_size=10))
 def test_merging_does_not_change_the_resulting_follower_state(steps: list[tuple[int, int]]) -> None:
+    """Each step is an append with `count` new entries that advances the commit index by up to `ahead`."""
     messages, index, commit = [], 0, 0
     for count, ahead in steps:
         found = entries(index + 1, index + count)

@@ -27,6 +27,7 @@ VALUE = b"v" * 20_000
 
 @pytest.mark.slow
 def test_closing_after_a_snapshot_install_closes_the_new_store(tmp_path: Path) -> None:
+    """The row survives the reopening only if `close` flushed the store that replaced the original one."""
     opened = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
     former = opened.store.backend
     store_directories.incoming(tmp_path, 1).mkdir()
@@ -96,6 +97,7 @@ def test_a_first_start_that_was_killed_before_it_created_the_store_is_repeated(t
 
 
 def test_a_restored_store_is_not_rolled_back_by_a_truncated_manifest(tmp_path: Path) -> None:
+    """Truncating RocksDB's MANIFEST empties the store, and the WAL cannot replay restored data, so the start fails."""
     opened = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
     (manifest,) = (tmp_path / "store").glob("MANIFEST-*")
     empty_bytes = manifest.stat().st_size
@@ -109,6 +111,10 @@ def test_a_restored_store_is_not_rolled_back_by_a_truncated_manifest(tmp_path: P
 
 
 async def test_the_previous_store_is_not_deleted_if_the_newest_store_directory_fails_to_open(tmp_path: Path) -> None:
+    """The empty directory looks like the store of a snapshot at index 2.
+
+    The helper checks that no data file changes.
+    """
     member_dir = await run_once(tmp_path)
     (member_dir / f"store-{2:016x}").mkdir()
     assert_refused_twice(member_dir, "the store is missing")

@@ -106,6 +106,7 @@ def test_raft_is_notified_that_a_peer_is_down_only_if_it_runs_dualmode() -> None
 
 
 def test_a_message_from_an_unknown_peer_does_not_block_later_messages() -> None:
+    """The fake Raft node raises PeerNotFound for sender 9. `take_in` passes the queued messages to it."""
     peers, node, _ = make_peer_messages()
     peers.receive(message(sender=9))
     peers.receive(message())
@@ -160,6 +161,7 @@ def test_a_proposal_of_another_member_waits_until_there_is_a_leader() -> None:
 
 
 def test_undelivered_proposals_are_returned_if_local_and_retried_if_from_another_member() -> None:
+    """This node is member 1. The transport calls `return_proposal` for a proposal that it could not deliver."""
     returned: list[tuple[int, Sequence[Entry]]] = []
     peers, node, _ = make_peer_messages(take_back=lambda term, entries: returned.append((term, entries)))
     own, foreign = Entry(data=b"ours"), Entry(data=b"theirs")
@@ -198,6 +200,7 @@ def test_repeated_unreachable_reports_reach_raft_once_per_iteration() -> None:
 
 
 def test_snapshots_bypass_the_message_transport() -> None:
+    """Snapshot messages go to the snapshot sender, which records them in `wanted`."""
     transport, snapshots = FakeTransport(), FakeSnapshots()
     peers, _, _ = make_peer_messages(transport, snapshots)
     one, snapshot, two = message(to=2), message(MessageType.SNAPSHOT, to=3), message(to=3)
@@ -208,6 +211,7 @@ def test_snapshots_bypass_the_message_transport() -> None:
 
 
 def test_a_single_member_sends_no_messages() -> None:
+    """With no peers, outgoing messages are discarded, and Raft gets no failure report."""
     peers, node, _ = make_peer_messages(NoPeers())
     peers.send([message(), message(MessageType.SNAPSHOT)])
     assert node.received == []
@@ -218,6 +222,7 @@ def acknowledgement(index: int, *, reject: bool = False) -> Message:
 
 
 def test_an_append_that_only_advances_the_commit_index_is_not_acknowledged_again() -> None:
+    """With `commit_moved`, an acknowledgement of the same index as the previous one is dropped as redundant."""
     transport = FakeTransport()
     peers, _, _ = make_peer_messages(transport)
     peers.send([acknowledgement(5)])

@@ -17,6 +17,7 @@ def proposal(deadline: float = 10.0, request_id: int = 0) -> Proposal:
 
 
 def test_a_waiting_proposal_is_taken_once_by_its_log_index_and_term() -> None:
+    """`enter(first_index, term, proposals)` tracks appended proposals, and `take(index, term)` removes one."""
     waiting, one, two = WaitingProposals(), proposal(), proposal()
     waiting.enter(7, 3, [one, two])
     assert waiting.take(8, 3) is two
@@ -25,6 +26,7 @@ def test_a_waiting_proposal_is_taken_once_by_its_log_index_and_term() -> None:
 
 
 def test_an_entry_of_another_term_displaces_a_proposal() -> None:
+    """The proposal was appended at index 7 in term 3, but the entry committed at index 7 has term 4."""
     waiting, one = WaitingProposals(), proposal()
     waiting.enter(7, 3, [one])
     assert waiting.take(7, 4) is None
@@ -33,7 +35,10 @@ def test_an_entry_of_another_term_displaces_a_proposal() -> None:
 
 
 def test_keep_reserves_the_proposal_with_the_entrys_request_id_not_an_overwritten_one_at_its_index() -> None:
-    """`keep(index, term, request_id)` exempts a proposal from its timeout while its entry is applied in steps."""
+    """`keep(index, term, request_id)` exempts a proposal from its timeout while its entry is applied in steps.
+
+    Index 7 was appended locally in term 3, but the committed entry is request 2, forwarded in term 4.
+    """
     waiting, replaced, forwarded = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
     waiting.enter(7, 3, [replaced])
     waiting.enter_forwarded(4, [forwarded])
@@ -43,6 +48,7 @@ def test_keep_reserves_the_proposal_with_the_entrys_request_id_not_an_overwritte
 
 
 def test_only_overdue_proposals_expire_oldest_first() -> None:
+    """`proposal` takes a deadline. `expired(now)` and `all` both remove the proposals that they return."""
     waiting, early, late = WaitingProposals(), proposal(1.0), proposal(2.0)
     waiting.enter(1, 1, [early, late])
     assert list(waiting.expired(1.5)) == [early]
@@ -51,7 +57,10 @@ def test_only_overdue_proposals_expire_oldest_first() -> None:
 
 
 def test_an_overwritten_proposal_waits_while_another_member_may_commit_it() -> None:
-    """This member led, had entries overwritten by another leader, and now leads again with a shorter log."""
+    """This member led, had entries overwritten by another leader, and now leads again with a shorter log.
+
+    `enter` takes (first index, term). `take_lost` (safe to retry) and `take_abandoned` take the applied term.
+    """
     waiting, overwritten, fresh = WaitingProposals(), [proposal(request_id=one) for one in (1, 2, 3)], proposal()
     waiting.enter(7, 2, overwritten)
     waiting.enter(8, 4, [fresh])
@@ -63,6 +72,7 @@ def test_an_overwritten_proposal_waits_while_another_member_may_commit_it() -> N
 
 
 def test_a_forwarded_proposal_is_lost_once_a_later_term_is_applied() -> None:
+    """`enter_forwarded` takes the leader's term, and `take_lost` the term of the last applied entry."""
     waiting, old, new = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
     waiting.enter_forwarded(2, [old])
     waiting.enter_forwarded(3, [new])
@@ -72,6 +82,10 @@ def test_a_forwarded_proposal_is_lost_once_a_later_term_is_applied() -> None:
 
 
 def test_a_forwarded_proposal_that_a_snapshot_may_include_is_abandoned_instead_of_retried() -> None:
+    """Both were forwarded in term 2, and `keep(index, term, request_id)` marks one as being applied.
+
+    After term 3 is applied, `take_lost` returns the proposals to retry and `take_abandoned` those to fail.
+    """
     waiting, forwarded, prepared = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
     waiting.enter_forwarded(2, [forwarded, prepared])
     waiting.keep(9, 2, 2)
@@ -81,6 +95,7 @@ def test_a_forwarded_proposal_that_a_snapshot_may_include_is_abandoned_instead_o
 
 
 def test_a_delivery_failure_from_an_earlier_term_does_not_affect_a_proposal_forwarded_again() -> None:
+    """The proposal is forwarded in term 2 and again in term 3. `take_undelivered` takes a term and request IDs."""
     waiting, one = WaitingProposals(), proposal(request_id=1)
     waiting.enter_forwarded(2, [one])
     waiting.enter_forwarded(3, waiting.take_lost(3))
@@ -89,6 +104,7 @@ def test_a_delivery_failure_from_an_earlier_term_does_not_affect_a_proposal_forw
 
 
 def test_a_repeated_proposal_expires_on_time_although_it_is_queued_after_a_newer_one() -> None:
+    """`old`, with deadline 1.0, is lost in term 2 and forwarded again in term 3, after `young` with deadline 5.0."""
     waiting, old, young = WaitingProposals(), proposal(1.0, request_id=1), proposal(5.0, request_id=2)
     waiting.enter_forwarded(2, [old])
     waiting.enter_forwarded(3, [young])
@@ -98,6 +114,7 @@ def test_a_repeated_proposal_expires_on_time_although_it_is_queued_after_a_newer
 
 
 def test_a_forwarded_proposal_is_found_by_its_id() -> None:
+    """The deadlines are 10 (the default) and 20. `take_forwarded` and `expired(now)` remove what they return."""
     waiting, one, two = WaitingProposals(), proposal(), proposal(20.0)
     one.request_id, two.request_id = 5, 6
     assert waiting.take_forwarded(5) is None
@@ -134,6 +151,7 @@ def test_a_batch_is_bounded_by_size_but_takes_at_least_one_proposal() -> None:
 
 
 def test_a_batch_that_is_put_back_comes_first() -> None:
+    """`all` returns the queued proposals in order and empties the queue."""
     one, two, three = proposal(), proposal(), proposal()
     waiting = incoming(one, two)
     batch = waiting.take_batch()
@@ -145,6 +163,7 @@ def test_a_batch_that_is_put_back_comes_first() -> None:
 
 
 def test_incoming_proposals_expire() -> None:
+    """`proposal` takes a deadline, and `expired(now)` removes and returns the proposals that have reached it."""
     early, late = proposal(1.0), proposal(2.0)
     waiting = incoming(early, late)
     assert waiting.expired(0.5) == []
@@ -153,6 +172,10 @@ def test_incoming_proposals_expire() -> None:
 
 
 def test_a_term_bound_proposal_is_not_proposed_in_another_term() -> None:
+    """A leader's own decision, such as a lease expiry, is valid only in its term.
+
+    `take_outdated` takes the current term, and `has_bound` is set while such a proposal is queued.
+    """
     incoming, anytime, bound = IncomingProposals(), proposal(), proposal()
     bound.term = 3
     incoming.proposals += [anytime, bound]

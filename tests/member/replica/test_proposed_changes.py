@@ -20,6 +20,7 @@ def change(number: int) -> ConfChange:
 
 
 def test_a_membership_change_is_proposed_once_and_its_reply_is_taken_once() -> None:
+    """`add` queues a change with a deadline, `enter(propose, now)` proposes it, and `take(id)` returns its reply."""
     changes, reply, proposed = ProposedChanges(), IgnoredReply(), []
     changes.add(change(1), reply, 5.0)
     assert changes.are_waiting_to_enter
@@ -31,6 +32,7 @@ def test_a_membership_change_is_proposed_once_and_its_reply_is_taken_once() -> N
 
 
 def test_a_membership_change_that_raft_drops_keeps_its_queue_position() -> None:
+    """Each `enter(propose, now)` passes the oldest queued change to `propose`."""
     changes, proposed = ProposedChanges(), []
 
     def only_first(one: ConfChange) -> None:
@@ -49,6 +51,7 @@ def test_a_membership_change_that_raft_drops_keeps_its_queue_position() -> None:
 
 
 def test_a_membership_change_is_not_retried_after_its_client_has_left() -> None:
+    """`enter(propose, now)` proposes the oldest queued change, and `retry(now)` queues overdue ones again."""
     changes, reply, proposed = ProposedChanges(retry_seconds=1), IgnoredReply(), []
     changes.add(change(1), reply, 9.0)
     changes.enter(proposed.append, 0.0)
@@ -60,6 +63,10 @@ def test_a_membership_change_is_not_retried_after_its_client_has_left() -> None:
 
 
 def test_a_membership_change_is_proposed_again_if_its_entry_does_not_arrive() -> None:
+    """`enter(propose, now)` proposes the oldest queued change, and `retry(now)` queues overdue ones again.
+
+    `take(id)` completes a change whose log entry has arrived.
+    """
     changes, replies, proposed = ProposedChanges(retry_seconds=1), [IgnoredReply() for _ in range(3)], []
     for number, reply in enumerate(replies, 1):
         changes.add(change(number), reply, 9.0)
@@ -83,6 +90,7 @@ def test_a_peer_url_update_is_not_retried() -> None:
 
 
 def test_overdue_membership_changes_expire_whether_proposed_or_still_queued() -> None:
+    """Changes 1 and 2 have been proposed, and 3 and 4 are queued. `expired(now)` and `all` remove what they return."""
     changes = ProposedChanges()
     for number, deadline in ((1, 1.0), (2, 9.0)):
         changes.add(change(number), IgnoredReply(), deadline)

@@ -42,6 +42,10 @@ def context(number: int) -> bytes:
 
 
 def test_reads_that_arrive_during_a_read_index_round_wait_for_the_next_one() -> None:
+    """A round is one ReadIndex request for all waiting reads. `begin(now)` returns its context, or None.
+
+    `on_index` delivers the read index, and `applied(index)` returns the reads that may now be served.
+    """
     rounds, first, second = reads(), read(Client()), read(Client())
     assert rounds.begin(0.0) is None
     rounds.add(first)
@@ -59,6 +63,10 @@ def test_reads_that_arrive_during_a_read_index_round_wait_for_the_next_one() -> 
 
 
 def test_a_read_index_request_without_a_response_is_retried_with_a_new_context() -> None:
+    """`begin(now)` returns the context of a ReadIndex request to send, or None; `retry` forces another attempt.
+
+    `on_index` delivers the read index, and `applied(index)` returns the reads that may now be served.
+    """
     rounds, one = reads(), read(Client())
     rounds.add(one)
     assert rounds.begin(0.0) == context(1)
@@ -115,6 +123,7 @@ def test_a_late_response_to_the_first_attempt_confirms_no_other_members_read() -
 
 
 def test_duplicate_read_index_responses_and_those_with_an_unknown_context_are_ignored() -> None:
+    """`begin` sends context 1. `on_index` delivers a read index, and `applied(index)` removes the servable reads."""
     rounds, one = reads(), read(Client())
     rounds.add(one)
     rounds.begin(0.0)
@@ -133,6 +142,7 @@ def test_a_read_error_is_returned_to_its_client() -> None:
 
 
 def test_overdue_reads_expire_whether_queued_awaiting_a_read_index_or_awaiting_the_apply() -> None:
+    """Each stage gets one read with deadline 1.0 and one with deadline 9.0. `expired` and `all` remove reads."""
     rounds = reads()
     late = [read(Client(), 1.0) for _ in range(3)]
     kept = [read(Client(), 9.0) for _ in range(3)]
@@ -151,6 +161,7 @@ def test_overdue_reads_expire_whether_queued_awaiting_a_read_index_or_awaiting_t
 
 
 def test_reads_that_expire_without_a_leader_count_as_slow_and_failed() -> None:
+    """Both reads have the deadline 1.0. The counters count ReadIndex rounds, so the two reads count once."""
     rounds = reads()
     rounds.add(read(Client(), 1.0))
     rounds.add(read(Client(), 1.0))

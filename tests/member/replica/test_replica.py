@@ -166,6 +166,7 @@ async def test_an_uncommitted_proposal_times_out(tmp_path: Path, autojump_clock:
 
 
 async def test_a_write_proposed_from_a_socket_read_waits_for_disk_space(tmp_path: Path) -> None:
+    """Inside `read_round`, the WAL is written inline. On a full disk, the write must be retried in the background."""
     disk, settings = FaultyDisk(), {"disk_full_retry_seconds": 0.01}
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **settings) as member:
         await trio.testing.wait_all_tasks_blocked()
@@ -218,6 +219,7 @@ async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_la
 
 @pytest.mark.slow
 def test_a_member_survives_a_disk_that_has_space_but_cannot_create_files(tmp_path: Path) -> None:
+    """The assertions are in a child program, which mounts a small file system and uses up its inodes."""
     run_with_own_mounts("tests.member.replica.on_a_disk_without_inodes", tmp_path)
 
 
@@ -225,6 +227,7 @@ def test_a_member_survives_a_disk_that_has_space_but_cannot_create_files(tmp_pat
 async def test_a_write_reaches_neither_client_nor_watchers_while_its_wal_sync_lacks_space(
     tmp_path: Path, is_from_read: bool
 ) -> None:
+    """`is_from_read` proposes from a socket read, where the WAL is synced inline, instead of from a task."""
     disk, settings = FaultyDisk(), {"disk_full_retry_seconds": 0.01}
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **settings) as member:
         await submit(member, put(b"a"))

@@ -149,6 +149,7 @@ async def test_a_log_snapshot_is_retried_until_there_is_disk_space(tmp_path: Pat
 
 
 async def test_a_failed_store_flush_does_not_stop_the_member(tmp_path: Path) -> None:
+    """The Raft log is not compacted while flushes fail, so a kill in that state loses nothing."""
     async with running_member(tmp_path, snapshot_count=20, disk_full_retry_seconds=0.01) as member:
         backend: Any = member.store.backend
         database, backend._database = backend._database, FullDatabase(backend._database)

@@ -53,6 +53,7 @@ def record_snapshot(member_dir: Path, index: int = INDEX) -> None:
 
 
 def test_a_store_install_that_lacked_space_succeeds_on_retry(member_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`take` renames a store received from the leader to its final name. `refuse` raises ENOSPC."""
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     for name in ("rename", "fsync"):
         with monkeypatch.context() as patched:
@@ -76,16 +77,25 @@ def selected_at_start(member_dir: Path) -> tuple[Path, int]:
 
 
 def test_without_a_snapshot_a_start_selects_the_original_store(member_dir: Path) -> None:
+    """`selected_at_start` returns the store's directory and applied index, which is 5 in the fixture."""
     assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
 def test_a_start_deletes_a_partially_loaded_snapshot_store(member_dir: Path) -> None:
+    """`selected_at_start` runs the startup cleanup, and asserts that only the WAL and the returned store remain.
+
+    The fixture's original store has applied index 5.
+    """
     make_store(store_directories.loading(member_dir), INDEX)
     assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
 
 @pytest.mark.slow
 def test_a_start_deletes_a_received_store_without_a_snapshot_record_in_the_wal(member_dir: Path) -> None:
+    """`selected_at_start` runs the startup cleanup, and asserts that only the WAL and the returned store remain.
+
+    The fixture's original store has applied index 5.
+    """
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     assert selected_at_start(member_dir) == (member_dir / "store", 5)
 
@@ -116,6 +126,7 @@ def test_a_start_installs_the_newest_received_store_that_has_a_snapshot_record(m
 
 
 def test_the_former_store_is_removed_after_an_install(member_dir: Path) -> None:
+    """`take` installs the received store. `selected_at_start` asserts that a start leaves no other store."""
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     record_snapshot(member_dir)
     assert store_directories.take(member_dir, INDEX) == member_dir / f"store-{INDEX:016x}"
@@ -124,6 +135,7 @@ def test_the_former_store_is_removed_after_an_install(member_dir: Path) -> None:
 
 
 def test_a_start_finishes_deleting_a_half_deleted_former_store(member_dir: Path) -> None:
+    """`take` installs the received store. `selected_at_start` asserts that a start leaves no other store."""
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     record_snapshot(member_dir)
     store_directories.take(member_dir, INDEX)
@@ -140,6 +152,7 @@ def test_a_start_selects_the_later_of_two_installed_snapshots(member_dir: Path) 
 
 
 def test_an_old_snapshot_does_not_replace_a_newer_store(member_dir: Path) -> None:
+    """The snapshot is at index 3, and the fixture's store has applied index 5."""
     make_store(store_directories.incoming(member_dir, 3), 3)
     record_snapshot(member_dir, 3)
     assert selected_at_start(member_dir) == (member_dir / "store", 5)

@@ -17,6 +17,10 @@ def no_progress(member_id: int) -> int:
 
 
 def test_the_log_after_a_snapshot_is_retained_until_its_recipient_catches_up() -> None:
+    """`begin(member, index)` and `end` bracket a transfer. `needed_index` is the limit for Raft log compaction.
+
+    Its argument returns each member's match index.
+    """
     clock = Clock()
     wanted = WantedSnapshots(clock, hold_seconds=30)
     assert wanted.needed_index(no_progress) is None
@@ -32,6 +36,7 @@ def test_the_log_after_a_snapshot_is_retained_until_its_recipient_catches_up() -
 
 
 def test_log_retention_for_a_snapshot_recipient_ends_after_a_timeout_or_a_failed_transfer() -> None:
+    """`begin(member, index)` and `end` bracket a transfer. `needed_index` is the limit for Raft log compaction."""
     clock = Clock()
     wanted = WantedSnapshots(clock, hold_seconds=30)
     wanted.begin(2, 500)

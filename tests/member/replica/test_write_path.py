@@ -45,6 +45,7 @@ def put_from_read(member: MemberServer, reply: Any) -> None:
 
 
 async def test_a_write_is_sent_to_a_learner_immediately(tmp_path: Path) -> None:
+    """The first message to the learner after the put already carries the entry."""
     learners = RecordingPeers()
     async with running_member(tmp_path, environment=QUICK_DISK, peers=learners) as member:
         added, replica = AwaitableReply(), member.replica
@@ -94,6 +95,7 @@ async def test_writes_read_in_one_loop_iteration_share_one_sync_that_precedes_th
 
 
 async def test_a_write_waits_for_disk_space_and_is_applied_once(tmp_path: Path) -> None:
+    """The first WAL write fails with ENOSPC. Afterwards, a put again completes synchronously (`is_over`)."""
     disk, refusals = FaultyDisk(), [no_space_error()]
     async with running_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
         await submit(member, PUT)
@@ -161,6 +163,7 @@ async def add_learner(member: MemberServer) -> None:
 
 
 async def test_writes_that_arrive_during_a_sync_share_the_next_one(tmp_path: Path) -> None:
+    """While `is_holding` is set, each sync blocks until `finish_sync`. `is_over` means that a put has its response."""
     disk = HeldDisk()
     async with running_member(tmp_path, environment=disk.environment) as member:
         await submit(member, PUT)
@@ -187,6 +190,7 @@ async def test_a_write_is_applied_although_the_next_one_finds_the_disk_full(tmp_
 async def test_heartbeats_continue_during_a_sync_until_the_disk_counts_as_hung(
     tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
+    """The sync blocks until `finish_sync`. Heartbeats, due every 0.1 s, stop within 2 s so that another can lead."""
     disk, peers = HeldDisk(), RecordingPeers()
 
     async def heartbeats_within(seconds: float) -> int:
@@ -209,6 +213,7 @@ async def test_heartbeats_continue_during_a_sync_until_the_disk_counts_as_hung(
 
 
 async def test_a_follower_waits_for_the_sync_only_to_use_a_new_term_or_new_entries(tmp_path: Path) -> None:
+    """Syncs block until `finish_sync`. A heartbeat in a known term gets its response even during a sync."""
     disk, peers = HeldDisk(), RecordingPeers()
     async with running_member(tmp_path, environment=disk.environment, peers=peers) as member:
         await add_learner(member)

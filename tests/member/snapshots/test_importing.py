@@ -41,6 +41,7 @@ async def test_an_imported_member_starts_with_its_identity_and_data(
     """Entry 11 is in the log but uncommitted. As in etcd, a single member commits it once it leads again.
 
     In the last case the database has not reached the log snapshot, so that is not a valid place to start reading.
+    `etcd.write` takes the applied, last, committed and snapshot indexes. Entries from 4 on are puts.
     """
     etcd.write(applied, 11, 10, snapshot)
     imported = import_data_dir(etcd.path, target)
@@ -115,6 +116,7 @@ def test_a_damaged_database_is_refused(etcd: EtcdDir, target: Path) -> None:
 
 
 def test_a_log_that_ends_before_the_database_is_refused(etcd: EtcdDir, target: Path) -> None:
+    """`etcd.write` creates an etcd data directory from the applied, last and committed indexes."""
     etcd.write(10, 8, 8)
     with pytest.raises(StartError, match="it ends at entry 8, but the store has applied entry 10"):
         import_data_dir(etcd.path, target)
@@ -122,6 +124,7 @@ def test_a_log_that_ends_before_the_database_is_refused(etcd: EtcdDir, target: P
 
 
 def test_a_missing_snap_file_does_not_fail_the_import_while_the_log_is_complete(etcd: EtcdDir, target: Path) -> None:
+    """`etcd.write` takes the applied, last, committed and snapshot indexes. The import must not raise."""
     etcd.write(10, 10, 10, 8)
     path = etcd.write_snap(8)
     # Without the file, the log is read from its first entry, which still exists.
@@ -150,6 +153,7 @@ def test_a_damaged_snapshot_file_is_reported(etcd: EtcdDir, target: Path, conten
 
 @pytest.mark.slow
 def test_an_invalid_log_entry_fails_the_import(etcd: EtcdDir, target: Path) -> None:
+    """The database has applied entry 3, so the undecodable entry 4 would have to be replayed."""
     etcd.snap_dir.mkdir(parents=True)
     etcd.write_database(3)
     log = WriteAheadLog.create(etcd.wal_dir, etcdserverpb.Metadata(NodeID=1, ClusterID=1).SerializeToString())

@@ -96,6 +96,7 @@ async def test_a_snapshot_with_invalid_membership_is_rejected(tmp_path: Path, da
 
 
 async def test_an_outdated_snapshot_is_skipped(tmp_path: Path) -> None:
+    """The member receives a snapshot of its own current state, so the index is one that it has already applied."""
     async with running_member(tmp_path) as member:
         file = tmp_path / "db"
         message = await make_snapshot(member, file)
@@ -172,6 +173,7 @@ async def test_a_new_snapshot_deletes_an_outdated_one_that_was_received_but_neve
 
 
 async def test_a_snapshot_without_its_database_is_never_installed(tmp_path: Path) -> None:
+    """Raft asks to install a snapshot at index 1000, for which no database file was ever received."""
     async with running_member(tmp_path) as member:
         snapshot = Snapshot(b"", SnapshotMetadata(ConfState((1,)), 1000, 5))
         ready: Any = None

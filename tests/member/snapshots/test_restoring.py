@@ -53,6 +53,7 @@ def make_plan(tmp_path: Path, **changes: object) -> RestorePlan:
 
 
 async def test_a_member_starts_from_a_restored_snapshot(snapshot: Path, tmp_path: Path) -> None:
+    """The snapshot has two versions of "k" on lease 7, and the members of another cluster, which are dropped."""
     progress: list[tuple[str, int | None]] = []
     loaded = restore_snapshot(snapshot, make_plan(tmp_path), lambda stage, count: progress.append((stage, count)))
     assert (loaded.records, loaded.state.revision) == (2, 3)
@@ -61,7 +62,7 @@ async def test_a_member_starts_from_a_restored_snapshot(snapshot: Path, tmp_path
     async with running_member(tmp_path / "new") as member:
         store = member.opened.store
         assert store.revision == 3
-        assert [kv[-3:] for kv in store.select(b"k", revision=2)] == [b"v0\x07"]
+        assert [kv[-3:] for kv in store.select(b"k", revision=2)] == [b"v0\x07"]  # the encoded value "v" and lease 7
         assert store.leases.keys_of(7) == [b"k"]
         assert member.lessor.has(7)
         assert [other.name for other in member.replica.applier.membership.members()] == ["default"]
@@ -122,6 +123,7 @@ def test_invalid_restore_plans_are_rejected(snapshot: Path, tmp_path: Path) -> N
 
 @pytest.mark.parametrize("had_data_dir", [True, False])
 def test_a_damaged_snapshot_leaves_no_files(snapshot: Path, tmp_path: Path, had_data_dir: bool) -> None:
+    """The damage is a missing SHA-256 trailer, a wrong hash, a broken bbolt page, and then a wrong record."""
     if had_data_dir:
         (tmp_path / "new").mkdir()
     data = bytearray(snapshot.read_bytes())

@@ -111,6 +111,7 @@ def with_views(member: MemberServer, view: Callable[[tuple[bytes, bytes]], Any])
 
 
 async def test_a_client_disconnect_closes_the_store_view(tmp_path: Path) -> None:
+    """A view is a RocksDB snapshot, which keeps old files on disk until it is closed."""
     async with running_member(tmp_path) as member:
         await put(member, b"k", bytes(100_000))
         views: list[View] = []
@@ -154,6 +155,7 @@ async def test_concurrent_snapshot_streams_produce_one_chunk_at_a_time(tmp_path:
 
 
 async def test_an_underestimated_store_size_fails_only_the_first_snapshot(tmp_path: Path) -> None:
+    """The size is sent before the file is built. `uncounted_pages=-100` lowers the estimate; a failure corrects it."""
     async with running_member(tmp_path) as member:
         await put(member, b"k", bytes(1_000_000))
         service = SnapshotService(member.replica, run_in_thread, uncounted_pages=-100)
@@ -177,6 +179,7 @@ async def test_a_store_read_error_fails_the_snapshot(tmp_path: Path) -> None:
 
 
 async def test_a_client_gets_no_hash_when_records_are_missing(tmp_path: Path) -> None:
+    """The damaged store has the record count but no record. Without the final SHA-256, a client rejects the file."""
     stream = FakeSnapshotStream()
     async with running_member(tmp_path / "member") as member:
         await put(member, b"k", b"v")

@@ -15,6 +15,10 @@ LEARNER = Member(0x76E8D99BA7E21DD7, ("http://a:1", "http://b:1"), is_learner=Tr
 
 
 def test_the_encoding_has_the_structure_that_etcd_expects() -> None:
+    """`encode` takes the members, the removed IDs, the cluster version and the index.
+
+    In etcd's v2 store, /0 holds the cluster's state and /1 the user keys.
+    """
     store = json.loads(encode([VOTER, LEARNER], [0xDEAD], "3.5.0", 42))
     assert store["CurrentIndex"] == 42
     root = store["Root"]

@@ -27,6 +27,7 @@ LEADER = running_report(1, is_leader=True)
 
 
 def test_the_lowest_numbered_empty_member_bootstraps_the_cluster() -> None:
+    """m2 sorts before m9 and m10, so it founds the cluster. `Found` has the process IDs of the three members."""
     assert decide(empty_report(2), Survey((empty_report(10), empty_report(9)))) == Found(
         frozenset({"run2", "run9", "run10"})
     )
@@ -34,6 +35,7 @@ def test_the_lowest_numbered_empty_member_bootstraps_the_cluster() -> None:
 
 @pytest.mark.parametrize("state", [State.EMPTY, State.DAMAGED, State.REMOVED])
 def test_a_member_without_usable_data_joins_the_latest_leader(state: State) -> None:
+    """A survey has the other members' reports. LEADER is m1 in term 2, and m2 claims to lead in term 1."""
     assert decide(empty_report(0, state=state), Survey((running_report(2, is_leader=True, term=1), LEADER))) == Join(
         LEADER
     )
@@ -79,6 +81,10 @@ def test_a_member_without_usable_data_joins_the_latest_leader(state: State) -> N
 def test_a_starting_member_waits_while_peer_reports_are_missing_or_contradictory(
     own_report: Report, survey: Survey, reason: str
 ) -> None:
+    """The helpers build the report of member m<number>, by default for a cluster of 3 (the second argument).
+
+    A survey has the peers' reports and then the hosts that did not respond.
+    """
     decision = decide(own_report, survey)
     assert isinstance(decision, Wait)
     assert reason in decision.reason
@@ -88,18 +94,22 @@ def test_a_starting_member_waits_while_peer_reports_are_missing_or_contradictory
     ("own_report", "others"),
     [
         (restarting_report(0), (restarting_report(1), restarting_report(2))),
-        (restarting_report(0), (restarting_report(1), empty_report(2))),
+        (restarting_report(0), (restarting_report(1), empty_report(2))),  # m2 responds without data
         (restarting_report(0), (restarting_report(1), Report("", ("http://m2:2380",), State.UNKNOWN))),
-        (restarting_report(0, 1), ()),
+        (restarting_report(0, 1), ()),  # a single-member cluster
         (restarting_report(0, 5), (running_report(1, 5), running_report(2, 5), running_report(4, 5))),
         (restarting_report(2, 5, size=3), (running_report(0, 5), running_report(1, 5))),
-        (restarting_report(0, size=7), (running_report(1), running_report(2))),
+        (restarting_report(0, size=7), (running_report(1), running_report(2))),  # the cluster has not grown yet
         (restarting_report(0, 1, removed=frozenset({2})), (restarting_report(1, reached={1: 99}, term=7),)),
     ],
 )
 def test_a_restarting_member_starts_once_enough_peers_have_reported(
     own_report: Report, others: tuple[Report, ...]
 ) -> None:
+    """Enough peers must respond to rule out that the member's data is an old copy.
+
+    The helpers take a member number and a voter count. `VoteFloor` is the peers' latest term and log position.
+    """
     assert decide(own_report, Survey(others)) == Start(VoteFloor(2, LogEnd(2, 50)))
 
 
@@ -115,6 +125,10 @@ def test_the_vote_floor_has_the_latest_term_and_log_that_any_peer_reports() -> N
 def test_a_learners_log_raises_the_minimum_log_for_a_vote_only_if_it_may_be_the_only_copy(
     voters: int, last_index: int
 ) -> None:
+    """The voters' logs end at index 50 and the learner's at 60. `LogEnd` is (term, index).
+
+    `VoteFloor` is the term and log position below which a restarted member takes no part in elections.
+    """
     listed = (*members(voters), replace(members(voters + 1)[-1], is_learner=True))
     others = [restarting_report(number, members=listed) for number in range(1, voters)]
     learner = restarting_report(voters, members=listed, log_end=LogEnd(2, 60))
@@ -130,22 +144,24 @@ def test_the_vote_floor_ignores_entries_that_only_a_learner_kept_in_a_power_fail
 
 
 def test_a_member_starts_without_enough_peer_reports_after_the_witness_timeout() -> None:
+    """m2 has not confirmed that m0's data is current. `is_overdue` means that --cluster-witness-timeout has passed."""
     assert isinstance(decide(restarting_report(0), Survey((running_report(1),)), is_overdue=True), Start)
 
 
 @pytest.mark.parametrize(
     ("own_report", "other", "state"),
     [
-        (restarting_report(0), restarting_report(1, reached={1: 51}), State.DAMAGED),
+        (restarting_report(0), restarting_report(1, reached={1: 51}), State.DAMAGED),  # it once stored index 51
         (restarting_report(0, members=members(1), applied_index=49), restarting_report(1), State.DAMAGED),
-        (restarting_report(0), running_report(1, removed=frozenset({1})), State.REMOVED),
-        (restarting_report(0, removed=frozenset({1})), empty_report(1), State.REMOVED),
-        (restarting_report(0, log_end=LogEnd(), cluster_id=8), LEADER, State.REMOVED),
+        (restarting_report(0), running_report(1, removed=frozenset({1})), State.REMOVED),  # a peer saw the removal
+        (restarting_report(0, removed=frozenset({1})), empty_report(1), State.REMOVED),  # it saw its own removal
+        (restarting_report(0, log_end=LogEnd(), cluster_id=8), LEADER, State.REMOVED),  # no log, another cluster
     ],
 )
 def test_a_member_abandons_its_data_if_it_was_rolled_back_or_the_member_was_removed(
     own_report: Report, other: Report, state: State
 ) -> None:
+    """The member has ID 1, and its log ends at index 50 by default. `other` is a peer's report."""
     decision = decide(own_report, Survey((other,)), is_overdue=True)
     assert isinstance(decision, Abandon)
     assert decision.state is state
@@ -155,6 +171,7 @@ def test_a_member_abandons_its_data_if_it_was_rolled_back_or_the_member_was_remo
 def test_a_member_with_a_corruption_alarm_is_replaced_only_if_a_quorum_has_none(
     alarmed: list[int], expected: bool
 ) -> None:
+    """This member has ID 1 of three voters. `alarmed` lists the IDs with a CORRUPT alarm; 0 is an unknown member."""
     assert is_outvoted(running_report(0), alarmed) is expected
 
 
@@ -183,6 +200,7 @@ def test_only_a_statefulset_pod_is_excluded_for_an_ordinal_beyond_the_cluster_si
 def test_peers_have_a_quorum_if_one_leads_or_a_majority_of_voters_is_running(
     others: tuple[Report, ...], expected: bool
 ) -> None:
+    """`running_report` takes a member number and the number of voters, which is 3 by default."""
     assert has_quorum(Survey(others)) is expected
 
 

@@ -17,7 +17,10 @@ from dualmode.storage.directory_lock import lock_if_exists
 def test_the_delay_before_a_repair_grows_with_the_number_of_recent_repairs(
     ages: tuple[float, ...], expected: float
 ) -> None:
-    """`ages` are the seconds since each earlier repair, and `expected` is the remaining delay in seconds."""
+    """`ages` are the seconds since each earlier repair, and `expected` is the remaining delay in seconds.
+
+    The delay after the latest repair is 10 s, and quadruples with each further recent one, up to an hour.
+    """
     assert repairs.delay_seconds([1e6 - age for age in ages], 1e6) == expected
 
 

@@ -15,6 +15,7 @@ from tests.member.unattended.reports import empty_report, members
 
 
 def test_a_starting_report_includes_committed_membership_changes_that_the_store_lacks(tmp_path: Path) -> None:
+    """A starting member reports its state to its peers. The three bootstrap entries are only in the log so far."""
     bootstrap = Bootstrap("m0", {member.name: member.peer_urls for member in members(3)}, "token")
     with closing(open_member(tmp_path, tmp_path / "wal", bootstrap, segment_bytes=65536)) as opened:
         report = starting_report(empty_report(0), opened, {}, max_learners=1)
@@ -25,6 +26,7 @@ def test_a_starting_report_includes_committed_membership_changes_that_the_store_
 
 
 def test_a_learner_counts_as_a_voter_once_its_log_has_a_promotion(tmp_path: Path) -> None:
+    """`is_only_learner` reports that no log entry has made this member (ID 3) a voter, committed or not."""
     bootstrap = Bootstrap("m2", {}, "", JoinedCluster(3, 9, members(3)))
     with closing(open_member(tmp_path, tmp_path / "wal", bootstrap, segment_bytes=65536)) as opened:
         opened.raft_storage.append([Entry(EntryType.NORMAL, 1, 1, b"")])

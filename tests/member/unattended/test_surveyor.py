@@ -37,16 +37,19 @@ async def survey(responses: dict[str, Any]) -> Survey:
 
 
 async def test_a_survey_omits_the_member_itself_and_lists_a_dual_stack_peer_once() -> None:
+    """A survey requests a status report from every address of the cluster's DNS name. This member is m0."""
     own, other = empty_report(0).to_json(), empty_report(1).to_json()
     assert await survey({"10.0.0.1": own, "10.0.0.2": other, "fd00::2": other}) == Survey((empty_report(1),))
 
 
 async def test_a_stale_address_counts_as_unresponsive_but_an_unused_address_family_does_not() -> None:
+    """The second field of `Survey` has the errors of unresponsive addresses. No IPv6 address responds at all."""
     responses = {"10.0.0.1": empty_report(0).to_json(), "10.0.0.9": PeerError("stale"), "fd00::1": PeerError("unused")}
     assert await survey(responses) == Survey((), ("stale",))
 
 
 async def test_unresolved_foreign_and_unrecognized_hosts_count_as_unresponsive_or_unknown() -> None:
+    """Another cluster's token and a malformed report count as `silent`. A host with no report (None) is UNKNOWN."""
     assert (await survey({})).silent == ("etcd.ns (the name has no address)",)
     found = await survey({"10.0.0.1": empty_report(1, token="other").to_json(), "10.0.0.2": {}, "10.0.0.3": None})
     assert len(found.silent) == 2

@@ -29,7 +29,10 @@ from tests.member.unattended.reports import empty_report, members, running_repor
 def test_surplus_members_are_removed_when_the_cluster_size_shrinks(
     sizes: tuple[int | None, ...], absent_seconds: float, expected: Removal | None
 ) -> None:
-    """`sizes` has each member's --cluster-size: None if it is absent, and 0 if it does not run unattended."""
+    """`sizes` has each member's --cluster-size: None if it is absent, and 0 if it does not run unattended.
+
+    The first member leads, and absent ones have been gone for `absent_seconds`. IDs count from 1.
+    """
     own, *others = (
         running_report(number, len(sizes), size=size) for number, size in enumerate(sizes) if size is not None
     )
@@ -58,6 +61,7 @@ def test_a_healthy_surplus_member_is_removed_only_if_the_others_are_healthy_vote
 
 
 def test_members_that_swapped_addresses_are_updated_without_sharing_one() -> None:
+    """Three members have rotated their peer URLs. The leader needs four updates, one of them to a temporary URL."""
     listed = {member.id: member for member in members(3)}
     wanted = {1: listed[2].peer_urls, 2: listed[3].peer_urls, 3: listed[1].peer_urls}
     survey = Survey((running_report(1, peer_urls=wanted[2]), running_report(2, peer_urls=wanted[3])))
@@ -70,6 +74,7 @@ def test_members_that_swapped_addresses_are_updated_without_sharing_one() -> Non
 
 
 def test_an_absent_member_gets_a_placeholder_url_when_another_has_taken_its_address() -> None:
+    """A new process of m3 has the URL of m4 (ID 5). The last argument maps absent IDs to their seconds of absence."""
     survey = Survey(
         (running_report(1, 5), running_report(2, 5), empty_report(3, peer_urls=("http://m4:2380",), size=5))
     )

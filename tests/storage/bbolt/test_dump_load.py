@@ -87,6 +87,7 @@ OPERATIONS = st.lists(
 def test_any_history_round_trips(
     tmp_path_factory: pytest.TempPathFactory, operations: list[tuple[str, bytes, int]]
 ) -> None:
+    """For "put", the number is the lease (3: none). For "compact", it is the rows of one partial compaction step."""
     directory = tmp_path_factory.mktemp("stores")
     store = Store(Backend.open(directory / "store"))
     store.begin_batch()
@@ -114,6 +115,7 @@ def test_any_history_round_trips(
 
 
 def test_the_buckets_match_etcd_3_5(store: Store) -> None:
+    """`fill` ends at applied index 12 and term 3, with cluster version 3.6.0 and a deletion at revision 43."""
     fill(store)
     tree = checked(dump_store(store))
     assert sorted(tree) == [
@@ -152,6 +154,10 @@ def test_a_dump_records_the_cluster_and_storage_versions(
     cluster: bytes | None,
     storage: bytes | None,
 ) -> None:
+    """The store's cluster `version` is lowered to `readable_by`, the etcd release that must read the file.
+
+    A storage version is written only from 3.6 on.
+    """
     store.begin_batch()
     if version is not None:
         store.bucket_put(b"cluster", b"clusterVersion", version)
@@ -207,6 +213,7 @@ def test_a_store_without_applied_entries_cannot_be_dumped(store: Store) -> None:
 
 
 def test_missing_leases_of_attached_keys_are_reported(tmp_path: Path) -> None:
+    """The record is the KeyValue "k" with lease 5, and the file has no such lease."""
     record = b"\x0a\x01k\x10\x02\x18\x02\x20\x01\x30\x05"
     backend = Backend.open(tmp_path / "store")
     found = load(BboltFile(written({b"key": {rows.revision_row(2, 0)[1:]: record}})), backend)
@@ -245,6 +252,7 @@ def test_records_that_etcd_would_not_write_are_refused(tmp_path: Path, tree: Tre
 def test_dumping_a_store_with_missing_records_fails_and_leaves_no_valid_file(
     store: Store, lost: tuple[int, int]
 ) -> None:
+    """`lost` is the range of revisions whose records are deleted directly from RocksDB."""
     fill(store)
     batch = store.backend.new_batch()
     batch.delete_range(*(rows.revision_row(revision, 0) for revision in lost))
@@ -257,6 +265,7 @@ def test_dumping_a_store_with_missing_records_fails_and_leaves_no_valid_file(
 
 
 def test_an_unfinished_incremental_deletion_does_not_change_the_dump(store: Store) -> None:
+    """A large deletion writes its tombstones in steps, and they stay invisible until it is committed."""
     fill(store)
     before = dump_store(store)
     assert store.prepare_deletion(b"key", b"kez", False).step(1000)

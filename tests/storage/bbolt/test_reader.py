@@ -59,6 +59,7 @@ def count(tree: Tree) -> int:
 @given(st.data())
 @settings(max_examples=200, deadline=None)
 def test_overwritten_bytes_yield_a_tree_or_a_storage_error(data: st.DataObject) -> None:
+    """The test passes if parsing raises nothing but StorageError, which `tree_or_error` catches."""
     file = bytearray(written(TREE, PAGE))
     for _ in range(data.draw(st.integers(1, 4))):
         start = data.draw(st.integers(2 * PAGE, len(file) - 1))
@@ -94,6 +95,7 @@ def first_page_with(data: bytes, flags: int) -> int:
 
 
 def test_a_branch_cycle_is_detected() -> None:
+    """The first child pointer of a branch page, after the 16-byte header, is set to that page itself."""
     data = bytearray(written(TREE, PAGE))
     branch = first_page_with(bytes(data), pages.BRANCH)
     struct.pack_into("<Q", data, branch * PAGE + 16 + 8, branch)
@@ -102,6 +104,7 @@ def test_a_branch_cycle_is_detected() -> None:
 
 
 def test_a_page_shared_by_two_buckets_is_detected() -> None:
+    """The buckets have the root pages 2 and 3. The second bucket's header is changed to point to page 2."""
     data = bytearray(written({b"a": {b"k": b"v" * 300}, b"b": {b"k": b"v" * 300}}, PAGE))
     assert sorted(checked(bytes(data))) == [b"a", b"b"]
     root = BboltFile(bytes(data)).meta.root
@@ -131,6 +134,10 @@ def test_a_page_shared_by_two_buckets_is_detected() -> None:
     ],
 )
 def test_each_leaf_field_is_bounds_checked(offset: int, replacement: bytes, message: str) -> None:
+    """Page 2 is a leaf. Its header has the ID (offset 0), flags (8), element count (10) and overflow (12).
+
+    Element 0 has flags (16), position (20), key size (24) and value size (28); element 1 starts at 32.
+    """
     data = bytearray(written({b"key": {b"%03d" % n: b"v" * 40 for n in range(5)}}, PAGE))
     data[2 * PAGE + offset : 2 * PAGE + offset + len(replacement)] = replacement
     with pytest.raises(StorageError, match=f"page 2: .*({message})"):
@@ -148,6 +155,7 @@ def test_child_keys_must_be_within_the_range_of_their_branch() -> None:
 
 
 def test_unreachable_pages_count_as_free_only_without_a_freelist() -> None:
+    """The file is extended by one page that nothing refers to. `high_water` is the page count."""
     for with_freelist in (False, True):
         data = bytearray(written(TREE, PAGE, with_freelist))
         meta = BboltFile(bytes(data)).meta
@@ -170,6 +178,7 @@ def freelist(data: bytes, ids: list[int], count: int | None = None) -> bytes:
 
 
 def test_the_freelist_is_checked_against_the_tree() -> None:
+    """`freelist` replaces the IDs, and optionally the count, in the freelist at page 2. Page 3 is in use."""
     data = written(TREE, PAGE, with_freelist=True)
     for ids, message in (
         ([3], "page 3: multiple references"),
@@ -242,6 +251,7 @@ def file_with_pages(*bodies: bytes) -> bytes:
 
 
 def test_a_branch_page_with_two_leaves_is_read_as_one_bucket() -> None:
+    """The helpers take a page ID and its items. `file_with_pages` makes page 2 the root of bucket "b"."""
     leaves = [leaf_page(3, [(b"a", b"1"), (b"b", b"2")]), leaf_page(4, [(b"c", b"3")])]
     assert checked(file_with_pages(branch_page(2, [(b"a", 3), (b"c", 4)]), *leaves)) == {
         b"b": {b"a": b"1", b"b": b"2", b"c": b"3"}
@@ -272,6 +282,7 @@ def test_a_branch_page_with_two_leaves_is_read_as_one_bucket() -> None:
     ],
 )
 def test_malformed_trees_are_refused(bodies: list[bytes], message: str) -> None:
+    """The helpers take a page ID and its items: (key, child page) in a branch, and (key, value) in a leaf."""
     with pytest.raises(StorageError, match=message):
         checked(file_with_pages(*bodies))
 
@@ -290,6 +301,10 @@ def test_malformed_trees_are_refused(bodies: list[bytes], message: str) -> None:
     ],
 )
 def test_malformed_bucket_values_are_refused(value: bytes, message: str) -> None:
+    """A bucket's value is a 16-byte header. If its root page is 0, an inline leaf page follows.
+
+    PAGE_HEADER packs (page ID, flags, element count, overflow).
+    """
     top = leaf_page(2, [(b"b", value)], pages.IS_BUCKET)
     metas = [pages.Meta(PAGE, 2, pages.NO_FREELIST, 3, 2 - number).encode(number) for number in (0, 1)]
     with pytest.raises(StorageError, match=f"page 2: {message}"):
@@ -303,6 +318,7 @@ def test_the_top_level_holds_buckets_only() -> None:
 
 
 def test_a_meta_page_with_an_unsupported_format_or_page_size_is_refused() -> None:
+    """One field after the 16-byte page header is changed, and the checksum at offset 56 is recomputed."""
     data = bytearray(written({}))
     for offset, number, message in ((4, 3, "bbolt format 3, this program reads 2"), (8, 1000, "page size of 1000")):
         changed = bytearray(data)

@@ -48,6 +48,7 @@ def load_runs(directory: Path, file: Path, runs: list[RunTables]) -> Store:
 def test_the_restored_store_is_the_same_however_many_records_each_table_file_run_holds(
     tmp_path: Path, max_records: int
 ) -> None:
+    """A restore converts the snapshot into RocksDB SST files in runs of about `max_records`, and ingests them."""
     store = store_with_history(tmp_path / "store", Random(max_records))
     file, copy_dir = tmp_path / "snapshot", tmp_path / "copy"
     file.write_bytes(dump_store(store))

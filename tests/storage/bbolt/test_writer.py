@@ -72,6 +72,7 @@ class NullFile:
 
 
 def test_an_undersized_file_reports_how_many_pages_are_missing() -> None:
+    """`missing_pages` writes the tree into a file with a fixed page count, and returns the reported shortfall."""
     tree: Tree = {b"key": {b"%03d" % number: bytes(5000) for number in range(30)}}
     needed = next(count for count in range(40, 100) if not missing_pages(tree, count))
     assert missing_pages(tree, 30) == needed - 30
@@ -124,6 +125,7 @@ def test_a_small_bucket_is_inlined_and_an_empty_top_level_is_one_leaf() -> None:
 
 
 def test_a_freelist_takes_a_page() -> None:
+    """After the two meta pages come the freelist and the root. `high_water` is the page count."""
     meta = BboltFile(written({}, with_freelist=True)).meta
     assert (meta.freelist, meta.root, meta.high_water) == (2, 3, 4)
 

@@ -55,6 +55,10 @@ def assert_matches_model(store: Store, model: Model) -> None:
 @pytest.mark.parametrize("range_rows", [2, 4, 1000])
 @pytest.mark.parametrize("memory_bytes", [0, 2_000, 1_000_000])
 def test_the_remaining_rows_match_the_model(tmp_path: Path, range_rows: int, memory_bytes: int) -> None:
+    """Random writes, partial compactions, full disks and restarts leave the same records as an in-memory model.
+
+    `range_rows` is the shortest run that is deleted as a range, and `memory_bytes` the compaction's cache size.
+    """
     bounds = CompactionBounds(range_rows=range_rows, memory_bytes=memory_bytes, ranges_in_memory=3)
     rng = random.Random(range_rows * 7 + memory_bytes)
     backend = Backend.open(tmp_path / "store")
@@ -93,6 +97,7 @@ def ten_large_versions(directory: Path, **bounds: int) -> Store:
 
 
 def test_a_step_is_limited_by_record_bytes(tmp_path: Path) -> None:
+    """Ten 1000-byte versions of one key await compaction. `compaction_step(max_rows)` returns whether it is done."""
     store = ten_large_versions(tmp_path, step_bytes=2500)
     steps = 1
     while not store.compaction_step(100):
@@ -103,6 +108,7 @@ def test_a_step_is_limited_by_record_bytes(tmp_path: Path) -> None:
 
 
 def test_pending_removals_are_written_at_the_byte_limit(tmp_path: Path) -> None:
+    """Ten 1000-byte versions await compaction, two per step. Deletions are buffered until 2500 bytes were scanned."""
     store = ten_large_versions(tmp_path, gathered_bytes=2500)
     assert not store.compaction_step(2)
     assert store.state.record_count == 10
@@ -115,6 +121,7 @@ def test_pending_removals_are_written_at_the_byte_limit(tmp_path: Path) -> None:
 def test_a_compaction_that_removed_many_bytes_requests_one_memtable_flush_at_its_end(
     tmp_path: Path, flushed_bytes: int, is_wanted: bool
 ) -> None:
+    """The compaction removes about 9000 bytes, and `flushed_bytes` is the threshold for a flush."""
     store = ten_large_versions(tmp_path, flushed_bytes=flushed_bytes)
     while not store.compaction_step(2):
         assert not store.compaction.wants_flush
@@ -125,6 +132,7 @@ def test_a_compaction_that_removed_many_bytes_requests_one_memtable_flush_at_its
 
 
 def test_removals_of_adjacent_steps_merge_into_one_range_deletion(tmp_path: Path) -> None:
+    """`ranges_in_memory` counts RocksDB range deletions: one for the records, and one for their index by key."""
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
     step_rows = COMPACTION_RANGE_ROWS

@@ -5,6 +5,7 @@ from dualmode.storage.mvcc.store import Store
 
 
 def test_a_tombstone_at_the_superseded_revision_is_removed(store: Store) -> None:
+    """A compaction at 3 keeps the tombstone at 3, but one at 4 that starts before it finishes must remove it."""
     store.begin_batch()
     store.put(b"a", b"")
     store.delete_range(b"a")

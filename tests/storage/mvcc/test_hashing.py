@@ -31,11 +31,13 @@ def compact(store: Store, revision: int) -> None:
 
 @pytest.mark.parametrize(("revision", "expected"), [(0, 1125682900), (5, 1125682900), (3, 1827592406), (2, 2587454935)])
 def test_hashes_match_etcd_before_compaction(store: Store, revision: int, expected: int) -> None:
+    """The result is (hash, compacted revision or -1, current revision). Revision 0 means the current one, 5."""
     write_history(store)
     assert store.hash_by_revision(revision) == (expected, -1, 5)
 
 
 def test_hashes_match_etcd_regardless_of_compaction_progress(store: Store) -> None:
+    """The result is (hash, compacted revision, current revision). `compaction_step` deletes the compacted rows."""
     write_history(store)
     compact(store, 4)
     assert store.hash_by_revision(5) == (1468967122, 4, 5)
@@ -48,6 +50,7 @@ def test_hashes_match_etcd_regardless_of_compaction_progress(store: Store) -> No
 
 
 def test_without_live_keys_the_hash_covers_the_versions_kept_at_the_compacted_revision(store: Store) -> None:
+    """The hash is the CRC-32C of the bucket name "key", the put at revision 3 and the tombstone ("t") at 4."""
     store.begin_batch()
     store.put(b"a", b"1")
     store.put(b"a", b"2")
@@ -157,6 +160,7 @@ def test_random_histories_hash_as_the_model_does(store: Store, seed: int) -> Non
 def test_hashing_rarely_seeks_in_the_history_to_decide_if_a_compacted_record_counts(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The hash covers only each key's newest version at the compacted revision. `version_at` is the costly lookup."""
     store.begin_batch()
     for first in (*range(0, 2000, 20), *range(0, 1000, 20)):
         store.put_all([(b"%d" % number, b"v") for number in range(first, first + 20)])
@@ -170,6 +174,7 @@ def test_hashing_rarely_seeks_in_the_history_to_decide_if_a_compacted_record_cou
 
 
 def test_a_hash_searches_for_a_live_key_in_steps_when_most_keys_are_deleted(store: Store) -> None:
+    """The hash depends on whether any key is live. Ten steps of 100 rows do not get past the 1000 deleted keys."""
     store.begin_batch()
     store.put_all([(b"%d" % number, b"v") for number in range(1000)])
     store.delete_range(b"\0", b"\0")

@@ -27,6 +27,7 @@ def test_get_returns_the_latest_value_or_none(steps: list[tuple[str, bytes, int]
 
 
 def test_unused_entries_are_evicted_and_used_ones_kept() -> None:
+    """The byte budget holds about 20 entries, in two generations (`_recent` and `_old`)."""
     cache = HeadCache(20 * (ENTRY_OVERHEAD_BYTES + 100))
     cache.remember(b"hot", b"1")
     for number in range(1000):
@@ -37,6 +38,7 @@ def test_unused_entries_are_evicted_and_used_ones_kept() -> None:
 
 
 def test_a_repeatedly_written_entry_is_charged_once() -> None:
+    """The 20 keys fit into half of the byte budget. Counting each rewrite would move them to the `_old` generation."""
     cache = HeadCache(40 * (ENTRY_OVERHEAD_BYTES + 100))
     for number in range(1000):
         cache.remember(b"%02d" % (number % 20), bytes(80 + number % 7))

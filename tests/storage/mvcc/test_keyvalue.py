@@ -100,6 +100,7 @@ def test_single_fields_are_read_without_the_rest(
 @pytest.mark.slow
 @given(KEYS, REVISIONS)
 def test_stored_and_published_deletions_match_protobuf(key: bytes, revision: int) -> None:
+    """A stored tombstone has only the key, and a DELETE event's KeyValue also has the mod revision."""
     stored = keyvalue.encode_tombstone(key)
     assert stored == protobuf(key, 0, 0, 0, b"", 0)
     assert keyvalue.number_of(stored, keyvalue.MOD_REVISION_TAG) == 0

@@ -51,6 +51,10 @@ def readable_state(store: Store) -> tuple[object, ...]:
 def test_an_incremental_deletion_equals_a_direct_one(
     tmp_path: Path, key: bytes, range_end: bytes, is_full: bool
 ) -> None:
+    """A deletion is prepared in steps of 7 keys, and is invisible until `delete_prepared` commits it.
+
+    With `is_full`, the steps and the commit also meet a full disk.
+    """
     direct, incremental = filled_store(tmp_path / "direct"), filled_store(tmp_path / "incremental")
     direct.begin_batch()
     removed = direct.delete_range(key, range_end)
@@ -112,6 +116,7 @@ def test_an_incremental_deletion_of_a_leases_keys_equals_a_direct_one(tmp_path: 
 
 
 def test_a_deletion_is_redone_after_a_crash(tmp_path: Path) -> None:
+    """The crash comes after 20 tombstones have been prepared. The repeated deletion must leave none twice."""
     store = filled_store(tmp_path / "store")
     before = readable_state(store)
     store.prepare_deletion(b"k", b"l").step(20)

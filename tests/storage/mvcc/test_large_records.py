@@ -30,6 +30,7 @@ def values(store: Store, revision: int = 0) -> list[bytes]:
 
 
 def test_the_latest_version_row_of_a_large_value_is_a_small_reference_that_reads_resolve(backend: Backend) -> None:
+    """Row "K" + key holds a key's latest version. `write` puts each pair at its own revision, starting at 2."""
     store = write(backend, (b"a", b"1"), (b"b", LARGE), (b"c", b"3"), (b"b", LARGE + b"2"))
     assert len(backend.get(b"Kb") or b"") < 100
     assert keyvalue.value_of(store.get(b"b") or b"") == LARGE + b"2"
@@ -40,6 +41,7 @@ def test_the_latest_version_row_of_a_large_value_is_a_small_reference_that_reads
 
 
 def test_a_large_record_that_an_earlier_release_stored_twice_stays_valid(backend: Backend) -> None:
+    """Earlier releases kept a full copy in a key's latest-version row (HEAD), where there is now a reference."""
     store = write(backend, (b"a", LARGE), (b"b", LARGE + b"1"), (b"c", LARGE + b"2"), (b"d", LARGE + b"3"))
     batch = backend.new_batch()
     for key in (b"a", b"b", b"c"):
@@ -60,6 +62,7 @@ def test_a_large_record_that_an_earlier_release_stored_twice_stays_valid(backend
 
 
 def test_only_records_of_blob_size_count_toward_the_limit_of_a_multi_key_read(backend: Backend) -> None:
+    """`most_large` limits the values read from RocksDB blob files. LARGE is smaller than BLOB_BYTES."""
     write(backend, (b"a", LARGE), (b"b", LARGE), (b"c", bytes(BLOB_BYTES)), (b"d", bytes(BLOB_BYTES)))
     assert all(Store(backend).get_all([b"a", b"b", b"c"], most_large=1))
     with pytest.raises(large_records.TooManyLargeRecordsError):
@@ -67,6 +70,7 @@ def test_only_records_of_blob_size_count_toward_the_limit_of_a_multi_key_read(ba
 
 
 def test_a_missing_record_is_reported(backend: Backend) -> None:
+    """A large value is stored only in its revision row, to which the key's latest-version row refers."""
     write(backend, (b"a", LARGE))
     batch = backend.new_batch()
     batch.delete(rows.revision_row(2, 0))
@@ -76,6 +80,7 @@ def test_a_missing_record_is_reported(backend: Backend) -> None:
 
 
 def test_only_large_records_are_stored_by_reference() -> None:
+    """`head_of(record, revision, sub_revision, key)` returns the content of a key's latest-version row."""
     kv = keyvalue.encode_first(b"key", b"\x07", LARGE, 0)
     assert large_records.head_of(kv[: LARGE_RECORD_BYTES - 1], 7, 2, b"key") == kv[: LARGE_RECORD_BYTES - 1]
     reference = large_records.head_of(kv, 7, 2, b"key")
@@ -85,6 +90,7 @@ def test_only_large_records_are_stored_by_reference() -> None:
 
 
 def test_a_page_of_long_keys_with_empty_values_reports_that_more_follow(tmp_path: Path) -> None:
+    """The byte limit is the size of the first 64 of 74 latest-version rows ("K"), which refer to their records."""
     store = Store(Backend.open(tmp_path / "long-keys"))
     store.begin_batch()
     for number in range(74):

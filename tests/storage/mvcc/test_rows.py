@@ -17,6 +17,8 @@ VERSIONS = st.tuples(KEYS, NUMBERS, NUMBERS)
 @given(VERSIONS, VERSIONS)
 @example((b"a", 5, 0), (b"a\x00", 5, 0))
 def test_history_rows_sort_by_key_then_newest_first(one: tuple[bytes, int, int], other: tuple[bytes, int, int]) -> None:
+    """A history row is the RocksDB key that indexes a version, given as (key, revision, sub-revision)."""
+
     def order(version: tuple[bytes, int, int]) -> tuple[bytes, int, int]:
         return version[0], -version[1], -version[2]
 
@@ -26,12 +28,14 @@ def test_history_rows_sort_by_key_then_newest_first(one: tuple[bytes, int, int],
 @pytest.mark.slow
 @given(VERSIONS)
 def test_history_rows_are_read_back(version: tuple[bytes, int, int]) -> None:
+    """A history row encodes (key, revision, sub-revision). Decoding returns the key in its escaped form, the prefix."""
     assert rows.history_of(rows.history_row(*version)) == (rows.history_prefix(version[0]), *version[1:])
 
 
 @pytest.mark.slow
 @given(KEYS, VERSIONS)
 def test_a_history_prefix_holds_the_rows_of_its_key_and_no_others(key: bytes, version: tuple[bytes, int, int]) -> None:
+    """A history row encodes (key, revision, sub-revision), and starts with the escaped key, its prefix."""
     prefix = rows.history_prefix(key)
     assert (prefix <= rows.history_row(*version) < prefix_end(prefix)) == (key == version[0])
 
@@ -42,6 +46,7 @@ def test_the_history_row_of_the_largest_key_round_trips() -> None:
 
 
 def test_revision_row_keys_match_etcd() -> None:
+    """After a one-byte prefix comes etcd's bbolt key. `revision_of` returns (revision, sub-revision, is tombstone)."""
     row = rows.revision_row(2, 1)
     assert row[1:] == bytes.fromhex("00000000000000025f0000000000000001")
     assert rows.revision_of(row) == (2, 1, False)
@@ -55,6 +60,7 @@ def test_a_short_revision_row_is_refused() -> None:
 
 @given(st.integers(-(1 << 63), (1 << 63) - 1), st.binary(max_size=3))
 def test_the_rows_that_attach_keys_to_a_lease_sort_before_those_of_the_next_lease(lease: int, key: bytes) -> None:
+    """Lease IDs are stored as unsigned integers, so -1 sorts last and has no successor."""
     prefix = rows.attachment_prefix(lease)
     assert prefix <= prefix + key < prefix_end(prefix)
     following = rows.attachment_prefix(lease + 1)
@@ -62,6 +68,7 @@ def test_the_rows_that_attach_keys_to_a_lease_sort_before_those_of_the_next_leas
 
 
 def test_the_state_row_round_trips_and_unknown_formats_are_refused() -> None:
+    """The state row holds the store's counters. Its first byte is the format, of which 1 to 3 are readable."""
     state = rows.State(7, 2, 9, -1, 3, 1, -1, 1000, 4)
     assert rows.State.decode(state.encode()) == state
     for earlier in (b"\x01", b"\x02"):

@@ -13,6 +13,7 @@ from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store
 
 
 def test_an_empty_store_has_revision_one_and_no_keys(store: Store) -> None:
+    """A compacted revision of -1 means that there has been no compaction."""
     assert (store.revision, store.compacted, store.applied_index, store.total_size) == (
         1,
         -1,
@@ -25,6 +26,7 @@ def test_an_empty_store_has_revision_one_and_no_keys(store: Store) -> None:
 
 
 def test_an_apply_batch_without_writes_only_advances_the_applied_index(store: Store) -> None:
+    """An apply batch groups the writes of several Raft entries. `end_batch(index, term)` returns its new revisions."""
     store.begin_batch()
     assert store.delete_range(b"a", b"z") == []
     store.begin_transaction()
@@ -102,6 +104,7 @@ def test_previous_values_are_the_same_in_live_and_replayed_events(store: Store) 
 
 
 def test_writes_outside_an_apply_batch_and_unclosed_batches_fail_an_assertion(store: Store) -> None:
+    """Writes are valid only between `begin_batch` and `end_batch`; compaction steps and hashes only outside them."""
     for call in (
         lambda: store.put(b"a", b""),
         lambda: store.delete_range(b"a"),
@@ -147,6 +150,7 @@ def test_a_large_key_and_value_are_readable_from_history(store: Store) -> None:
 
 
 def test_a_historical_read_seeks_past_a_key_with_many_versions(store: Store) -> None:
+    """ "a" is written at the even revisions and "b" at the odd ones, 100 times each."""
     for _ in range(10):
         store.begin_batch()
         for _ in range(10):
@@ -176,6 +180,7 @@ def test_a_historical_read_of_many_keys_returns_all_their_old_values(store: Stor
 
 
 def test_changes_below_the_compacted_revision_are_refused(store: Store) -> None:
+    """`changes(first, last, key)` replays watch events. At the compacted revision, the previous value is gone."""
     store.begin_batch()
     store.put(b"a", b"1")
     store.put(b"a", b"2")
@@ -189,6 +194,7 @@ def test_changes_below_the_compacted_revision_are_refused(store: Store) -> None:
 
 
 def test_compaction_resumes_after_a_restart(tmp_path: Path) -> None:
+    """100 versions of 10 keys are compacted. `compaction_step(max_rows)` returns whether the compaction is done."""
     store = Store(Backend.open(tmp_path / "store"))
     store.begin_batch()
     for number in range(100):
@@ -211,6 +217,7 @@ def test_compaction_resumes_after_a_restart(tmp_path: Path) -> None:
 
 
 def test_a_deletion_at_the_compacted_revision_stays_until_the_next_compaction(store: Store) -> None:
+    """ "R" rows are the records, keyed by revision with "t" for a tombstone. "H" rows index them by key."""
     store.begin_batch()
     store.put(b"a", b"1")
     store.put(b"b", b"1")
@@ -231,6 +238,7 @@ def test_a_deletion_at_the_compacted_revision_stays_until_the_next_compaction(st
 
 
 def test_a_compaction_in_the_smallest_steps_skips_nothing(store: Store) -> None:
+    """18 records are scanned one per step, and a last step finds the end. The 9 newer records ("R" rows) remain."""
     store.begin_batch()
     for _ in range(2):
         store.begin_transaction()
@@ -247,6 +255,7 @@ def test_a_compaction_in_the_smallest_steps_skips_nothing(store: Store) -> None:
 
 
 def test_a_lost_record_raises_a_storage_error(store: Store) -> None:
+    """The record of revision 2 is deleted directly from RocksDB. Both a compaction and a read must notice."""
     store.begin_batch()
     store.put(b"a", b"1")
     store.put(b"a", b"2")
@@ -263,6 +272,7 @@ def test_a_lost_record_raises_a_storage_error(store: Store) -> None:
 
 
 def test_rows_without_a_state_row_are_refused(tmp_path: Path) -> None:
+    """The state row holds the revision and applied index, so a store with keys but without it is damaged."""
     backend = Backend.open(tmp_path / "store")
     batch = backend.new_batch()
     batch.put(b"Ka", b"x")
@@ -311,7 +321,10 @@ def test_a_recent_revision_is_readable_and_later_changes_are_listed(store: Store
 def test_changed_since_finds_the_old_values_among_many_versions_within_its_row_and_byte_limits(
     store: Store, newer: int
 ) -> None:
-    """Three keys, one with a zero byte, have many versions before and after the revision; a fourth is newer."""
+    """Three keys, one with a zero byte, have many versions before and after the revision; a fourth is newer.
+
+    `changed_since` takes a row and a byte limit last, and returns (old values, rows scanned), or None beyond them.
+    """
     keys = [b"a", b"a\0\xff", b"b"]
     for number in range(600):
         write_all(store, [(key, b"%d" % number) for key in keys])
@@ -337,6 +350,7 @@ def write_all(store: Store, puts: list[tuple[bytes, bytes]]) -> None:
 
 
 def test_a_historical_read_detects_a_missing_record(store: Store) -> None:
+    """The old version of key 3, at revision 5, is deleted directly from RocksDB."""
     put_numbered_keys(store, range(20), b"old")
     put_numbered_keys(store, [3], b"new")
     batch = store.backend.new_batch()
@@ -347,6 +361,7 @@ def test_a_historical_read_detects_a_missing_record(store: Store) -> None:
 
 
 def test_the_lookup_of_a_previous_value_detects_a_missing_record(store: Store) -> None:
+    """The record of revision 2 is deleted directly from RocksDB, and the version before revision 3 is requested."""
     write_all(store, [(b"a", b"old")])
     write_all(store, [(b"a", b"new")])
     batch = store.backend.new_batch()

@@ -6,6 +6,7 @@ VERSION = Survivor(b"R1", 10)
 
 
 def test_a_key_cached_as_having_no_surviving_version_differs_from_an_uncached_key() -> None:
+    """A compaction caches which version of each key it keeps. None means that it keeps none."""
     survivors = Survivors(100_000)
     survivors.remember({b"a": VERSION, b"b": None})
     assert survivors.get(b"a") == VERSION
@@ -17,6 +18,7 @@ def test_a_key_cached_as_having_no_surviving_version_differs_from_an_uncached_ke
 
 
 def test_old_entries_are_evicted_and_newer_ones_take_precedence() -> None:
+    """The cache maps each key to the version that a compaction keeps, or None. It evicts a generation at a time."""
     survivors = Survivors(2 * 2 * (ENTRY_OVERHEAD_BYTES + 1))  # two generations of two
     survivors.remember({b"a": VERSION, b"b": VERSION})
     survivors.remember({b"c": VERSION, b"a": None})

@@ -69,6 +69,7 @@ def replay_segment(content: bytes) -> ReplayResult:
 
 @pytest.mark.parametrize("preallocated", [False, True])
 def test_a_tail_truncated_at_any_byte_is_a_torn_write(tmp_path: Path, preallocated: bool) -> None:
+    """A torn write is an incomplete last write, which is repairable. In a preallocated file, zeros follow it."""
     entries, end = make_log(tmp_path / "wal")
     content = only_segment(tmp_path / "wal").read_bytes()[:end]
     previous_count = 0
@@ -163,6 +164,7 @@ def test_a_flipped_bit_names_file_and_offset(tmp_path: Path) -> None:
 
 
 def test_damage_before_the_last_segment_is_never_repaired(tmp_path: Path) -> None:
+    """A segment is one WAL file. An earlier one is truncated, zeroed, replaced by another, and then deleted."""
     directory = tmp_path / "wal"
     log = WriteAheadLog.create(directory, METADATA, 512)
     for index in range(1, 9):
@@ -187,6 +189,7 @@ def test_damage_before_the_last_segment_is_never_repaired(tmp_path: Path) -> Non
 
 
 def test_reading_the_snapshots_of_a_torn_log_does_not_modify_it(tmp_path: Path) -> None:
+    """The last record is cut short. Every log starts with a snapshot record at index 0 and term 0."""
     _, end = make_log(tmp_path / "wal")
     path = only_segment(tmp_path / "wal")
     torn = path.read_bytes()[: end - 3]
@@ -196,6 +199,7 @@ def test_reading_the_snapshots_of_a_torn_log_does_not_modify_it(tmp_path: Path) 
 
 
 def test_a_lost_sector_that_ends_with_a_length_field_is_a_torn_write(tmp_path: Path) -> None:
+    """The last record's 8-byte length ends a 512-byte sector that never reached the disk, although its data did."""
     log = WriteAheadLog.create(tmp_path / "wal", METADATA, SEGMENT_BYTES)
     index = 0
     while log._end.offset % 512 != 504:
@@ -292,6 +296,7 @@ def test_a_damaged_sync_mark_is_ignored(tmp_path: Path) -> None:
 
 
 def test_released_segments_that_are_kept_hold_no_descriptor(tmp_path: Path) -> None:
+    """`release` marks the WAL files up to entry 30 as unneeded, and returns those that it deletes."""
     write_synced(tmp_path / "wal", 30, 512)
     before = open_descriptor_count()
     log, _ = WriteAheadLog.open(tmp_path / "wal", segment_bytes=512)

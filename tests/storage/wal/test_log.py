@@ -83,6 +83,7 @@ def test_a_missing_log_is_an_error(tmp_path: Path, missing: str) -> None:
 
 
 def test_append_returns_whether_a_sync_is_needed(tmp_path: Path) -> None:
+    """The hard state is (term, vote, commit). New entries or a new term need a sync; a new commit index does not."""
     log = create(tmp_path / "wal")
     assert log.append([], (0, 0, 0)) is False
     assert log.append([], (1, 9, 0)) is True
@@ -106,6 +107,7 @@ def test_a_vote_in_the_current_term_needs_a_sync(tmp_path: Path) -> None:
 
 
 def test_a_conflicting_tail_is_replaced(tmp_path: Path) -> None:
+    """`entries` takes the first and last index, and the tuple is the hard state (term, vote, commit)."""
     log = create(tmp_path / "wal")
     log.append(entries(1, 6, term=1), (1, 9, 0))
     log.append(entries(3, 4, term=2), (2, 9, 0))
@@ -126,6 +128,7 @@ def test_a_replaced_tail_stays_gone_when_reading_from_any_snapshot(tmp_path: Pat
 
 
 def test_segments_are_rotated_and_read_from_a_snapshot(tmp_path: Path) -> None:
+    """A segment is one WAL file. `reopen` returns the entries after a snapshot (index, term), and the hard state."""
     log = create(tmp_path / "wal")
     snapshots = [(0, 0)]
     for index in range(1, 301):
@@ -144,6 +147,7 @@ def test_segments_are_rotated_and_read_from_a_snapshot(tmp_path: Path) -> None:
 
 
 def test_opening_needs_no_snapshot_record_and_takes_the_term_from_the_log(tmp_path: Path) -> None:
+    """All entries have term 1. No snapshot was recorded at 150, and the term 7 passed for 200 is wrong."""
     write_log(tmp_path / "wal", 300)
     for index, term in ((150, 1), (200, 7)):
         log, recovered = WriteAheadLog.open(tmp_path / "wal", index, term, SEGMENT_BYTES)
@@ -153,6 +157,7 @@ def test_opening_needs_no_snapshot_record_and_takes_the_term_from_the_log(tmp_pa
 
 
 def test_a_snapshot_from_the_leader_overrides_the_entry_at_its_index(tmp_path: Path) -> None:
+    """The snapshot has index 7 and term 4, so the logged entries 7 to 9 of term 3 are discarded."""
     log = create(tmp_path / "wal")
     log.append(entries(1, 9, term=3), (3, 9, 5))
     log.save_snapshot(7, 4, b"conf")
@@ -187,6 +192,7 @@ def test_a_snapshot_record_older_than_its_segment_is_not_a_gap(tmp_path: Path) -
 
 
 def test_uncommitted_snapshot_records_are_not_returned(tmp_path: Path) -> None:
+    """The snapshot at index 3 is beyond the commit index 2, so only the initial (index 0, term 0) is returned."""
     log = create(tmp_path / "wal")
     log.append(entries(1, 4), (1, 9, 2))
     log.save_snapshot(3, 1)
@@ -195,6 +201,7 @@ def test_uncommitted_snapshot_records_are_not_returned(tmp_path: Path) -> None:
 
 
 def test_a_snapshot_from_the_leader_allows_an_index_jump(tmp_path: Path) -> None:
+    """The snapshot has index 1000 and term 3. The tuples are hard states: (term, vote, commit)."""
     log = create(tmp_path / "wal")
     log.append(entries(1, 4), (1, 9, 2))
     log.save_snapshot(1000, 3)
@@ -213,6 +220,7 @@ def test_an_index_gap_is_corruption(tmp_path: Path) -> None:
 
 
 def test_a_decreasing_term_is_corruption(tmp_path: Path) -> None:
+    """The hard state (term, vote, commit) goes from term 3 to term 2."""
     log = create(tmp_path / "wal")
     log.append(entries(1, 4), (3, 9, 2))
     log.append([], (2, 9, 2))
@@ -231,6 +239,7 @@ def test_an_entry_with_a_lower_term_than_its_predecessor_is_corruption(tmp_path:
 
 
 def test_released_segments_are_deleted_except_the_newest(tmp_path: Path) -> None:
+    """`release(index, keep)` deletes the WAL files that a start at `index` does not need, leaving at least `keep`."""
     directory = tmp_path / "wal"
     log = create(directory)
     for index in range(1, 401):
@@ -266,6 +275,7 @@ def write_log(directory: Path, last: int) -> None:
 
 
 def test_segments_skipped_at_startup_are_released_too(tmp_path: Path) -> None:
+    """Opening at the snapshot at index 300 skips earlier WAL files, but `release` must still delete them."""
     directory = tmp_path / "wal"
     write_log(directory, 400)
     before = sorted(path.name for path in directory.iterdir())
@@ -279,6 +289,7 @@ def test_segments_skipped_at_startup_are_released_too(tmp_path: Path) -> None:
 
 
 def test_the_retention_count_applies_to_segments_skipped_at_startup(tmp_path: Path) -> None:
+    """Opening at index 400 skips earlier WAL files. `release` returns the files that it deletes, and keeps three."""
     directory = tmp_path / "wal"
     write_log(directory, 400)
     before = sorted(path.name for path in directory.iterdir())
@@ -290,6 +301,7 @@ def test_the_retention_count_applies_to_segments_skipped_at_startup(tmp_path: Pa
 
 
 def test_snapshot_records_after_a_leftover_segment_are_read(tmp_path: Path) -> None:
+    """An interrupted cleanup has left the first WAL file and a gap after it. Snapshots are (index, term)."""
     directory = tmp_path / "wal"
     write_log(directory, 400)
     segments = sorted(directory.iterdir())
@@ -463,6 +475,7 @@ def test_a_commit_index_beyond_the_log_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_stored_commit_index_beyond_the_log_is_ignored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The hard state is (term, vote, commit). The new term and vote are kept, with the last valid commit index."""
     log = create(tmp_path / "wal")
     log.append(entries(1, 3), (1, 9, 2))
     log.last_index = 15  # bypass the assertion, which dualmode 0.1 did not have

@@ -35,6 +35,7 @@ ENTRIES = st.builds(
 
 
 def test_the_first_record_matches_etcd() -> None:
+    """Every etcd WAL starts with a CRC record that has the checksum 0 and no data."""
     assert records.frame(records.CRC, 0, None) == bytes.fromhex("04000000000000840804100000000000")
 
 
@@ -82,6 +83,7 @@ def test_snapshot_record_encoding_matches_gogoproto(index: int, term: int) -> No
 @pytest.mark.slow
 @given(st.lists(ENTRIES, max_size=6), st.integers(0, (1 << 32) - 1))
 def test_the_fast_encoder_matches_the_plain_one(entries: list[LogEntry], crc: int) -> None:
+    """`Encoder.entries` encodes a batch, and `Encoder.record` a single record. Both continue the running CRC."""
     fast, plain = Encoder(crc), Encoder(crc)
     expected = [plain.record(records.ENTRY, encode_entry(entry)) for entry in entries]
     assert b"".join(fast.entries(entries)) == b"".join(expected)
@@ -134,6 +136,7 @@ def frame_length(segment: bytes, offset: int) -> int:
     ],
 )
 def test_a_record_with_a_valid_checksum_and_invalid_content_is_corruption(record_type: int, data: bytes | None) -> None:
+    """The protobuf payloads are missing, unexpected or truncated, or have unknown fields or out-of-range values."""
     encoder = Encoder()
     segment = encoder.segment_head(b"", None)
     with pytest.raises(Damage) as raised:

@@ -23,6 +23,7 @@ def segment_end(
 
 
 def test_preallocated_space_is_zero_filled_ahead_of_the_records_in_few_writes(tmp_path: Path) -> None:
+    """Zeros are written in large chunks ahead of the log's end, so that later syncs need no metadata update."""
     end, disk = segment_end(tmp_path / "segment")
     records = PREALLOCATED_BYTES // len(RECORD)
     for _ in range(records):
@@ -39,6 +40,7 @@ def test_preallocated_space_is_zero_filled_ahead_of_the_records_in_few_writes(tm
 def test_no_zeros_are_written_without_preallocation_or_syncs(
     tmp_path: Path, preallocated_bytes: int, is_synced: bool
 ) -> None:
+    """Zero-filling ahead of the log's end speeds up syncs. It is skipped unless a whole preallocated chunk remains."""
     end, disk = segment_end(tmp_path / "segment", preallocated_bytes, is_synced)
     end.write(RECORD)
     end.write(RECORD)
@@ -48,6 +50,7 @@ def test_no_zeros_are_written_without_preallocation_or_syncs(
 
 
 def test_a_record_is_written_even_if_zero_filling_runs_out_of_space(tmp_path: Path) -> None:
+    """Only the write of zeros ahead of the log's end (`record_type` 0) fails, and it is not repeated."""
     end, disk = segment_end(tmp_path / "segment")
     disk.faults["write"] = lambda: no_space_error() if disk.record_type == 0 else None
     end.write(RECORD)
