@@ -56,6 +56,7 @@ def error_of(function: Any, *arguments: Any) -> RpcError | None:
 
 
 def test_a_token_identifies_the_caller(auth: AuthHarness) -> None:
+    """The positional argument of `make_call` is the name in the client certificate. The keywords are metadata."""
     token = issue_token(auth, "alice")
     alice = auth.as_user("alice")
     for call in (make_call(token=token), make_call(authorization=token), make_call(authorization="Bearer " + token)):
@@ -73,6 +74,7 @@ def test_an_invalid_token_is_rejected_despite_a_valid_certificate(auth: AuthHarn
 
 
 def test_a_certificate_identifies_the_caller_if_client_certificates_are_required(auth: AuthHarness) -> None:
+    """The argument of `make_call` is the common name in the client certificate, or None for no name."""
     assert make_access(auth).caller_of(make_call("alice")) == auth.as_user("alice")
     assert make_access(auth, trusts_certificates=False).caller_of(make_call("alice")) is ANONYMOUS
     assert make_access(auth).caller_of(make_call(None)) is ANONYMOUS
@@ -91,6 +93,7 @@ def test_a_client_certificate_identifies_a_json_caller(auth: AuthHarness) -> Non
 
 
 def test_nothing_is_checked_while_authentication_is_disabled(auth: AuthHarness) -> None:
+    """A check fails by raising. None does, even for an unknown user with an invalid token."""
     auth.must_change(requests.AUTH_DISABLE)
     access = make_access(auth)
     unknown_caller = make_call("eve", token="x")
@@ -125,11 +128,13 @@ def test_nothing_is_checked_while_authentication_is_disabled(auth: AuthHarness) 
 def test_user_and_root_checks_return_the_error_for_each_caller(
     auth: AuthHarness, name: str | None, user_error: RpcError | None, root_error: RpcError | None
 ) -> None:
+    """`check_user` admits any existing user and `check_root` only root. alice exists and eve does not."""
     assert error_of(make_access(auth).check_user, make_call(name)) == user_error
     assert error_of(make_access(auth).check_root, make_call(name)) == root_error
 
 
 def test_reads_are_checked_against_current_permissions(auth: AuthHarness) -> None:
+    """alice may read only the range [r, s), eve does not exist, and `make_call()` is anonymous."""
     access = make_access(auth)
     for key, range_end, expected in ((b"r", b"s", None), (b"r", b"t", DENIED), (b"r", b"\0", DENIED)):
         assert error_of(access.check_read, make_call("alice"), key, range_end) == expected
@@ -158,6 +163,8 @@ def test_a_token_from_another_auth_revision_is_rejected(auth: AuthHarness, token
 
 
 def test_read_only_transactions_require_read_permission(auth: AuthHarness) -> None:
+    """alice may read "r" but not "w". The read is in the failure branch of a nested transaction."""
+
     def read_txn(key: bytes) -> Any:
         inner = pb.TxnRequest(failure=[pb.RequestOp(request_range=pb.RangeRequest(key=key))])
         return parse_transaction(pb.TxnRequest(success=[pb.RequestOp(request_txn=inner)]))
@@ -187,6 +194,7 @@ def test_lease_requests_require_permission_on_attached_keys(auth: AuthHarness) -
 
 
 def test_users_may_query_their_own_account(auth: AuthHarness) -> None:
+    """alice has only the role "reader". Querying any other user or role requires root."""
     access = make_access(auth)
     assert error_of(access.check_user_get, make_call("alice"), "alice") is None
     assert error_of(access.check_user_get, make_call("alice"), "root") == DENIED

@@ -150,6 +150,7 @@ def test_required_claims_are_validated_and_others_are_ignored(key_dir: Path) -> 
 
 @pytest.mark.slow
 def test_invalid_tokens_are_rejected(key_dir: Path) -> None:
+    """The member expects RS256 with RS.key. Each token is malformed, altered, oversized or signed in another way."""
     tokens = make_tokens(token_options(key_dir, "RS256"))
     valid = signed_token(key_dir, VALID_CLAIMS)
     head, body, signature = valid.split(".")
@@ -193,6 +194,10 @@ def test_the_token_cache_is_bounded(key_dir: Path) -> None:
 
 
 def test_log_entries_neither_issue_nor_revoke_a_jwt(key_dir: Path) -> None:
+    """`assign`, `forget_user` and `clear` run when a login, a user deletion or AuthDisable is applied.
+
+    They manage simple tokens and have no effect on JWTs.
+    """
     tokens = make_tokens(token_options(key_dir, "HS256"))
     assert tokens.assign("alice", 7, "prefix", 5) == ""
     token = tokens.sign("alice", 7)

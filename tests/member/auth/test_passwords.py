@@ -82,6 +82,7 @@ async def test_a_correct_password_runs_bcrypt_only_once() -> None:
 
 
 async def test_hashing_does_not_block_the_loop_and_its_queue_is_bounded() -> None:
+    """Logins occupy all bcrypt threads, 3 more wait in the queue, and the remaining 2 are refused."""
     release = trio.Event()
 
     def slow(password: bytes, stored: bytes) -> bool:
@@ -165,6 +166,7 @@ async def running_logins(**limits: int) -> AsyncIterator[Logins]:
 
 @pytest.mark.parametrize(("limits", "client"), [({"per_client": 3}, "a"), ({"in_all": 3}, "b")])
 async def test_a_full_bcrypt_queue_refuses_right_and_wrong_passwords_alike(limits: dict[str, int], client: str) -> None:
+    """Client "a" fills the threads and the queue. "right" is already cached as correct, but gets no shortcut."""
     async with running_logins(**limits) as logins:
         await logins.start("early", BCRYPT_THREADS + 3)
         await logins.start("wrong", client=client)
@@ -173,6 +175,7 @@ async def test_a_full_bcrypt_queue_refuses_right_and_wrong_passwords_alike(limit
 
 
 async def test_cancelled_logins_hold_their_bcrypt_threads_until_the_checks_finish() -> None:
+    """The checks block until the `with` block ends. Until then, even the cached password "right" waits for a thread."""
     async with running_logins() as logins:
         (await logins.start("wrong", BCRYPT_THREADS)).cancel()
         await logins.start("right")
@@ -181,10 +184,11 @@ async def test_cancelled_logins_hold_their_bcrypt_threads_until_the_checks_finis
 
 
 async def test_a_client_that_fills_its_queue_delays_another_client_by_one_bcrypt_check() -> None:
+    """The queue alternates between clients, so "b" is served before the 20 logins queued by the default client."""
     async with running_logins(per_client=20) as logins:
         await logins.start("wrong", BCRYPT_THREADS + 20)
         await logins.start("right", client="b")
-        logins.finish(1)
+        logins.finish(1)  # let one bcrypt check end
         await until(lambda: len(logins.results) == 2)
         assert logins.results == [("wrong", False), ("right", True)]
 
@@ -195,7 +199,7 @@ async def test_guesses_for_one_user_delay_another_user_at_the_same_address_by_on
         await logins.start("right", user="alice")
         await logins.start("right", user="bob")
         assert logins.results == [("right", errors.TOO_MANY_REQUESTS)], "a cached password still waits for a thread"
-        logins.finish(1)
+        logins.finish(1)  # let one bcrypt check end
         await until(lambda: len(logins.results) == 3)
         assert logins.results[1:] == [("wrong", False), ("right", True)]
 
@@ -210,6 +214,7 @@ async def test_many_user_names_do_not_let_one_address_fill_the_queue() -> None:
 
 
 async def test_a_burst_of_cached_logins_is_not_refused() -> None:
+    """The password "right" is already cached as correct, so its 50 logins do not fill the queue of 3."""
     async with running_logins(per_client=3) as logins:
         await logins.start("right", 50)
         assert logins.results == [("right", True)] * 50

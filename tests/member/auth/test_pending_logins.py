@@ -60,8 +60,9 @@ async def test_only_an_unknown_token_from_beyond_the_applied_index_waits(kind, t
 
 
 def test_a_call_abandoned_while_waiting_for_its_login_to_be_applied_is_not_served():
+    """The token comes from a log entry that this member has not applied yet, so the handler is deferred."""
     served, waiting, call = [], [], call_with_token(PENDING_TOKEN)
     wrap_handler(Kind.UNARY, lambda *_: served.append(call), "", lambda respond, _: waiting.append(respond))(call, b"")
-    call.is_awaited = False
-    waiting.pop()()
+    call.is_awaited = False  # the client gives up
+    waiting.pop()()  # the member catches up and resumes the call
     assert not served

@@ -100,6 +100,7 @@ async def root(tmp_path: Path) -> AsyncIterator[Client]:
 
 
 async def test_a_login_returns_a_simple_token_with_the_users_permissions(root: Client) -> None:
+    """A simple token ends with the index before its login's log entry. alice may only read r1 and only write w1."""
     assert re.fullmatch(r"[a-zA-Z]{16}\.[0-9]+", root.token or "")
     assert root.token is not None
     assert int(root.token.split(".")[1]) == root.member.opened.store.applied_index - 1
@@ -123,6 +124,7 @@ async def test_failed_logins_are_logged_briefly_and_at_a_limited_rate(
 
 
 async def test_a_cached_range_response_requires_read_permission(root: Client) -> None:
+    """root's repeated reads fill the range cache. alice may read [r, s) but not [w, x)."""
     alice = await root.with_token(None).log_in("alice", "wonder")
     for low, high in ((b"r", b"s"), (b"w", b"x")):
         for _ in range(3):
@@ -199,6 +201,7 @@ async def test_the_log_contains_no_plaintext_passwords(root: Client, cluster_ver
 
 
 async def test_the_plaintext_password_is_proposed_for_members_before_3_5(root: Client) -> None:
+    """etcd 3.4 ignores `hashedPassword`, so the log entry carries the password in both forms."""
     replica, before = root.member.replica, root.member.store.applied_index
     replica.applier.membership.cluster_version = "3.4.0"
     await root("Auth.UserAdd", name="bob", password="plaintext")
@@ -215,6 +218,8 @@ async def test_the_plaintext_password_is_proposed_for_members_before_3_5(root: C
 async def test_the_plaintext_password_is_proposed_for_an_old_member_that_the_cluster_version_does_not_show(
     root: Client,
 ) -> None:
+    """`has_old_members` reports a member older than etcd 3.5, which cannot use a hashed password."""
+
     async def has_old_members() -> bool:
         return True
 
@@ -286,6 +291,7 @@ async def test_a_jwt_needs_no_log_entry_and_is_invalidated_by_auth_changes(tmp_p
 
 
 async def test_users_and_roles_are_listed(root: Client) -> None:
+    """The fixture has put 4 keys and created root and alice, whose role "reader" has permissions on b, r and w."""
     await root("Auth.RoleAdd", name="root")
     assert list((await root("Auth.UserList")).users) == ["alice", "root"]
     assert list((await root("Auth.RoleList")).roles) == ["reader", "root"]
@@ -469,6 +475,7 @@ NON_ROOT_METHODS = {
 
 
 async def test_non_root_users_can_call_only_permitted_methods(root: Client) -> None:
+    """Methods outside NON_ROOT_METHODS are denied: they require root, or use a key that alice may not access."""
     alice = await root.log_in("alice", "wonder")
 
     async def check(method: Method) -> None:
@@ -481,10 +488,11 @@ async def test_non_root_users_can_call_only_permitted_methods(root: Client) -> N
             assert outcome in (DENIED, str(DENIED)), method.path
 
     await check_protected_methods(alice, check)
-    assert await alice.error("Maintenance.Alarm", action=0) is None
+    assert await alice.error("Maintenance.Alarm", action=0) is None  # GET: any user may list alarms
 
 
 async def test_every_method_has_an_explicit_access_rule_and_compact_requires_root(root: Client) -> None:
+    """METHODS is the table of who may call each method, and `caller_of` looks a method up in it."""
     assert {f"{method.service}/{method.name}" for method in root._methods.values()} <= set(METHODS)
     root_only = {name for name, method in root._methods.items() if caller_of(method) is Caller.ROOT}
     assert "KV.Compact" in root_only
@@ -531,6 +539,7 @@ async def test_kv_methods_other_than_compact_skip_the_access_wrapper(root: Clien
     ],
 )
 async def test_watches_require_read_permission(root: Client, key: bytes, range_end: bytes, is_allowed: bool) -> None:
+    """alice may read [r, s) and [b, c). A watch is allowed only if its whole range is readable."""
     alice = await root.log_in("alice", "wonder")
     method = alice._methods["Watch.Watch"]
     message = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key, range_end=range_end)).SerializeToString()
@@ -575,6 +584,7 @@ async def test_an_expired_lease_is_revoked_while_authentication_is_enabled(root:
 
 
 async def test_a_lock_uses_the_permissions_of_its_caller(root: Client) -> None:
+    """alice may read and write keys that begin with "b", and has no access to those that begin with "s"."""
     alice = await root.log_in("alice", "wonder")
     response = await alice("Lock.Lock", name=b"b/lock")
     assert response.key.startswith(b"b/lock/")

@@ -31,6 +31,10 @@ def tokens(clock: FakeClock) -> SimpleTokens:
 
 
 def test_a_token_identifies_its_user_at_the_current_auth_revision(tokens: SimpleTokens) -> None:
+    """`assign` takes the user, the auth revision, a random prefix and the index of the login's log entry.
+
+    `caller_of` takes a token and the current auth revision.
+    """
     token = tokens.assign("alice", 4, "WdvSZveONXJmxpnI", 30)
     assert token == "WdvSZveONXJmxpnI.29"
     assert tokens.caller_of(token, 4) == Caller("alice", 4)
@@ -49,6 +53,7 @@ def test_a_token_uses_the_cluster_format_and_is_accepted_in_both_formats() -> No
     "token", ["", ".", "WdvSZveONXJmxpnI", "WdvSZveONXJmxpnI.31", "WdvSZveONXJmxpnI.30 ", "\udcff.1"]
 )
 def test_unknown_tokens_are_rejected(tokens: SimpleTokens, token: str) -> None:
+    """Only "WdvSZveONXJmxpnI.29" and "WdvSZveONXJmxpnI.30" are valid after a login at log index 30."""
     tokens.assign("alice", 4, "WdvSZveONXJmxpnI", 30)
     assert tokens.caller_of(token, 4) is None
 
@@ -64,7 +69,8 @@ def test_using_a_token_extends_its_ttl(tokens: SimpleTokens, clock: FakeClock) -
 
 
 def test_expired_tokens_are_evicted(tokens: SimpleTokens, clock: FakeClock) -> None:
-    first = tokens.assign("alice", 4, "a", 1)
+    """Issuing a token evicts expired ones: here the second, because using the first extended its TTL."""
+    first = tokens.assign("alice", 4, "a", 1)  # user, auth revision, token prefix, log index
     tokens.assign("alice", 4, "b", 2)
     clock.seconds += TTL_SECONDS - 1
     tokens.caller_of(first, 4)
@@ -75,6 +81,7 @@ def test_expired_tokens_are_evicted(tokens: SimpleTokens, clock: FakeClock) -> N
 
 
 def test_reapplying_a_login_entry_returns_the_same_token(tokens: SimpleTokens) -> None:
+    """`assign` applies a login entry, given its user, auth revision, token prefix and log index."""
     assert tokens.assign("alice", 4, "a", 1) == tokens.assign("alice", 4, "a", 1)
     assert len(tokens) == 1
 
@@ -91,8 +98,8 @@ def test_tokens_are_invalidated_for_one_user_or_for_all(tokens: SimpleTokens) ->
 def test_the_least_recently_used_token_is_evicted_at_the_limit() -> None:
     tokens = SimpleTokens(TTL_SECONDS, FakeClock(), most=2)
     issued = [tokens.assign("alice", 4, f"a{index}", index) for index in range(2)]
-    tokens.caller_of(issued[0], 4)
-    tokens.assign("alice", 4, "b", 2)
+    tokens.caller_of(issued[0], 4)  # use the first token, at auth revision 4
+    tokens.assign("alice", 4, "b", 2)  # a third token exceeds the limit
     assert tokens.caller_of(issued[1], 4) is None
     assert tokens.caller_of(issued[0], 4) is not None
 

@@ -67,6 +67,10 @@ BAD_BRANCHES = [
 @pytest.mark.parametrize("branch", ["success", "failure"])
 @pytest.mark.parametrize(("operations", "error"), BAD_BRANCHES)
 def test_invalid_transactions_are_rejected(branch: str, operations: list[Any], error: errors.RpcError) -> None:
+    """A branch may not contain an invalid operation, put a key that it also puts or deletes elsewhere, or be too long.
+
+    `put()` writes the key "k", and `limit` is --max-txn-ops, which nested transactions share.
+    """
     limit = 2 if error == errors.TOO_MANY_OPERATIONS else 128
     with pytest.raises(errors.RpcError) as caught:
         checks.check_txn(parse_transaction(pb.TxnRequest(**{branch: operations}), limit))
@@ -90,7 +94,11 @@ def test_invalid_transactions_are_rejected(branch: str, operations: list[Any], e
     ],
 )
 def test_valid_transactions_are_accepted(operations: list[Any]) -> None:
-    checks.check_txn(parse_transaction(pb.TxnRequest(success=operations), 3))
+    """As in etcd, a put conflicts with no open-ended deletion, later nested deletion, or put in the opposite branch.
+
+    `put()` writes the key "k", and `nested` takes a success and a failure branch.
+    """
+    checks.check_txn(parse_transaction(pb.TxnRequest(success=operations), 3))  # 3 is --max-txn-ops
 
 
 def test_a_compare_needs_a_key() -> None:
@@ -114,6 +122,7 @@ def test_a_compare_needs_a_key() -> None:
 def test_transactions_are_classified_as_read_only_and_serializable(
     operations: list[Any], read_only: bool, serializable: bool
 ) -> None:
+    """Read-only means no write at any depth. Serializable means only serializable ranges, none of them nested."""
     transaction = parse_transaction(pb.TxnRequest(failure=operations))
     assert checks.is_read_only(transaction) is read_only
     assert checks.is_serializable(transaction) is serializable

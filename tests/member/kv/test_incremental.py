@@ -49,6 +49,10 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 def test_an_incremental_read_equals_an_immediate_read_despite_writes_and_a_compaction(
     store: Store, options: dict[str, Any], kept_bytes: int, age: int
 ) -> None:
+    """An incremental read builds a large response in small steps, from a snapshot of the store.
+
+    It reads `age` revisions back, and may keep `kept_bytes` of records in memory between measuring and sending.
+    """
     for seed in range(3):  # move past the revision that the previous test compacted
         write_random_batch(store, Random(seed))
     revision = store.revision - age if age else 0
@@ -87,6 +91,10 @@ def test_a_sparse_historical_revision_is_read_incrementally(store: Store) -> Non
 def test_an_incremental_read_enforces_the_range_limit(
     store: Store, limit: tuple[int, int], fields: dict[str, Any]
 ) -> None:
+    """`limit` is (maximum keys, maximum bytes), where 0 is unlimited.
+
+    The "k" range exceeds it and the "s" range fits.
+    """
     range_limit = RangeLimit(*limit)
     with pytest.raises(LimitReached):
         read_response(

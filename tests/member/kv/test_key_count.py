@@ -12,6 +12,7 @@ from tests.member.state.kv.counting_store import CountingStore, write
 
 
 async def test_the_key_count_metric_scans_the_store_once_and_then_tracks_changes(tmp_path: Path) -> None:
+    """The store is too large to count in one `update`. The metric's value is {} while the count is unknown."""
     backend = Backend.open(tmp_path / "store")
     store = CountingStore(Store(backend))
     key_total = COUNT_STEP_KEYS * (COUNT_STEPS_AT_ONCE + 1)
@@ -23,12 +24,12 @@ async def test_the_key_count_metric_scans_the_store_once_and_then_tracks_changes
     await metric.update()
     assert metric.value() == key_total
     scans = store.scans
-    write(store, b"new", b"000000", delete=b"000001")
+    write(store, b"new", b"000000", delete=b"000001")  # creates one key, overwrites one and deletes one
     await metric.update()
     assert metric.value() == key_total
     write(store, b"newer", b"000001")
     assert metric.value() == key_total + 2
     assert store.scans == scans, "the store is not scanned again"
-    counts.on_change(None)
+    counts.on_change(None)  # None means that the store's contents were replaced
     assert metric.value() == {}
     backend.close()

@@ -67,6 +67,7 @@ def route_of(member: MemberServer, path: bytes) -> Route:
 
 
 async def test_a_large_response_is_consistent_and_does_not_block_writes(tmp_path: Path) -> None:
+    """A 6 MB range is read while its keys are overwritten. `link.sent` is the bytes sent per event-loop iteration."""
     async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
         await fill(member)
         link = CountingLink(nursery)
@@ -123,6 +124,10 @@ SINGLE_KEY_READS = pb.TxnRequest(
 async def test_every_kind_of_large_response_is_sent_incrementally(
     tmp_path: Path, path: bytes, read_request: Any, copies: int
 ) -> None:
+    """`link.sent` is the bytes sent per event-loop iteration.
+
+    Each stored value appears `copies` times in the response.
+    """
     async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
         await fill(member)
         link = CountingLink(nursery)

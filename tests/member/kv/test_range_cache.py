@@ -137,6 +137,10 @@ def check_read(
 
 
 def test_cached_keys_are_not_read_again(store: FakeStore) -> None:
+    """`check_read` reads [low, high) through the cache.
+
+    `keys_read` counts the keys fetched from the 1,000-key store.
+    """
     cache = store.new_cache()
     check_read(store, cache, key(100), key(900))
     assert store.keys_read == 800
@@ -151,8 +155,9 @@ def test_cached_keys_are_not_read_again(store: FakeStore) -> None:
 
 
 def test_a_write_updates_the_cache(store: FakeStore) -> None:
+    """Writes are merged into the cache without fetching any key from the store again. A value of None deletes."""
     cache = store.new_cache()
-    cache.read(b"\0", None)
+    cache.read(b"\0", None)  # caches all 1,000 keys
     store.write((key(5), b"longer" * 100), (key(6), None), (b"00006new", b""), (b"a", b"last"))
     store.write((b"00006new", None), (key(7), b""), (key(6), b"again"), (b"\0", b"first"), (key(999), None))
     check_read(store, cache, b"\0", None)
@@ -161,8 +166,9 @@ def test_a_write_updates_the_cache(store: FakeStore) -> None:
 
 
 def test_a_cached_segment_that_is_written_often_but_not_read_is_evicted(store: FakeStore) -> None:
+    """A segment is a cached run of SEGMENT_KEYS adjacent keys. It is dropped after SEGMENT_CHANGES unread changes."""
     cache = store.new_cache()
-    cache.read(b"\0", None)
+    cache.read(b"\0", None)  # caches all 1,000 keys
     size, number = cache.size_bytes, len(cache._segments)
     for _ in range(3):
         store.write(*((key(number), b"") for number in range(SEGMENT_CHANGES + 1)))
@@ -173,6 +179,10 @@ def test_a_cached_segment_that_is_written_often_but_not_read_is_evicted(store: F
 
 
 def test_historical_reads_use_the_undo_log_and_read_history_only_for_older_revisions(store: FakeStore) -> None:
+    """The undo log holds the previous values of recent changes in memory, back to revision `undo_log.start`.
+
+    The cache rolls its current keys back with it, and reads the store's history only for revisions before that.
+    """
     cache = store.new_cache()
     cache.read(b"\0", None)
     first = store.revision
@@ -189,6 +199,10 @@ def test_historical_reads_use_the_undo_log_and_read_history_only_for_older_revis
 
 
 def test_a_historical_read_with_too_many_changes_is_abandoned(store: FakeStore) -> None:
+    """Revision 3 is older than the in-memory log of recent changes, so those must be read from the store's history.
+
+    For all keys that exceeds the limit of 1,200 per read, but for 100 keys it does not.
+    """
     cache = store.new_cache(response_read_keys=1200)
     for number in range(1000):
         store.write((key(number), b"changed"))
@@ -199,6 +213,7 @@ def test_a_historical_read_with_too_many_changes_is_abandoned(store: FakeStore) 
 
 
 def test_after_an_oversized_page_equally_long_pages_are_declined_without_reading_the_store(store: FakeStore) -> None:
+    """500 records exceed `response_bytes`, and 10 do not. The arguments of `read` are low, high, limit and revision."""
     cache = store.new_cache(response_bytes=10_000, keys=20)
     revision = store.revision
     with pytest.raises(ranges.ReadTooLargeError):
@@ -214,12 +229,13 @@ def test_replacing_the_store_clears_the_cache(store: FakeStore) -> None:
     cache = store.new_cache()
     cache.read(b"\0", None)
     store.kvs.clear()
-    cache.on_change(None)
+    cache.on_change(None)  # None means that the store's contents were replaced
     assert cache.size_bytes == 0
     check_read(store, cache, b"\0", None)
 
 
 def test_a_full_scan_does_not_evict_hot_segments(store: FakeStore) -> None:
+    """The cache holds 3/4 of the store. Keys 300 to 500 are read twice first, and stay cached through three scans."""
     unlimited = store.new_cache()
     unlimited.read(b"\0", None)
     cache = store.new_cache(budget_bytes=unlimited.size_bytes * 3 // 4)
@@ -243,11 +259,14 @@ def test_writes_to_cached_keys_count_toward_the_memory_limit(store: FakeStore) -
 
 
 def test_an_oversized_read_is_abandoned_and_resumes_on_retry(store: FakeStore) -> None:
-    """The limit counts records: 1,000 are read, 200 at a time."""
+    """One attempt may fetch about 200 of the 1,000 records.
+
+    They stay cached, so the fifth or sixth attempt succeeds.
+    """
     cache = store.new_cache(response_read_keys=200, keys=20, read_keys=50)
     for read_all in (
         lambda: cache.read(b"", None),
-        lambda: cache.ranked(b"", None, 1, 0, keyvalue.MOD_REVISION_TAG, False),
+        lambda: cache.ranked(b"", None, 1, 0, keyvalue.MOD_REVISION_TAG, False),  # the first key by mod revision
     ):
         attempts = 1
         while True:
@@ -266,7 +285,10 @@ def test_an_oversized_read_is_abandoned_and_resumes_on_retry(store: FakeStore) -
 
 
 def test_a_queue_workload_keeps_segments_few_and_small() -> None:
-    """Appending keys and deleting the oldest must leave neither many empty segments nor one that keeps growing."""
+    """Appending keys and deleting the oldest must leave neither many empty segments nor one that keeps growing.
+
+    A segment is a cached run of adjacent keys.
+    """
     store = FakeStore()
     cache = store.new_cache()
     for number in range(3000):
@@ -290,7 +312,7 @@ WRITES = st.lists(st.tuples(KEYS, st.none() | VALUES), min_size=1, max_size=6, u
 def test_random_reads_and_writes_match_the_model(
     steps: list[Any], keys_only: bool, budget_bytes: int, length: int
 ) -> None:
-    """The segments are so short that a few keys fill many."""
+    """The cache stores runs of at most `length` adjacent keys, so a few keys fill many. A list step is a write."""
     store = FakeStore()
     cache = store.new_cache(keys_only, budget_bytes, keys=length, size_bytes=800, changes=3, read_keys=7)
     for step in steps:

@@ -15,6 +15,7 @@ from tests.rpc.calling import call_unary
 
 
 def test_reads_within_the_limits_are_allowed() -> None:
+    """`RangeLimit` and `check` both take a number of keys and of bytes. A limit of 0 is off, and `check` raises."""
     RangeLimit(1000, 5000).check(1000, 5000)
     RangeLimit(0, 0).check(10**9, 10**12)
     assert not RangeLimit(0, 0).is_on
@@ -23,6 +24,7 @@ def test_reads_within_the_limits_are_allowed() -> None:
 
 @pytest.mark.parametrize(("keys", "size_bytes", "option"), [(1001, 0, "max-range-keys"), (2, 5001, "max-range-bytes")])
 def test_exceeding_a_limit_fails_and_names_the_option(keys: int, size_bytes: int, option: str) -> None:
+    """The limits are 1,000 keys and 5,000 bytes. A refusal is also counted and reported to the callback."""
     exceeded = list[str]()
     with pytest.raises(LimitReached, match=f"--{option}") as caught:
         (limit := RangeLimit(1000, 5000, exceeded.append)).check(keys, size_bytes)
@@ -32,6 +34,7 @@ def test_exceeding_a_limit_fails_and_names_the_option(keys: int, size_bytes: int
 
 
 async def test_the_key_limit_applies_on_every_read_path(tmp_path: Path) -> None:
+    """The limit of 3 counts the keys that a Range or a Txn returns. Revision 4 has 3 keys, and revision 5 has 4."""
     async with running_member(tmp_path, max_range_keys=3) as member:
         for number in range(5):
             await call_unary(member.kv.put, pb.PutRequest(key=b"a%d" % number, value=b"v").SerializeToString())
@@ -72,6 +75,7 @@ async def test_the_key_limit_applies_on_every_read_path(tmp_path: Path) -> None:
     ids=str,
 )
 async def test_the_byte_limit_applies_on_every_read_path(tmp_path: Path, fields: dict[str, int]) -> None:
+    """With any range options, two 100-byte values fit the limit of 250 bytes and three do not."""
     async with running_member(tmp_path, max_range_bytes=250) as member:
         for number in range(4):
             await call_unary(member.kv.put, pb.PutRequest(key=b"a%d" % number, value=bytes(100)).SerializeToString())

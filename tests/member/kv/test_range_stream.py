@@ -83,6 +83,7 @@ REQUESTS = [
 @pytest.mark.slow
 @pytest.mark.parametrize("fields", REQUESTS)
 async def test_chunks_add_up_to_the_range_response(member: MemberServer, fields: dict[str, Any]) -> None:
+    """Merged, the chunks equal the response of Range. Only the last chunk has the header, `more` and `count`."""
     request = pb.RangeRequest(**({"key": b"001", "range_end": b"\0"} | fields))
     chunks = await read_chunks(member, request)
     expected = pb.RangeResponse.FromString(await call_unary(member.kv.range, request.SerializeToString()))
@@ -107,19 +108,23 @@ async def test_keys_count_and_header_share_one_revision(member: MemberServer, fi
             await submit(member, pb.PutRequest(key=key))
         await submit(member, pb.DeleteRangeRequest(key=b"298"))
 
-    assert merged(await read_chunks(member, request, write)) == expected
+    assert merged(await read_chunks(member, request, write)) == expected  # `write` runs after each chunk
     assert (expected.count, expected.header.revision) == (KEY_COUNT, KEY_COUNT + 1)
 
 
 @pytest.mark.slow
 @pytest.mark.plain
 async def test_a_count_and_its_header_share_one_revision(member: MemberServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The count is incremental, and other clients write between its steps."""
+    """The count is incremental, and other clients write between its steps.
+
+    Each put creates one key and the store starts at revision 1, so the count is the revision minus 1.
+    """
     counts = member.kv.counts
     counts.bounds = CountBounds(step_seconds=0)
-    counts._blocks = KeyBlocks(member.opened.store, 2)
+    counts._blocks = KeyBlocks(member.opened.store, 2)  # count 2 keys per step
     request = pb.RangeRequest(key=b"\0", range_end=b"\0", count_only=True)
     advance, written = counts.advance, 0
+    # The count cannot finish before two writes.
     monkeypatch.setattr(counts, "advance", lambda incomplete: advance(incomplete) and written > 1)
     responses: list[list[Any]] = []
 
@@ -137,6 +142,8 @@ async def test_a_count_and_its_header_share_one_revision(member: MemberServer, m
 
 @pytest.mark.slow
 async def test_a_compaction_does_not_affect_a_started_stream(member: MemberServer) -> None:
+    """`compact` runs after each chunk, and after the first it compacts the revision that is being streamed."""
+
     async def compact(number: int) -> None:
         if number == 1:
             await submit(member, pb.PutRequest(key=b"a"))

@@ -41,18 +41,22 @@ def changes_kept_after_many_puts(store, caches):
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["records", "keys"])
 def test_the_undo_log_has_its_full_size_only_while_a_range_is_cached(store, caches, name):
-    """With an empty range cache, the log of recent changes shrinks to a quarter of its size."""
+    """The undo log keeps the previous values of recent changes, so that cached ranges can serve older revisions.
+
+    While the range cache is empty, it shrinks to a quarter of its full size of FULL_CHANGES changes.
+    """
     cache = getattr(caches, name)
     assert FULL_CHANGES / 8 < changes_kept_after_many_puts(store, caches) <= FULL_CHANGES / 4
-    read_mod_revisions(cache, 0)
+    read_mod_revisions(cache, 0)  # reading the current revision fills the cache
     assert FULL_CHANGES / 2 < changes_kept_after_many_puts(store, caches) <= FULL_CHANGES
-    cache.on_change(None)  # as if its segments were evicted
+    cache.on_change(None)  # empties the cache, as eviction would
     assert FULL_CHANGES / 8 < changes_kept_after_many_puts(store, caches) <= FULL_CHANGES / 4
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_older_revisions_are_exact_while_the_undo_log_grows_and_shrinks(store, caches, seed):
+    """The undo log keeps recent changes for reads of older revisions. It shrinks while the range cache is empty."""
     rng, states, state = Random(seed), {}, {}
     for _ in range(400):
         key = rng.choice(KEYS)
@@ -60,7 +64,7 @@ def test_older_revisions_are_exact_while_the_undo_log_grows_and_shrinks(store, c
         state = states[store.revision] = state | {key: store.revision}
         put(store, b"unlisted", bytes(VALUE_BYTES))
         if rng.random() < 0.05:
-            caches.records.on_change(None)
+            caches.records.on_change(None)  # empties the cache; the next read fills it again
         if rng.random() < 0.05:
             revision = rng.choice(list(states)[-FULL_CHANGES:])
             assert read_mod_revisions(caches.records, revision) == states[revision]

@@ -32,6 +32,10 @@ async def put(member: MemberServer, key: bytes) -> None:
 
 
 async def test_cached_records_get_a_current_header(tmp_path: Path) -> None:
+    """`read` reads [a, b).
+
+    A put outside that range leaves the cached records valid but advances the header's revision.
+    """
     async with running_member(tmp_path) as member:
         await put(member, b"a1")
         responses = [await read(member) for _ in range(3)]
@@ -42,21 +46,22 @@ async def test_cached_records_get_a_current_header(tmp_path: Path) -> None:
         assert (later.kvs, later.count) == (responses[2].kvs, 1)
         await put(member, b"a2")
         assert (await read(member)).count == 2
-        assert member.kv.ranges == 5
+        assert member.kv.ranges == 5  # cached reads are counted too
 
 
 async def test_a_linearizable_read_waits_even_if_its_records_are_cached(tmp_path: Path) -> None:
+    """A full disk stalls the put of "a2". A serializable read responds immediately, and a linearizable one waits."""
     disk, linearizable, serializable = FaultyDisk(), list[bytes](), list[bytes]()
     options = {"disk_full_retry_seconds": 0.01}
     async with running_member(tmp_path, disk=disk.calls, **options) as member, trio.open_nursery() as nursery:
         await put(member, b"a1")
-        for _ in range(3):
+        for _ in range(3):  # fill the range cache
             await read(member)
             await read(member, serializable=True)
         disk.faults["write"] = no_space_error
         nursery.start_soon(put, member, b"a2")
         await trio.testing.wait_all_tasks_blocked()
-        member.replica.pending.can_read_now = False
+        member.replica.pending.can_read_now = False  # disable the shortcut that serves linearizable reads immediately
         for responses, is_serializable in ((linearizable, False), (serializable, True)):
             request = pb.RangeRequest(serializable=is_serializable, **FIELDS)
             member.kv.range(RecordingCall(responses), request.SerializeToString())  # type: ignore[arg-type]
@@ -81,6 +86,7 @@ class RecordingCall:
 async def test_counting_many_keys_does_not_block_other_requests(
     tmp_path: Path, fields: dict[str, Any], kvs: int
 ) -> None:
+    """The count is slowed to one key per event-loop iteration. A single-key read that starts later finishes first."""
     async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
         member.kv.counts.bounds = CountBounds(step_seconds=0.0)
         member.kv.counts._blocks = KeyBlocks(member.replica.store, 1)
@@ -108,10 +114,11 @@ async def test_keys_count_and_header_share_one_revision_during_a_long_count(
     async with running_member(tmp_path) as member:
         counts = member.kv.counts
         counts.bounds = CountBounds(step_seconds=0.0)
-        counts._blocks = KeyBlocks(member.replica.store, 1)
+        counts._blocks = KeyBlocks(member.replica.store, 1)  # count one key per step
         for number in range(20):
             await put(member, b"a%02d" % number)
         advance, written, responses = counts.advance, 0, []
+        # The count cannot finish before two writes.
         monkeypatch.setattr(counts, "advance", lambda incomplete: advance(incomplete) and written > 1)
 
         async def count() -> None:
@@ -129,13 +136,15 @@ async def test_keys_count_and_header_share_one_revision_during_a_long_count(
 
 
 async def test_a_learner_rejects_linearizable_reads(tmp_path: Path) -> None:
+    """This holds even for a cached range. Serializable reads are still served."""
     async with running_member(tmp_path) as member:
         for _ in range(3):
             await read(member)
             await read(member, serializable=True)
         replica = member.replica
+        # 7 becomes the only voter, and this member a learner.
         replica.applying.installed(ConfState((7,), (replica.node.id,)))
-        replica.pending.can_read_now = False
+        replica.pending.can_read_now = False  # disable the shortcut that serves linearizable reads immediately
         with pytest.raises(RpcError) as caught:
             await read(member)
         assert caught.value == errors.NOT_SUPPORTED_FOR_LEARNER
@@ -151,7 +160,10 @@ async def test_a_learner_rejects_linearizable_reads(tmp_path: Path) -> None:
     ],
 )
 async def test_an_empty_range_end_is_omitted_from_the_log(method: str, sent: str, logged: str, tmp_path: Path) -> None:
-    """An etcd member would interpret it as all keys from `key` on."""
+    """An etcd member would interpret it as all keys from `key` on.
+
+    `sent` and `logged` are serialized requests, in which 1200 and 820400 are an explicitly empty `range_end`.
+    """
     async with running_member(tmp_path) as member:
         await call_unary(getattr(member.kv, method), bytes.fromhex(sent))
         storage = member.opened.raft_storage

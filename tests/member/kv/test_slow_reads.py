@@ -26,6 +26,7 @@ async def slow_read_log_lines(member: MemberServer) -> list[Any]:
 
 
 async def test_slow_reads_are_logged_and_counted(tmp_path: Path) -> None:
+    """The threshold is 0. The helper sends a range, a read-only Txn and a single-key read, which is not logged."""
     async with running_member(tmp_path, slow_apply_seconds=0.0) as member:
         before = member.replica.counters.slow_applies
         lines = await slow_read_log_lines(member)

@@ -59,7 +59,10 @@ def random_txn(rng: Random, revision: int, value_bytes: int, depth: int = 0) -> 
 async def test_ranges_see_exactly_the_writes_before_them(
     tmp_path: Path, reference: ApplierHarness, value_bytes: int
 ) -> None:
-    """Several transactions share a batch, and a compaction follows them before their responses are complete."""
+    """Several transactions share a batch, and a compaction follows them before their responses are complete.
+
+    `reference` applies the same transactions one at a time and reads their ranges immediately.
+    """
     rng = Random(value_bytes)
     async with running_member(tmp_path) as member:
         for _ in range(15):
@@ -98,7 +101,7 @@ async def test_only_the_responding_member_reads_the_ranges_of_a_writing_transact
                 await call_unary(responder.kv.txn, pb.TxnRequest(success=[put, future]).SerializeToString())
             assert caught.value == errors.FUTURE_REVISION
             await group.assert_converged()
-            call = DiscardingCall()
+            call = DiscardingCall()  # its result is the size of the response
             tracemalloc.start()
             try:
                 responder.kv.txn(call, pb.TxnRequest(success=[put] + [read] * 100).SerializeToString())

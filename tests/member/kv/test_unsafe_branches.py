@@ -25,6 +25,7 @@ TRUE_COMPARE, FALSE_COMPARE = [pb.Compare(key=b"k", version=1)], [pb.Compare(key
 async def test_a_branch_that_deletes_a_key_and_then_keeps_its_value_or_lease_fails_only_if_taken(
     tmp_path: Path, unsafe: list[pb.RequestOp]
 ) -> None:
+    """Each `unsafe` branch deletes "k" in an open-ended range, then puts it with `ignore_value` or `ignore_lease`."""
     safe = [put(b"other")]
     async with running_member(tmp_path) as member:
         await submit(member, pb.PutRequest(key=b"k", value=b"v"))

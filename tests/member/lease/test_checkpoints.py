@@ -29,6 +29,10 @@ SHORT_INTERVALS = {"lease_checkpoint_interval_seconds": 1.1, "lease_expiry_inter
 @pytest.mark.slow
 @pytest.mark.parametrize("is_persisted", [False, True])
 async def test_a_checkpoint_preserves_the_remaining_ttl(tmp_path: Path, is_persisted: bool) -> None:
+    """The lease has a TTL of 500 s. `remaining_seconds` is its last checkpoint, or 0 if it has none.
+
+    At cluster version 3.5, the checkpoint survives a restart only with `lease_checkpoint_persist`.
+    """
     options = {**SHORT_INTERVALS, "lease_checkpoint": True, "lease_checkpoint_persist": is_persisted}
     async with running_member(tmp_path, **options) as member:
         await grant_lease(member)
@@ -41,6 +45,7 @@ async def test_a_checkpoint_preserves_the_remaining_ttl(tmp_path: Path, is_persi
 
 
 async def test_checkpoints_are_disabled_by_default(tmp_path: Path) -> None:
+    """No checkpoint is due even 400 s into a 500 s lease. The 10 is the maximum number to return."""
     async with running_member(tmp_path, **SHORT_INTERVALS) as member:
         await grant_lease(member)
         assert member.lessor.due_checkpoints(trio.current_time() + 400, 10) == []

@@ -27,6 +27,7 @@ from tests.member.lease.fakes import FakeStream
 async def test_a_call_to_a_frozen_leader_is_abandoned_when_another_is_elected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The forwarded keep-alive never returns, and its timeout is 1,000 s. It must fail when the leader changes."""
     monkeypatch.setattr(limits, "PEER_CALL_SECONDS", 1000.0)
     async with running_group(tmp_path) as group:
         leader, follower, urls = await group.leader(), await group.follower(), list[str]()
@@ -49,6 +50,10 @@ async def test_a_call_to_a_frozen_leader_is_abandoned_when_another_is_elected(
 async def test_a_quorum_confirmation_of_leadership_is_reused_only_without_etcd_members(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_etcd_peers: bool
 ) -> None:
+    """A leader checks with a quorum that it still leads before it renews leases.
+
+    Here the result is valid for 1,000 s.
+    """
     monkeypatch.setattr(InMemoryPeers, "runs_dualmode", lambda port, member_id: not has_etcd_peers)
     async with running_group(tmp_path) as group:
         member = await group.leader()
@@ -64,6 +69,7 @@ async def test_a_lease_applied_after_an_election_gets_the_new_leaders_ttl_extens
         former, successor = await group.leader(), await group.follower()
         await submit(successor, pb.PutRequest(key=b"a"))
         index = former.replica.node.last_index + 1
+        # The followers receive the grant but do not learn that it is committed.
         group.should_deliver = lambda message: message.commit < index or message.sender != former.replica.node.id
         await submit(former, pb.LeaseGrantRequest(ID=7, TTL=60))
         group.isolate(former)
@@ -71,6 +77,7 @@ async def test_a_lease_applied_after_an_election_gets_the_new_leaders_ttl_extens
         await until(lambda: leader.lessor.has(7) and leader.lessor.is_primary)
         late = leader.lessor.get(7)
         assert late is not None
+        # `_promoted_until` is the end of the extension that leases get after an election.
         assert leader.lessor.expiry(late) == leader.lessor._promoted_until + 60
 
 
@@ -94,6 +101,7 @@ async def renew_as(member: MemberServer, user: str) -> int | RpcError:
 async def test_keep_alive_authorization_is_cached_until_attached_keys_or_permissions_change(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Renewing needs write permission on all of the lease's keys. `reads` records each lookup of those keys."""
     async with running_member(tmp_path, auth=AuthSettings(trusts_certificates=True)) as member:
         no_password = authpb.UserAddOptions(no_password=True)
         for name in ("root", "alice", "bob"):

@@ -27,10 +27,11 @@ async def running_expiry(leases: LeaseHarness, **bounds: int) -> AsyncIterator[L
 
 
 async def test_an_expired_lease_is_revoked_at_the_next_periodic_check(autojump_clock: Any) -> None:
+    """The lease expires after 5 s, and the check runs every 0.5 s."""
     leases = LeaseHarness(is_primary=False)
     async with running_expiry(leases) as expiry:
-        expiry.on_term_begun()
-        leases.lessor.grant(1, 5, trio.current_time())
+        expiry.on_term_begun()  # this member becomes the leader
+        leases.lessor.grant(1, 5, trio.current_time())  # ID, TTL, now
         leases.rows.save(1, 5)
         await trio.sleep(4.9)
         assert leases.lessor.has(1)
@@ -40,8 +41,12 @@ async def test_an_expired_lease_is_revoked_at_the_next_periodic_check(autojump_c
 
 
 async def test_a_follower_revokes_nothing(autojump_clock: Any) -> None:
+    """`on_term_begun` makes this member the leader, and `on_leadership(False)` a follower.
+
+    The election timeout is 1 s.
+    """
     leases = LeaseHarness(is_primary=False)
-    leases.lessor.grant(1, 5, trio.current_time())
+    leases.lessor.grant(1, 5, trio.current_time())  # ID, TTL, now
     leases.rows.save(1, 5)
     async with running_expiry(leases) as expiry:
         await trio.sleep(60)
@@ -58,6 +63,7 @@ async def test_a_follower_revokes_nothing(autojump_clock: Any) -> None:
 
 
 async def test_concurrent_revocations_are_bounded(autojump_clock: Any) -> None:
+    """All leases expire after 5 s. Their revocations wait in `proposed` until the test calls `apply`."""
     leases = LeaseHarness(applies_immediately=False)
     count = 4 * LEASE_REVOKES_IN_FLIGHT
     for number in range(1, count + 1):
@@ -90,6 +96,7 @@ async def test_a_revocation_that_timed_out_is_proposed_again(autojump_clock: Any
 
 
 async def test_a_rejected_revocation_is_proposed_again(autojump_clock: Any) -> None:
+    """The lease expires after 5 s, while proposals are refused. The revocation is retried 3 s later."""
     leases = LeaseHarness()
     leases.lessor.grant(1, 5, trio.current_time())
     leases.rows.save(1, 5)
@@ -106,9 +113,9 @@ async def test_a_rejected_revocation_is_proposed_again(autojump_clock: Any) -> N
 async def test_an_unconfirmed_leader_confirms_leadership_before_revoking(autojump_clock: Any, is_leader: bool) -> None:
     """etcd#15247: a leader stuck in a slow sync revoked all leases although others had kept them alive."""
     leases = LeaseHarness()
-    leases.lessor.grant(1, 5, trio.current_time())
+    leases.lessor.grant(1, 5, trio.current_time())  # ID, TTL, now
     leases.rows.save(1, 5)
-    leases.leader.is_confirmed = False
+    leases.leader.is_confirmed = False  # no quorum has recently confirmed that this member leads
     leases.leader.confirm_error = None if is_leader else errors.LEADER_CHANGED
     async with running_expiry(leases):
         await trio.sleep(4)
@@ -121,16 +128,17 @@ async def test_an_unconfirmed_leader_confirms_leadership_before_revoking(autojum
 async def test_the_remaining_ttl_is_checkpointed_after_the_checkpoint_interval(autojump_clock: Any) -> None:
     leases = LeaseHarness()
     leases.lessor._checkpoint_interval_seconds = 300.0
-    leases.lessor.grant(1, 1000, trio.current_time())
+    leases.lessor.grant(1, 1000, trio.current_time())  # ID, TTL, now
     async with running_expiry(leases):
         await trio.sleep(301)
         lease = leases.lessor.get(1)
         assert lease is not None
         assert lease.remaining_seconds == 700
-        assert leases.rows.saved == {1: (1000, 700)}
+        assert leases.rows.saved == {1: (1000, 700)}  # the stored TTL and remaining TTL
 
 
 async def test_many_leases_all_expire_after_an_election(autojump_clock: Any) -> None:
+    """A new leader schedules its 35 leases 10 at a time. Each lasts its TTL of 5 s plus an election timeout of 1 s."""
     leases = LeaseHarness(is_primary=False)
     for number in range(1, 36):
         leases.lessor.grant(number, 5, 0.0)
@@ -145,13 +153,16 @@ async def test_many_leases_all_expire_after_an_election(autojump_clock: Any) -> 
 async def test_a_new_leader_extends_leases_that_its_predecessor_may_still_have_renewed(
     autojump_clock: Any, may_follow_etcd: bool, expiry_seconds: float
 ) -> None:
-    """A renewal does not shorten the extension, and the reported TTL is only what the next leader would honour."""
+    """A renewal does not shorten the extension, and the reported TTL is only what the next leader would honour.
+
+    The TTL of 5 s is extended by one election timeout (1 s), or by two if the predecessor may have been etcd.
+    """
     leases = LeaseHarness(is_primary=False)
     leases.leader.may_follow_etcd = may_follow_etcd
     lease = leases.lessor.grant(1, 5, 0.0)
     async with running_expiry(leases) as expiry:
         expiry.on_term_begun()
     assert (leases.lessor.expiry(lease), leases.lessor.remaining_seconds(lease, 0.0)) == (expiry_seconds, 6)
-    assert leases.lessor.renew(1, 0.25) == 5
+    assert leases.lessor.renew(1, 0.25) == 5  # lease ID, now; returns the TTL
     assert (leases.lessor.expiry(lease), leases.lessor.remaining_seconds(lease, 0.25)) == (expiry_seconds, 5)
     assert leases.lessor.remaining_seconds(lease, expiry_seconds - 0.1) == 0

@@ -27,5 +27,5 @@ def test_the_cache_is_bounded_and_skips_requests_padded_with_unknown_fields() ->
     cached = [responses.get(request(number)) for number in (1, 2, 3)]
     assert responses.get(request(3)) is cached[2]
     assert responses.get(request(1)) is not cached[0]
-    padded = request(4) + b"\x12\x20" + bytes(32)
+    padded = request(4) + b"\x12\x20" + bytes(32)  # an unknown field of 32 bytes
     assert responses.get(padded) is not responses.get(padded)

@@ -30,6 +30,10 @@ def follower_harness(**options: Any) -> LeaseHarness:
 
 
 async def test_a_burst_from_many_streams_is_forwarded_in_a_few_batches(autojump_clock: Any) -> None:
+    """A follower forwards 4,000 keep-alives from 200 streams.
+
+    The fake leader takes 1 s per batch and returns a TTL of 60.
+    """
     leases = follower_harness()
     streams = [FakeStream(*range(20 * number + 1, 20 * number + 21)) for number in range(200)]
     await leases.serve(*streams)
@@ -56,11 +60,12 @@ async def test_renewals_beyond_the_member_or_stream_limit_wait_instead_of_failin
 async def test_responses_keep_their_order_and_an_expired_lease_does_not_delay_other_renewals(
     autojump_clock: Any,
 ) -> None:
+    """Lease 1 has expired, so its response waits for the revocation and delays only the later ones on its stream."""
     leases = LeaseHarness()
-    leases.lessor.grant(1, 2, 0.0)
+    leases.lessor.grant(1, 2, 0.0)  # ID, TTL, now
     live = leases.lessor.grant(2, 60, 0.0)
     await trio.sleep(3)
-    blocked, other = FakeStream(1, 2), FakeStream(2)
+    blocked, other = FakeStream(1, 2), FakeStream(2)  # the lease IDs that each stream renews
     async with trio.open_nursery() as nursery:
         nursery.start_soon(leases.serve, blocked, other)
         await trio.sleep(1)
@@ -80,6 +85,7 @@ async def test_earlier_requests_get_their_responses_before_a_malformed_one_ends_
 
 @pytest.mark.parametrize("new_leader", ["this member", "another member"])
 async def test_requests_succeed_across_a_leader_change(autojump_clock: Any, new_leader: str) -> None:
+    """A keep-alive and a TTL query for lease 9 arrive while there is no leader. One is elected 3 s later."""
     leases, stream, call = LeaseHarness(is_primary=False), FakeStream(9), FakeCall()
     leases.lessor.grant(9, 60, 0.0)
     leases.service.time_to_live(call, pb.LeaseTimeToLiveRequest(ID=9).SerializeToString())
@@ -97,6 +103,10 @@ async def test_requests_succeed_across_a_leader_change(autojump_clock: Any, new_
 
 
 async def test_timed_out_renewals_release_their_capacity(autojump_clock: Any) -> None:
+    """The first stream takes both renewal slots and times out after 7 s without a leader.
+
+    The second can then use them.
+    """
     leases, first, second = LeaseHarness(is_primary=False, max_member_renewals=2), FakeStream(1, 2), FakeStream(3, 4)
     await leases.serve(first)
     assert (first.error, trio.current_time()) == (errors.TIMEOUT, pytest.approx(7, abs=0.1))
@@ -106,6 +116,10 @@ async def test_timed_out_renewals_release_their_capacity(autojump_clock: Any) ->
 
 
 async def test_the_leader_applies_pending_grants_before_reporting_a_lease_as_not_found(autojump_clock: Any) -> None:
+    """`confirm` waits until the leader has applied all committed entries.
+
+    Here it applies the grant of lease 9, not 10.
+    """
     leases = LeaseHarness()
 
     async def apply_grant() -> None:
@@ -119,6 +133,7 @@ async def test_the_leader_applies_pending_grants_before_reporting_a_lease_as_not
 
 
 async def test_a_forwarded_ttl_query_sees_keys_that_the_leader_has_yet_to_attach(autojump_clock: Any) -> None:
+    """`confirm` waits until the leader has applied all committed entries. Here it applies a put that attaches "a"."""
     leases = LeaseHarness()
     leases.lessor.grant(9, 60, 0.0)
 
@@ -128,13 +143,14 @@ async def test_a_forwarded_ttl_query_sees_keys_that_the_leader_has_yet_to_attach
 
     leases.leader.is_caught_up = False
     leases.leader.confirm = apply_put  # type: ignore[method-assign]
-    assert list((await leases.service.time_to_live_as_leader(9, True)).keys) == [b"a"]
+    assert list((await leases.service.time_to_live_as_leader(9, True)).keys) == [b"a"]  # lease ID, with keys
 
 
 async def test_a_leader_that_is_caught_up_needs_no_quorum_for_a_lease_that_it_knows(autojump_clock: Any) -> None:
+    """Caught up means that all committed entries are applied. `confirmations` counts the checks with a quorum."""
     leases = LeaseHarness()
     leases.leader.is_caught_up = True
-    leases.lessor.grant(9, 60, 0.0)
+    leases.lessor.grant(9, 60, 0.0)  # ID, TTL, now
     assert await leases.service.renew_as_leader([9]) == [60]
     assert (await leases.service.time_to_live_as_leader(9, False)).TTL == 60
     assert leases.leader.confirmations == 0
@@ -151,11 +167,12 @@ async def test_a_replaced_leader_does_not_report_an_unknown_lease_as_not_found(a
 
 
 async def test_a_leader_that_is_slow_to_apply_keeps_leases_alive(autojump_clock: Any) -> None:
+    """While its check with a quorum hangs, the leader responds RETRY where it is unsure, but extends the lease."""
     leases = LeaseHarness()
-    lease = leases.lessor.grant(9, 8, 0.0)
+    lease = leases.lessor.grant(9, 8, 0.0)  # ID, TTL, now
     leases.leader.confirm = trio.sleep_forever  # type: ignore[method-assign]
     assert await leases.service.renew_as_leader([9, 10]) == [8, RETRY]
-    leases.leader.is_confirmed = False
+    leases.leader.is_confirmed = False  # its last confirmation as leader has lapsed
     for _ in range(10):
         assert await leases.service.renew_as_leader([9]) == [RETRY]
     assert lease.expiry > trio.current_time()

@@ -46,17 +46,19 @@ def delivery_mode(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatc
 
 
 async def test_grant_applies_the_minimum_ttl_and_rejects_invalid_requests(autojump_clock: Any) -> None:
+    """`grant` takes the ID and the TTL. The harness has a minimum TTL of 2 s and is at revision 5."""
     leases = LeaseHarness()
     response = grant(leases, 9, 1)
     assert (response.ID, response.TTL, response.error, response.header.revision) == (9, 2, "", 5)
     assert grant(leases, 9, 1) == errors.LEASE_EXISTS
     assert grant(leases, 10, 9_000_000_001) == errors.LEASE_TTL_TOO_LARGE
-    assert leases.rows.saved == {9: (2, 0)}
+    assert leases.rows.saved == {9: (2, 0)}  # the stored TTL, and no checkpoint
 
 
 async def test_a_lease_without_an_id_gets_a_free_one(autojump_clock: Any) -> None:
+    """The harness generates the IDs 0, 77, 78 and so on. 0 is invalid and 77 is taken."""
     leases = LeaseHarness()
-    grant(leases, 77, 60)
+    grant(leases, 77, 60)  # ID, TTL
     response = grant(leases, 0, 60)
     assert (response.ID, response.TTL) == (78, 60)
 
@@ -78,6 +80,7 @@ async def test_a_malformed_request_fails_with_internal(autojump_clock: Any) -> N
 
 
 async def test_keep_alive_on_the_leader_renews_known_leases_and_returns_0_for_others(autojump_clock: Any) -> None:
+    """Lease 9 has a TTL of 60 s. `keep_alive` renews the given IDs on one stream and returns (ID, TTL) for each."""
     leases = LeaseHarness()
     grant(leases, 9, 60)
     await trio.sleep(59)
@@ -87,7 +90,7 @@ async def test_keep_alive_on_the_leader_renews_known_leases_and_returns_0_for_ot
 
 
 async def test_keep_alive_uses_the_new_ttl_of_a_regranted_lease(autojump_clock: Any) -> None:
-    """A cached request must not outlive its lease."""
+    """The service caches each keep-alive's response, which must not outlive its lease. The results are (ID, TTL)."""
     leases = LeaseHarness()
     grant(leases, 9, 60)
     assert await keep_alive(leases, 9, 9) == [(9, 60), (9, 60)]
@@ -99,6 +102,7 @@ async def test_keep_alive_uses_the_new_ttl_of_a_regranted_lease(autojump_clock: 
 
 @pytest.mark.parametrize("message", [b"\x08\x89\x00", b"\x08\x09\x10\x01", b"\x08\x07\x08\x09"])
 async def test_a_keep_alive_with_an_unusual_encoding_is_accepted(autojump_clock: Any, message: bytes) -> None:
+    """Each message means ID 9: as an overlong varint, with an unknown field, or after an earlier value of the field."""
     leases = LeaseHarness()
     grant(leases, 9, 60)
     stream = FakeStream()
@@ -121,6 +125,7 @@ async def test_keep_alives_wait_while_the_client_does_not_read(autojump_clock: A
 
 
 async def test_keep_alive_of_an_expired_lease_waits_for_its_revocation(autojump_clock: Any) -> None:
+    """A TTL of 0 is reported only once the lease is really gone. Lease 9 has a TTL of 5 s."""
     leases = LeaseHarness()
     grant(leases, 9, 5)
     await trio.sleep(5)
@@ -138,8 +143,12 @@ async def test_keep_alive_of_an_expired_lease_waits_for_its_revocation(autojump_
 
 
 async def test_keep_alive_of_an_expired_lease_succeeds_after_a_leader_change(autojump_clock: Any) -> None:
+    """The keep-alive waits for the revocation.
+
+    When this member steps down, it is forwarded to the new leader instead.
+    """
     leases = LeaseHarness()
-    grant(leases, 9, 5)
+    grant(leases, 9, 5)  # ID, TTL
     await trio.sleep(5)
     leases.leader.keep_alive_result = 5
     responses: list[tuple[int, int]] = []
@@ -156,12 +165,12 @@ async def test_keep_alive_of_an_expired_lease_succeeds_after_a_leader_change(aut
 
 async def test_keep_alive_of_an_expired_lease_times_out_if_it_is_never_revoked(autojump_clock: Any) -> None:
     leases = LeaseHarness()
-    grant(leases, 9, 5)
+    grant(leases, 9, 5)  # ID, TTL
     await trio.sleep(5)
     with pytest.raises(RpcError) as caught:
         await keep_alive(leases, 9)
     assert caught.value == errors.TIMEOUT
-    assert trio.current_time() >= 12
+    assert trio.current_time() >= 12  # the TTL plus the request timeout of 7 s
 
 
 @pytest.mark.parametrize(
@@ -171,6 +180,10 @@ async def test_keep_alive_of_an_expired_lease_times_out_if_it_is_never_revoked(a
 async def test_keep_alive_on_a_follower_is_forwarded_to_the_leader(
     autojump_clock: Any, leader_result: Any, expected: Any
 ) -> None:
+    """The client gets (lease ID, the leader's TTL).
+
+    Without a leader, the follower retries until the request times out.
+    """
     leases = LeaseHarness(is_primary=False)
     leases.leader.keep_alive_result = leader_result
     if isinstance(expected, RpcError):
@@ -182,6 +195,10 @@ async def test_keep_alive_on_a_follower_is_forwarded_to_the_leader(
 
 
 async def test_keep_alive_on_an_unconfirmed_leader_requires_a_quorum(autojump_clock: Any) -> None:
+    """Unconfirmed means that no quorum has recently acknowledged this leader.
+
+    If the check keeps failing, it times out.
+    """
     leases = LeaseHarness()
     grant(leases, 9, 60)
     leases.leader.is_confirmed = False
@@ -194,9 +211,10 @@ async def test_keep_alive_on_an_unconfirmed_leader_requires_a_quorum(autojump_cl
 
 
 async def test_keep_alive_clears_a_checkpoint_before_responding(autojump_clock: Any) -> None:
+    """A checkpoint records a remaining TTL for the next leader, so a renewal must reset it to 0 through the log."""
     leases = LeaseHarness(applies_immediately=False)
     leases.lessor.grant(9, 1000, trio.current_time())
-    leases.lessor.checkpoint(9, 600, trio.current_time())
+    leases.lessor.checkpoint(9, 600, trio.current_time())  # ID, remaining TTL, now
     responses: list[tuple[int, int]] = []
 
     async def renew() -> None:
@@ -206,7 +224,7 @@ async def test_keep_alive_clears_a_checkpoint_before_responding(autojump_clock: 
         nursery.start_soon(renew)
         await trio.testing.wait_all_tasks_blocked()
         assert responses == []
-        leases.apply()
+        leases.apply()  # apply the proposed reset
     assert responses == [(9, 1000)]
     lease = leases.lessor.get(9)
     assert lease is not None
@@ -234,6 +252,10 @@ async def test_keep_alive_clears_an_in_flight_checkpoint(autojump_clock: Any) ->
 
 
 async def test_keep_alive_fails_when_the_checkpoint_cannot_be_cleared(autojump_clock: Any) -> None:
+    """A renewal must reset the checkpointed remaining TTL (600 s of 1,000) through the log.
+
+    That proposal fails here.
+    """
     leases = LeaseHarness(applies_immediately=False)
     leases.lessor.grant(9, 1000, trio.current_time())
     leases.lessor.checkpoint(9, 600, trio.current_time())
@@ -267,6 +289,10 @@ async def test_time_to_live_reports_the_remaining_ttl_and_attached_keys(autojump
 
 @pytest.mark.parametrize("reason", ["unconfirmed", "behind", "expired"])
 async def test_a_replaced_leader_does_not_report_a_ttl(autojump_clock: Any, reason: str) -> None:
+    """A leader checks with a quorum if it was not confirmed recently, has entries to apply, or sees the lease expired.
+
+    The check finds another leader, which never responds here, so the query times out.
+    """
     leases = LeaseHarness()
     grant(leases, 9, 60)
     await trio.sleep(62 if reason == "expired" else 1)
@@ -290,6 +316,10 @@ async def test_a_replaced_leader_does_not_report_a_ttl(autojump_clock: Any, reas
 async def test_time_to_live_on_a_follower_is_forwarded_to_the_leader(
     autojump_clock: Any, leader_result: Any, expected: Any
 ) -> None:
+    """`expected` is (ID, TTL, granted TTL).
+
+    An unknown lease has a TTL of -1, and without a leader the query times out.
+    """
     leases = LeaseHarness(is_primary=False)
     leases.leader.time_to_live_result = leader_result
     call, request = FakeCall(), pb.LeaseTimeToLiveRequest(ID=9)
@@ -307,7 +337,10 @@ async def test_time_to_live_on_a_follower_is_forwarded_to_the_leader(
 async def test_keys_from_the_leader_are_not_reported_at_a_later_revision(
     autojump_clock: Any, leader_revision: int, expected_revision: int
 ) -> None:
-    """A client that watches the keys from the next revision must see every change. etcd leaders omit their revision."""
+    """A client that watches the keys from the next revision must see every change. etcd leaders omit their revision.
+
+    In that case (0), the follower reports its own revision from before it forwarded the query, which is 5.
+    """
     leases = LeaseHarness(is_primary=False)
     request = pb.LeaseTimeToLiveRequest(ID=9, keys=True)
 
@@ -362,6 +395,7 @@ class ReaderAccess:
 
 
 async def test_listing_attached_keys_requires_read_permission(autojump_clock: Any) -> None:
+    """The caller may read only keys that begin with "a". A lease with any other key is also hidden from the list."""
     leases = LeaseHarness(guard=ReaderAccess())
     for lease_id in (1, 2, 3):
         grant(leases, lease_id, 60)

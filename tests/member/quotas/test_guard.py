@@ -85,6 +85,7 @@ async def is_accepted(member: MemberServer, request: Any) -> bool:
 
 
 async def test_a_full_prefix_rejects_writes_until_keys_are_deleted(tmp_path: Path) -> None:
+    """The quotas are 6 keys under "a/" and 60 bytes of keys and values under "b/"."""
     async with running_member(tmp_path, prefix_limits=LIMITS) as member:
         await wait_for_usage_count(member)
         assert [await is_accepted(member, put(b"a/%d" % number)) for number in range(8)] == [True] * 6 + [False] * 2
@@ -108,6 +109,7 @@ async def test_a_full_prefix_rejects_writes_until_keys_are_deleted(tmp_path: Pat
 
 
 async def test_only_keys_that_are_actually_deleted_free_quota(tmp_path: Path) -> None:
+    """A deletion frees quota for a put in the same transaction only once, and only if it is certain to run."""
     async with running_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
         await wait_for_usage_count(member)
         await call(member, put(b"a/0"))
@@ -124,10 +126,11 @@ async def test_only_keys_that_are_actually_deleted_free_quota(tmp_path: Path) ->
         await first.result()
         assert await is_accepted(member, txn(pb.DeleteRangeRequest(key=b"a/1"), put(b"a/0")))
         assert await is_accepted(member, txn(delete, put(b"a/2")))
-        assert reported_usage(member) == [(1, 3)]
+        assert reported_usage(member) == [(1, 3)]  # (keys, bytes) under "a/"
 
 
 async def test_a_key_that_equals_a_prefix_counts_once(tmp_path: Path) -> None:
+    """A is the prefix "a/". The usage is (keys, bytes) for each limit."""
     limits = PrefixLimit(A, max_keys=1), PrefixLimit(b"longer/", max_keys=1)
     async with running_member(tmp_path, prefix_limits=limits) as member:
         await wait_for_usage_count(member)
@@ -146,6 +149,7 @@ async def test_a_lock_over_the_quota_is_resource_exhausted(tmp_path: Path) -> No
 
 
 async def test_a_refused_write_is_logged_with_its_prefix_and_limit(tmp_path: Path) -> None:
+    """The 3-byte key and its value exceed the 60 bytes allowed under "b/". `untold` counts suppressed log lines."""
     async with running_member(tmp_path, prefix_limits=LIMITS) as member:
         await wait_for_usage_count(member)
         with capture_logs() as lines:
@@ -155,6 +159,7 @@ async def test_a_refused_write_is_logged_with_its_prefix_and_limit(tmp_path: Pat
 
 
 async def test_in_flight_writes_count_toward_the_quota(tmp_path: Path) -> None:
+    """The quota under "a/" is 6 keys. All 10 puts are submitted before any is applied."""
     async with running_member(tmp_path, prefix_limits=LIMITS) as member:
         await wait_for_usage_count(member)
         calls = [LocalCall() for _ in range(10)]
@@ -167,16 +172,17 @@ async def test_in_flight_writes_count_toward_the_quota(tmp_path: Path) -> None:
         assert refused == 4
         for pending in calls[:6]:
             await pending.result()
-        assert reported_usage(member)[0] == (6, 18)
+        assert reported_usage(member)[0] == (6, 18)  # keys, bytes
 
 
 async def test_a_failed_write_releases_its_reservation(tmp_path: Path) -> None:
+    """A write reserves quota while it is in flight. The only key allowed under "a/" is free again after it fails."""
     async with running_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
         await wait_for_usage_count(member)
         with pytest.raises(RpcError, match="lease not found"):
             await call(member, put(b"a/0", lease=99))
         assert await is_accepted(member, put(b"a/1"))
-        assert reported_usage(member) == [(1, 3)]
+        assert reported_usage(member) == [(1, 3)]  # keys, bytes
 
 
 @pytest.mark.slow
@@ -261,7 +267,7 @@ async def test_usage_is_recounted_after_a_large_deletion(tmp_path: Path) -> None
         usage, other = member.prefix_quotas.usages
         assert (usage.keys, usage.size_bytes) == (2500, 2500 * 12)
         await call(member, pb.DeleteRangeRequest(key=b"a/00100", range_end=b"a/02400"))
-        assert other.counted_to is None
+        assert other.counted_to is None  # "b/" is not being recounted
         await call(member, put(b"a/00000", b"longer value"))
         await call(member, put(b"a/99999"))
         await wait_for_usage_count(member)

@@ -54,6 +54,10 @@ def harness_with_lease(harness: ApplierHarness) -> ApplierHarness:
 def test_the_corrupt_alarm_rejects_all_changes_and_nospace_only_those_that_add_data(
     harness_with_lease: ApplierHarness, kind: int, request_: Any, response: Any, no_space: bool, corrupt: bool
 ) -> None:
+    """`corrupt` and `no_space` are whether that alarm rejects the request.
+
+    CORRUPT takes precedence if both are active.
+    """
     revision = harness_with_lease.store.revision
     apply_alarm(harness_with_lease, ACTIVATE, CORRUPT)
     apply_alarm(harness_with_lease, ACTIVATE, NOSPACE)
@@ -68,6 +72,7 @@ def test_the_corrupt_alarm_rejects_all_changes_and_nospace_only_those_that_add_d
 
 
 def test_alarms_are_listed_raised_and_disarmed(harness: ApplierHarness) -> None:
+    """`apply_alarm` takes an action, an alarm type (0 for all) and a member ID, and returns (member ID, type) pairs."""
     assert apply_alarm(harness, GET, 0) == []
     assert apply_alarm(harness, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
     assert apply_alarm(harness, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
@@ -94,11 +99,12 @@ def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(
 
     dualmode must then do the same, also after a restart.
     """
+    # This entry records whether the cluster has a member with the old behaviour.
     harness.apply(
         requests.MISSING_CHECKS_SET, PERMISSIONS_UNDER_ALARM if is_before_3_6 else 0, pb.LeaseCheckpointResponse
     )
 
-    def refusals() -> list[RpcError | None]:
+    def refusals() -> list[RpcError | None]:  # the errors of a put and a deletion, the same before and after a reload
         found = []
         for _ in range(2):
             for kind, request, response in (
@@ -131,14 +137,18 @@ def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(
 
 
 def test_alarms_survive_a_restart(harness: ApplierHarness) -> None:
-    apply_alarm(harness, ACTIVATE, NOSPACE, 3)
+    apply_alarm(harness, ACTIVATE, NOSPACE, 3)  # 3 is the member ID
     reloaded = Alarms(harness.store)
     assert reloaded.has(3, NOSPACE)
-    assert not reloaded.is_quiet
+    assert not reloaded.is_quiet  # quiet means that no alarm is active
     assert reloaded.refusal(requests.PUT, grows=True) == errors.NO_SPACE
 
 
 def test_a_write_that_exceeds_the_quota_is_applied_but_returns_no_space(harness: ApplierHarness) -> None:
+    """A put costs its data plus 256 bytes, so the second one exceeds the quota of 600 bytes.
+
+    Deleting is still allowed.
+    """
     exceeded_at = []
     harness.applier.quota = Quota(600)
     harness.applier.on_quota_exceeded = lambda: exceeded_at.append(harness.store.revision)

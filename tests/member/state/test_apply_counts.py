@@ -94,4 +94,4 @@ def test_keys_deleted_with_their_lease_are_counted(servers: list[Server]) -> Non
             before = read_counters(server)
             client.LeaseRevoke(ID=7)
             increases.append([new - old for new, old in zip(read_counters(server), before, strict=True)])
-    assert increases[0] == increases[1] == [0, 3, 0, 1, 0]
+    assert increases[0] == increases[1] == [0, 3, 0, 1, 0]  # puts, deletes, ranges, txns, put bytes

@@ -8,6 +8,7 @@ from tests.member.state.harness import ApplierHarness
 
 
 def test_successful_and_failed_requests_are_timed_separately(harness: ApplierHarness) -> None:
+    """The histograms are labelled (API version, operation, success). The fake clock makes each request take 1 s."""
     times = iter(range(100))
     found = time_effects(harness.applier, lambda: float(next(times)))
     harness.apply(requests.PUT, pb.PutRequest(key=b"k"), pb.PutResponse)

@@ -43,6 +43,7 @@ def test_malformed_versions_are_rejected(text: str) -> None:
 def test_invalid_targets_are_rejected(
     target: tuple[int, int], cluster_version: str | None, is_enabled: bool, error: RpcError
 ) -> None:
+    """The target must be one minor version below a known cluster version, and no downgrade may be enabled already."""
     with pytest.raises(RpcError) as caught:
         check_target(target, cluster_version, is_enabled)
     assert caught.value == error

@@ -27,7 +27,8 @@ def test_ids_do_not_depend_on_the_order_given() -> None:
 
 
 def test_request_ids_combine_member_id_time_and_an_overflowing_counter() -> None:
-    ids = RequestIds(0xABCD_0000_0000_1234, 0x1_00_0000_0001)
+    """An ID is 16 bits of the member ID, 40 bits of the start time and an 8-bit counter that carries into the time."""
+    ids = RequestIds(0xABCD_0000_0000_1234, 0x1_00_0000_0001)  # member ID, milliseconds; both are truncated
     first = ids.next()
     assert first >> 48 == 0x1234
     assert first >> 8 & (1 << 40) - 1 == 1

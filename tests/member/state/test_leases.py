@@ -70,6 +70,10 @@ def state(tmp_path: Path) -> Iterator[LeaseStore]:
 
 
 def test_a_granted_lease_survives_a_restart(state: LeaseStore) -> None:
+    """A TTL of 1 s is raised to the minimum of 2 s.
+
+    A grant changes no key, so it produces no commits (new revisions).
+    """
     response, commits = state.apply(pb.LeaseGrantRequest(ID=5, TTL=1))
     assert (response.ID, response.TTL, response.header.revision, commits) == (5, 2, 1, [])
     state.apply(pb.LeaseGrantRequest(ID=-6, TTL=100))
@@ -81,6 +85,7 @@ def test_a_granted_lease_survives_a_restart(state: LeaseStore) -> None:
 
 
 def test_refused_grants_write_nothing(state: LeaseStore) -> None:
+    """`apply` returns the response or error, and the list of revisions that the request committed."""
     state.apply(pb.LeaseGrantRequest(ID=5, TTL=60))
     assert state.apply(pb.LeaseGrantRequest(ID=5, TTL=90)) == (errors.LEASE_EXISTS, [])
     assert state.apply(pb.LeaseGrantRequest(ID=0, TTL=90)) == (errors.LEASE_NOT_FOUND, [])
@@ -121,6 +126,7 @@ def test_revoking_a_lease_without_keys_does_not_advance_the_revision(state: Leas
 
 
 def test_keys_attached_in_the_same_apply_batch_are_deleted_too(state: LeaseStore) -> None:
+    """An apply batch writes several log entries to the store together, so the revocation must see the unwritten put."""
     state.apply(pb.LeaseGrantRequest(ID=5, TTL=60))
     store = state.store
     store.begin_batch()
@@ -135,6 +141,7 @@ def test_keys_attached_in_the_same_apply_batch_are_deleted_too(state: LeaseStore
 
 
 def test_checkpoints_of_revoked_leases_are_ignored(state: LeaseStore) -> None:
+    """Lease 5 does not exist, as after a revocation. Its checkpoint succeeds but stores nothing."""
     response, commits = state.apply(pb.LeaseCheckpointRequest(checkpoints=[pb.LeaseCheckpoint(ID=5, remaining_TTL=40)]))
     assert (response.header.revision, commits) == (1, [])
     assert state.store.leases.all() == []

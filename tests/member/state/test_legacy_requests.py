@@ -22,6 +22,7 @@ def v2_entry(**fields: Any) -> bytes:
 
 
 def test_member_attributes_are_translated() -> None:
+    """etcd 3.5 publishes a member's name and URLs as a v2 store PUT. It is decoded as the equivalent v3 request."""
     value = '{"name":"one","clientURLs":["http://127.0.0.1:2379"]}'
     decoded = requests.decode(v2_entry(ID=5, Method="PUT", Path="/0/members/2e1259d415f2a040/attributes", Val=value))
     assert requests.kind_of(decoded.request) == requests.CLUSTER_MEMBER_ATTR_SET
@@ -31,6 +32,7 @@ def test_member_attributes_are_translated() -> None:
 
 
 def test_the_cluster_version_is_translated() -> None:
+    """etcd 3.5 sets the cluster version with a v2 store PUT. It is decoded as the equivalent v3 request."""
     decoded = requests.decode(v2_entry(ID=1 << 63, Method="PUT", Path="/0/version", Val="3.5.0"))
     assert (requests.kind_of(decoded.request), decoded.request.ver) == (requests.CLUSTER_VERSION_SET, "3.5.0")
 
@@ -45,6 +47,7 @@ def test_the_cluster_version_is_translated() -> None:
     ],
 )
 def test_other_v2_requests_are_no_ops(fields: dict[str, Any]) -> None:
+    """Only PUTs of member attributes and of the cluster version are translated. The rest decode to no request."""
     assert requests.decode(v2_entry(ID=7, **fields)).request is None
 
 
@@ -58,6 +61,7 @@ def test_malformed_attributes_raise_a_decode_error(path: str, value: str) -> Non
 
 
 def test_strings_that_are_not_utf8_are_ignored_or_raise_a_decode_error() -> None:
+    """A v2 entry with an invalid path translates to no request. An invalid value at a known path is an error."""
     assert translate(v2_entry(Method="PUT", Path="/0/???", Val="3.5.0").replace(b"???", b"\xff" * 3))[0] is None
     for path in ("/0/version", "/0/members/1/attributes"):
         with pytest.raises(DecodeError):
@@ -65,6 +69,7 @@ def test_strings_that_are_not_utf8_are_ignored_or_raise_a_decode_error() -> None
 
 
 def test_v3_requests_are_not_mistaken_for_v2_requests() -> None:
+    """`is_legacy` detects v2 store entries. It must reject v3 entries that contain "PUT", and truncated data."""
     for kind, message in (
         (requests.PUT, etcdserverpb.PutRequest(key=b"PUT", value=b"PUT")),
         (requests.COMPACTION, etcdserverpb.CompactionRequest(revision=1)),

@@ -24,6 +24,10 @@ def nested_txn(depth: int) -> bytes:
 
 @pytest.mark.parametrize("depth", [2, 49, 51, 128])
 def test_a_deeply_nested_transaction_is_applied(harness: ApplierHarness, depth: int) -> None:
+    """Python's protobuf rejects about 50 nested transactions, but etcd can write them to the log.
+
+    77 is the request ID.
+    """
     decoded = requests.decode(requests.encode(requests.TXN, nested_txn(depth), 77))
     assert (requests.kind_of(decoded.request), decoded.request_id) == (requests.TXN, 77)
     harness.store.begin_batch()
@@ -58,6 +62,10 @@ def test_non_utf8_names_are_preserved(harness: ApplierHarness) -> None:
 
 
 def test_a_caller_may_have_a_non_utf8_name() -> None:
+    """The entry's header has request ID 7, auth revision 3 and the user name 0xFC, which is not valid UTF-8.
+
+    That byte is decoded to the private-use character U+10FFFC, and encoded back to itself.
+    """
     put, header = pb.PutRequest(key=b"a", value=b"1").SerializeToString(), b"\x08\x07\x12\x01\xfc\x18\x03"
     data = b"\x22" + varint(len(put)) + put + b"\xa2\x06" + varint(len(header)) + header
     decoded = requests.decode(data)
@@ -69,6 +77,10 @@ def test_a_caller_may_have_a_non_utf8_name() -> None:
 
 @pytest.mark.parametrize("name", ["", "anna", "m\xfcller", "\U0001f600", "\U0010ff7f"])
 def test_utf8_names_are_encoded_as_by_protobuf(name: str) -> None:
+    """`names` escapes bytes that are not UTF-8 in user and role names.
+
+    Its conversions must leave valid names unchanged.
+    """
     assert names.encode(name) == name.encode()
     user = authpb.User(name=name.encode(), password=b"p", roles=[name])
     assert (
@@ -92,6 +104,7 @@ MALFORMED_FIELDS = bytes.fromhex("9301 7001 9b06 9c06 9c06")
     ],
 )
 def test_malformed_unknown_fields_are_tolerated(kind: int, data: bytes) -> None:
+    """etcd skips an unknown group with a mismatched end tag, which Python's protobuf rejects. 77 is the request ID."""
     decoded = requests.decode(requests.encode(kind, data, 77))
     assert (requests.kind_of(decoded.request), decoded.request_id) == (kind, 77)
     if kind == requests.TXN:

@@ -66,6 +66,10 @@ def set_missing_checks(harness: ApplierHarness, checks: int) -> None:
 def test_a_missing_checks_entry_round_trips_and_is_an_empty_lease_checkpoint_to_etcd(
     checks: int, request_id: int
 ) -> None:
+    """This log entry holds a bit mask of the checks that some etcd member lacks, so that all members skip them alike.
+
+    It is disguised as a request that etcd applies without effect.
+    """
     data = encode(checks, request_id)
     assert read(data) == (checks, request_id)
     decoded = requests.decode(data)
@@ -82,6 +86,7 @@ def test_a_missing_checks_entry_round_trips_and_is_an_empty_lease_checkpoint_to_
 
 @given(st.binary(max_size=30))
 def test_other_entries_are_not_parsed_as_missing_checks(data: bytes) -> None:
+    """`read` recognizes the special log entry that lists the checks to skip, and returns None for others."""
     checkpoint = pb.InternalRaftRequest(lease_checkpoint=pb.LeaseCheckpointRequest(), header=pb.RequestHeader(ID=5))
     assert read(checkpoint.SerializeToString()) is None
     for start in (b"", encode(3, 5)[:6], encode(3, 5)):
@@ -99,6 +104,10 @@ def test_other_entries_are_not_parsed_as_missing_checks(data: bytes) -> None:
 def test_a_permission_check_is_skipped_only_if_it_is_marked_as_missing_from_an_etcd_member(
     auth: AuthHarness, check: int, request_: Any
 ) -> None:
+    """Members must apply entries alike, so a bit mask in the log disables the checks that an etcd member lacks.
+
+    Each request needs a permission that alice does not have, which only `check` would detect.
+    """
     set_missing_checks(auth.harness, sum(ALL_CHECKS) - check)
     assert auth.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
     set_missing_checks(auth.harness, check)
@@ -107,11 +116,16 @@ def test_a_permission_check_is_skipped_only_if_it_is_marked_as_missing_from_an_e
 
 @pytest.mark.parametrize("request_", [in_txn(request_put=PUT), in_txn(request_range=pb.RangeRequest(key=b"s"))])
 def test_permission_checks_common_to_all_releases_still_apply(auth: AuthHarness, request_: Any) -> None:
+    """Even with every check disabled that some etcd release lacks, alice cannot access "s" in a top-level operation."""
     set_missing_checks(auth.harness, sum(ALL_CHECKS))
     assert auth.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
 
 
 def test_permission_checks_under_an_alarm_can_be_disabled(auth: AuthHarness) -> None:
+    """Older etcd skips authorization while an alarm is active. With that check marked as missing, dualmode does too.
+
+    alice has no permission on "s".
+    """
     delete = pb.DeleteRangeRequest(key=b"s")
     set_missing_checks(auth.harness, PERMISSIONS_UNDER_ALARM)
     assert auth.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
@@ -136,6 +150,10 @@ def test_a_permission_for_an_empty_range_is_stored_only_if_its_check_is_disabled
 
 
 def test_the_space_check_for_nested_puts_can_be_disabled(harness: ApplierHarness) -> None:
+    """Older etcd allows a put in a nested transaction under NOSPACE.
+
+    With that check marked as missing, dualmode does too.
+    """
     harness.apply(requests.ALARM, pb.AlarmRequest(action=1, memberID=1, alarm=NOSPACE), pb.AlarmResponse)
     assert harness.apply(requests.TXN, NESTED_PUT, pb.TxnResponse) == errors.NO_SPACE
     set_missing_checks(harness, NESTED_SPACE)

@@ -40,6 +40,7 @@ COSTS = [
 def test_a_request_costs_its_data_plus_overhead_and_a_transaction_its_larger_branch(
     kind: int, request_: Any, cost: int
 ) -> None:
+    """The cost is the estimated growth of the store. `txn(a, b)` has `a` puts on success and `b` puts on failure."""
     assert cost_bytes(parse_transaction(request_) if kind == requests.TXN else request_) == cost
 
 
@@ -53,6 +54,7 @@ def test_a_request_fits_only_if_the_store_size_plus_its_cost_stays_below_the_quo
 
 
 def test_a_zero_cost_request_always_fits() -> None:
+    """A deletion costs nothing, so it is admitted although the store's 5,000 bytes exceed the quota of 1,000."""
     assert Quota(1000).has_capacity(5000, pb.DeleteRangeRequest(key=b"a"))
 
 

@@ -55,12 +55,12 @@ def test_a_txn_round_trips(request_: Any, request_id: int) -> None:
     ),
 )
 def test_request_ids_with_the_same_high_bytes_are_decoded_independently(parts: list[tuple[int, int]]) -> None:
-    """Earlier IDs must not affect the result, and bits above the 64th are ignored."""
+    """The decoder caches the high bytes of the last request ID, which must not affect the next one."""
     for high, low in parts:
         request_id = high + low
         assert requests.decode(requests.encode(requests.PUT, PUT, request_id)).request_id == request_id
         longer = requests.encode(requests.PUT, PUT, 2**64 - 1)
-        longer = longer[:-1] + bytes((longer[-1] | 0x7E,))
+        longer = longer[:-1] + bytes((longer[-1] | 0x7E,))  # set bits above the 64th, which are ignored
         assert requests.decode(longer).request_id == 2**64 - 1
 
 
@@ -83,6 +83,7 @@ def test_range_deletions_and_lease_revocations_are_detected_as_potentially_large
 
 
 def test_an_authenticated_put_keeps_its_caller() -> None:
+    """The log entry's header carries the request ID (300), the user and the auth revision (5)."""
     decoded = requests.decode(requests.encode(requests.PUT, PUT, 300, Caller("root", 5)))
     assert (decoded.request_id, decoded.caller) == (300, Caller("root", 5))
 
@@ -97,12 +98,14 @@ def test_an_authenticated_put_keeps_its_caller() -> None:
     )
 )
 def test_each_entry_decodes_to_its_own_caller_despite_the_header_cache(headers: list[tuple[int, str, int]]) -> None:
+    """The decoder caches recent entry headers. Each tuple is a request ID, a user name and an auth revision."""
     for request_id, name, revision in headers:
         decoded = requests.decode(requests.encode(requests.PUT, PUT, request_id, Caller(name, revision)))
         assert (decoded.request_id, decoded.caller) == (request_id, Caller(name, revision))
 
 
 def test_an_authenticated_put_is_decoded_by_the_fast_path() -> None:
+    """The hand-written decoder returns a `SimplePut`, whereas the protobuf fallback returns a PutRequest."""
     message = etcdserverpb.PutRequest(key=b"key", value=b"value").SerializeToString()
     assert type(requests.decode(requests.encode(requests.PUT, message, 2**62, Caller("alice", 5))).request) is SimplePut
 

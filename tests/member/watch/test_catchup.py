@@ -25,6 +25,7 @@ def received_revisions(client: FakeStream) -> list[int]:
 
 
 def test_watchers_at_the_same_revision_share_one_read() -> None:
+    """100 watchers replay 50 revisions. `history.reads` counts the revisions read from the store."""
     watches = with_history(50)
     client, stream = watches.open()
     for number in range(100):
@@ -37,10 +38,14 @@ def test_watchers_at_the_same_revision_share_one_read() -> None:
 
 
 def test_a_large_revision_is_read_incrementally_and_sent_in_one_response() -> None:
+    """A revision with many changes is published as a `LargeCommit`, which has only its key range and no events.
+
+    Watchers of that range read it from history, 4 changes per step, while other watchers are not delayed.
+    """
     bounds = WatchBounds(large_revision_changes=10, large_slice_changes=4)
     watches, keys = WatchHarness(fragment_bytes=200, bounds=bounds), [b"k%02d" % number for number in range(30)]
     watches.write(*[(key, b"v") for key in keys])
-    variants = [{}, {"prev_kv": True}, {"filters": [1]}, {"fragment": True}]
+    variants = [{}, {"prev_kv": True}, {"filters": [1]}, {"fragment": True}]  # filter 1 is NODELETE
     clients = []
     for options in variants:
         client, stream = watches.open()
@@ -71,6 +76,10 @@ def test_a_large_revision_is_read_incrementally_and_sent_in_one_response() -> No
 
 @pytest.mark.slow
 def test_a_watcher_near_the_head_does_not_wait_for_one_far_behind() -> None:
+    """The head is the current revision, 20,001.
+
+    Two catch-up steps serve the watcher that is only 12 revisions behind.
+    """
     watches = with_history(20_000)
     far, far_stream = watches.open()
     watches.create(far_stream, key=b"a", start_revision=2)
@@ -86,6 +95,7 @@ def test_a_watcher_near_the_head_does_not_wait_for_one_far_behind() -> None:
 
 @pytest.mark.slow
 def test_a_watcher_far_behind_does_not_wait_for_those_near_the_head() -> None:
+    """A new watcher starts near the current revision before each catch-up step, but the oldest still gets its share."""
     watches = with_history(5_000)
     far, far_stream = watches.open()
     watches.create(far_stream, key=b"a", start_revision=2)
@@ -101,6 +111,7 @@ def test_a_watcher_far_behind_does_not_wait_for_those_near_the_head() -> None:
 
 @pytest.mark.slow
 def test_history_is_read_at_most_twice_for_any_number_of_start_revisions() -> None:
+    """About 100 watchers replay 10,000 revisions from different starts. `history.reads` counts the revisions read."""
     watches = with_history(10_000)
     clients = []
     for start in range(2, 10_000, 97):
@@ -115,6 +126,7 @@ def test_history_is_read_at_most_twice_for_any_number_of_start_revisions() -> No
 
 @pytest.mark.parametrize("watchers", [1, 1000])
 def test_one_catch_up_step_handles_a_bounded_number_of_revisions_and_watchers(watchers: int) -> None:
+    """`history.reads` counts the revisions read, and `stream.lagging` the watchers that have not caught up yet."""
     watches = with_history(4_000)
     _client, stream = watches.open()
     for number in range(watchers):
@@ -128,6 +140,7 @@ def test_one_catch_up_step_handles_a_bounded_number_of_revisions_and_watchers(wa
 
 
 def test_one_catch_up_step_stops_reading_history_at_its_byte_limit() -> None:
+    """Each revision has half the bytes that one step may read, so the step reads 2 of the 8."""
     watches = WatchHarness()
     for _ in range(8):
         watches.history.write((b"a", b"v" * (WATCH_SLICE_BYTES // 2)))
@@ -139,6 +152,7 @@ def test_one_catch_up_step_stops_reading_history_at_its_byte_limit() -> None:
 
 
 def test_little_history_is_read_for_a_stalled_stream() -> None:
+    """While the send buffer is full, a step reads only WATCH_STALLED_SLICE_BYTES, which is one revision here."""
     watches = WatchHarness()
     for _ in range(8):
         watches.history.write((b"a", b"v" * WATCH_STALLED_SLICE_BYTES))
@@ -155,6 +169,10 @@ def test_little_history_is_read_for_a_stalled_stream() -> None:
 
 @pytest.mark.slow
 def test_a_stream_that_fills_again_during_catch_up_does_not_spin() -> None:
+    """Each event fills the send buffer, so catch-up must stop after a few steps and wait for the next drain.
+
+    `stream.lagging` counts the watchers that still lack the event.
+    """
     watches = WatchHarness()
     client, stream = watches.open()
     for _ in range(3 * WATCH_SLICE_WATCHERS):
@@ -190,6 +208,7 @@ def test_watchers_catching_up_are_canceled_when_a_compaction_overtakes_them() ->
 
 
 def test_a_compaction_during_a_shared_catch_up_cancels_only_the_watcher_that_it_overtakes() -> None:
+    """One step brings the first watcher to revision 129, so a compaction at 400 overtakes it but not the second."""
     watches = with_history(1_000)
     behind, behind_stream = watches.open()
     watches.create(behind_stream, key=b"a", start_revision=2)
@@ -204,6 +223,10 @@ def test_a_compaction_during_a_shared_catch_up_cancels_only_the_watcher_that_it_
 
 
 def test_closing_a_drained_stream_clears_its_lagging_watchers() -> None:
+    """A watcher lags once it misses an event on a full stream.
+
+    The stream closes after draining, before it catches up.
+    """
     watches = WatchHarness()
     client, stream = watches.open()
     watches.create(stream, key=b"a")

@@ -39,6 +39,10 @@ def make_event(revision: int, value: bytes = b"", is_delete: bool = False) -> en
     ],
 )
 def test_event_encoding_matches_protobuf(change: FakeChange, flags: int, expected: dict[str, Any]) -> None:
+    """A change is (key, record, is a deletion, previous record).
+
+    Flag 1, WITH_PREVIOUS, adds `prev_kv` if there is one.
+    """
     fields = {
         name: mvccpb.KeyValue.FromString(value) if isinstance(value, bytes) else value
         for name, value in expected.items()
@@ -50,7 +54,7 @@ def test_event_encoding_matches_protobuf(change: FakeChange, flags: int, expecte
 def test_the_encoding_of_an_event_is_cached_with_and_without_prev_kv() -> None:
     event = encoding.Event(3, FakeChange(b"k", PUT, False, BEFORE))
     assert event.encoded(0) is event.encoded(0)
-    assert event.encoded(1) is event.encoded(1)
+    assert event.encoded(1) is event.encoded(1)  # flag 1 includes prev_kv
 
 
 @pytest.mark.parametrize("watch_id", [0, 1, 127, 128, 1 << 40, (1 << 63) - 1, -1, -(1 << 63)])
@@ -59,6 +63,7 @@ def test_every_watch_id_round_trips(watch_id: int) -> None:
 
 
 def test_refusals_and_compaction_notices_are_encoded() -> None:
+    """HEADER is at revision 2. The second response cancels watch 9 because of a compaction at revision 300."""
     refused = parse_response(encoding.refused(HEADER, "because of ü"))
     assert (refused.watch_id, refused.created, refused.canceled) == (-1, True, True)
     assert refused.cancel_reason == "because of ü"
@@ -78,6 +83,7 @@ def test_refusals_and_compaction_notices_are_encoded() -> None:
     ],
 )
 def test_filters_drop_events(flags: int, expected: list[int]) -> None:
+    """The events are puts at revisions 2 and 4 and a deletion at 3. `expected` is the revisions that remain."""
     found = encoding.batches([make_event(2), make_event(3, is_delete=True), make_event(4)], flags)
     assert [event.kv.mod_revision for batch in found for event in parse_response(batch.body).events] == expected
     if expected:
@@ -87,6 +93,10 @@ def test_filters_drop_events(flags: int, expected: list[int]) -> None:
 @pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(0, 40)), max_size=30))
 def test_batches_split_only_between_revisions(revisions: list[tuple[int, int]]) -> None:
+    """A batch is the events of one response. It may exceed the 100-byte limit only to complete its last revision.
+
+    Each tuple is the number of events in a revision and their value size.
+    """
     events = [
         make_event(number, b"x" * size) for number, (count, size) in enumerate(revisions, 2) for _ in range(count)
     ]

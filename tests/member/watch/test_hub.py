@@ -39,6 +39,10 @@ def events_of(responses: list[Any]) -> list[tuple[int, int, bytes, int]]:
     ],
 )
 def test_a_key_range_maps_to_an_interval(key: bytes, range_end: bytes, expected: object) -> None:
+    """Intervals are half-open, with None for no upper bound.
+
+    An empty key means the zero byte, and an empty range is None.
+    """
     assert interval_of(key, range_end) == expected
 
 
@@ -50,15 +54,17 @@ def test_the_created_response_comes_first_with_the_current_revision() -> None:
     (created,) = client.take_responses()
     assert (created.created, created.canceled, created.watch_id) == (True, False, 0)
     assert created.header.revision == 2
+    # The IDs and the term are fixed by the harness.
     assert (created.header.cluster_id, created.header.member_id, created.header.raft_term) == (0xC0FFEE, 0xBEEF, 7)
     watches.put(b"a")
     (response,) = client.take_responses()
-    assert events_of([response]) == [(0, 0, b"a", 3)]
+    assert events_of([response]) == [(0, 0, b"a", 3)]  # watch ID, PUT, key, revision
     assert response.header.revision == 3
     assert not response.created
 
 
 def test_automatic_watch_ids_count_from_zero_and_skip_those_in_use() -> None:
+    """A requested ID of 0 means that the server chooses one."""
     watches = WatchHarness()
     client, stream = watches.open()
     for requested_id in (0, 1, 0, 0, -7, 0):
@@ -81,6 +87,7 @@ def test_automatic_watch_ids_count_from_zero_and_skip_those_in_use() -> None:
     ],
 )
 def test_a_rejected_creation_leaves_the_stream_unchanged(fields: dict[str, Any], reason: str) -> None:
+    """The response has watch ID -1 and the reason. A negative revision is reported first, then an empty range."""
     watches = WatchHarness()
     client, stream = watches.open()
     watches.create(stream, key=b"a", watch_id=5)
@@ -91,7 +98,7 @@ def test_a_rejected_creation_leaves_the_stream_unchanged(fields: dict[str, Any],
     assert refused.header.revision == 1
     assert watches.hub.watchers == 1
     watches.put(b"a")
-    assert events_of(client.take_responses()) == [(5, 0, b"a", 2)]
+    assert events_of(client.take_responses()) == [(5, 0, b"a", 2)]  # watch ID, PUT, key, revision
 
 
 def test_watchers_per_stream_are_limited() -> None:
@@ -113,12 +120,16 @@ def test_all_events_of_a_revision_are_in_one_response() -> None:
     client, stream = watches.open()
     watches.create(stream, key=b"a", range_end=b"b")
     client.take_responses()
-    watches.write((b"a1", b"1"), (b"b", b"2"), (b"a2", b"3"))
+    watches.write((b"a1", b"1"), (b"b", b"2"), (b"a2", b"3"))  # one transaction
     (response,) = client.take_responses()
-    assert events_of([response]) == [(0, 0, b"a1", 2), (0, 0, b"a2", 2)]
+    assert events_of([response]) == [(0, 0, b"a1", 2), (0, 0, b"a2", 2)]  # watch ID, PUT, key, revision
 
 
 def test_commits_of_one_apply_batch_share_a_response() -> None:
+    """An apply batch is the log entries that are applied together.
+
+    Its revisions reach the watchers in one `publish`.
+    """
     watches = WatchHarness()
     client, stream = watches.open()
     watches.create(stream, key=b"a")
@@ -126,11 +137,15 @@ def test_commits_of_one_apply_batch_share_a_response() -> None:
     commits = [watches.history.write((key, b"v")) for key in (b"a", b"a", b"z")]
     watches.hub.publish([commit for commit in commits if commit])
     (response,) = client.take_responses()
-    assert events_of([response]) == [(0, 0, b"a", 2), (0, 0, b"a", 3)]
+    assert events_of([response]) == [(0, 0, b"a", 2), (0, 0, b"a", 3)]  # watch ID, PUT, key, revision
     assert response.header.revision == 4
 
 
 def test_a_large_batch_is_split_between_revisions_with_matching_headers() -> None:
+    """Three revisions are published together, but only one fits each 100-byte response.
+
+    Its header names that revision.
+    """
     watches = WatchHarness(bounds=WatchBounds(response_bytes=100))
     client, stream = watches.open()
     watches.create(stream, key=b"a")
@@ -171,6 +186,10 @@ def test_prev_kv_is_included_on_request() -> None:
     ("filters", "expected"), [([], [2, 3]), ([0], [3]), ([1], [2]), ([0, 1], []), ([0, 0], [3]), ([77], [2, 3])]
 )
 def test_filters_drop_matching_event_types(filters: list[int], expected: list[int]) -> None:
+    """Filter 0 is NOPUT, 1 is NODELETE, and unknown ones are ignored.
+
+    The put is revision 2 and the deletion revision 3.
+    """
     watches = WatchHarness()
     client, stream = watches.open()
     watches.create(stream, key=b"a", filters=filters)
@@ -257,12 +276,13 @@ def test_closing_a_stream_removes_all_its_watchers() -> None:
 
 
 def test_a_past_start_revision_replays_history_in_order() -> None:
+    """The watcher counts as slow until `catch_up` has sent the history. Events are (watch ID, type, key, revision)."""
     watches = WatchHarness()
     for key in (b"a", b"b", b"a"):
         watches.put(key)
     client, stream = watches.open()
     watches.create(stream, key=b"a", start_revision=2, prev_kv=True)
-    assert watches.wakes == 1
+    assert watches.wakes == 1  # the background catch-up task was woken
     assert [response.created for response in client.take_responses()] == [True]
     assert watches.hub.slow_watchers == 1
     watches.catch_up()
@@ -360,6 +380,7 @@ def open_stalled_stream(watches: WatchHarness, **fields: Any) -> tuple[FakeStrea
 
 
 def test_a_stalled_stream_is_bounded_and_gets_everything_when_it_drains() -> None:
+    """One client stops reading, so its watcher pauses at the buffer limit and later reads the rest from history."""
     watches = WatchHarness()
     slow, slow_stream = open_stalled_stream(watches)
     fast, fast_stream = watches.open()
@@ -396,6 +417,7 @@ def test_excess_output_is_deferred_to_the_next_event_loop_iteration() -> None:
 
 
 def test_a_stream_that_drains_without_notification_resumes_on_the_next_tick() -> None:
+    """The periodic `tick` finds that a stalled client has read its data, even if the drain callback never ran."""
     watches = WatchHarness()
     client, _ = open_stalled_stream(watches)
     for _ in range(100):
@@ -424,6 +446,7 @@ def test_a_watcher_stalled_past_a_compaction_is_canceled() -> None:
 
 
 def test_watchers_without_events_on_a_full_stream_stay_synced() -> None:
+    """Only the watcher of "a" (ID 0) misses events and starts lagging. The watcher of "b" needs no catch-up."""
     watches = WatchHarness()
     client, stream = open_stalled_stream(watches)
     watches.create(stream, key=b"b")
@@ -449,6 +472,10 @@ def progress_of(responses: list[Any]) -> list[tuple[int, int]]:
 
 
 def test_a_progress_request_gets_a_response_once_all_watchers_are_synced() -> None:
+    """The watcher of "b" starts in the past, which defers the response.
+
+    Progress is (watch ID, revision), -1 for all.
+    """
     watches = WatchHarness()
     watches.put(b"a")
     client, stream = watches.open()
@@ -480,10 +507,15 @@ def test_progress_never_resumes_a_client_before_its_start_revision(start_revisio
     client.take_responses()
     watches.hub.request_progress(stream)
     watches.hub.tick(600.0)
+    # (watch ID, revision): the requested response, then the periodic one.
     assert progress_of(client.take_responses()) == ([(-1, 1), (0, 1)] if is_reported else [])
 
 
 def test_progress_notifications_go_to_idle_watchers() -> None:
+    """Every 600 s, a watcher with `progress_notify` is notified unless it had an event in that interval.
+
+    `tick` takes the current time, and progress is (watch ID, revision).
+    """
     watches = WatchHarness()
     client, stream = watches.open()
     watches.create(stream, now=10.0, key=b"a", progress_notify=True)
@@ -503,6 +535,7 @@ def test_progress_notifications_go_to_idle_watchers() -> None:
 
 
 def test_lagging_watchers_get_no_progress_notification() -> None:
+    """The watcher starts in the past and has not caught up when the progress interval of 600 s ends."""
     watches = WatchHarness()
     watches.put(b"a")
     client, stream = watches.open()

@@ -17,6 +17,7 @@ def open_watches(watches: WatchHarness, address: str, *requests: dict[str, objec
 
 
 def test_watches_are_grouped_by_client_and_interval() -> None:
+    """A row is (address, user, key, range end, number of watches, is behind). The lambda derives a fake user name."""
     watches = WatchHarness()
     watches.put(b"a")
     key, prefix, from_key = {"key": b"a"}, {"key": b"a/", "range_end": b"a0"}, {"key": b"b", "range_end": b"\0"}

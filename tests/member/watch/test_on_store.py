@@ -62,6 +62,10 @@ def test_live_and_catch_up_events_are_identical(store: Store, seed: int) -> None
 
 
 def test_a_compaction_cancels_watchers_that_are_too_far_behind(store: Store) -> None:
+    """After a compaction at revision 4, a watch from 3 is canceled.
+
+    One from 4 works, but its first event has no prev_kv.
+    """
     hub = WatchHub(store, ResponseHeaders(1, 2).field, interval_seconds=lambda: 600.0)
     for _ in range(5):
         store.begin_batch()

@@ -120,6 +120,10 @@ async def test_a_half_closed_client_still_receives_events(autojump_clock: Any) -
 
 
 async def test_requests_are_paused_while_the_client_does_not_read(autojump_clock: Any) -> None:
+    """With a full send buffer, the server takes only one more request until it drains.
+
+    A disconnect still ends the call.
+    """
     async with watch_call() as call:
         call.stream.request(create_request={"key": b"a"})
         await call.wait_for_responses()
@@ -186,6 +190,7 @@ async def test_a_refused_watch_leaves_the_stream_open(autojump_clock: Any) -> No
 
 @pytest.mark.parametrize("has_leader", [True, False])
 async def test_leader_loss_closes_only_require_leader_streams(autojump_clock: Any, has_leader: bool) -> None:
+    """`has_leader` is the client's "hasleader" metadata, which asks the server to end the stream without a leader."""
     async with watch_call(has_leader=has_leader) as call:
         await call.wait_for_responses()
         call.leader_streams.leader_lost()

@@ -72,6 +72,7 @@ def kind_of(request: Any) -> int:
 
 
 def test_puts_and_deletions_require_write_permission_and_prev_kv_requires_read_permission(auth: AuthHarness) -> None:
+    """alice may only read keys under r, only write under w, and do both under b. root may do anything."""
     for request in FORBIDDEN:
         assert auth.apply(kind_of(request), request, "alice") == DENIED, request
         assert not isinstance(auth.apply(kind_of(request), request, "root"), RpcError)
@@ -97,6 +98,7 @@ def nestings(inner: Any) -> list[Any]:
 
 @pytest.mark.parametrize("inner", [*FORBIDDEN, *FORBIDDEN_READS], ids=lambda request: str(request).replace("\n", " "))
 def test_nesting_does_not_bypass_authorization(auth: AuthHarness, inner: Any) -> None:
+    """`inner` is an operation that alice may not perform. `nestings` places it in each branch, at several depths."""
     revision = auth.harness.store.revision
     for request in nestings(inner):
         assert auth.apply(requests.TXN, request, "alice") == DENIED
@@ -170,6 +172,7 @@ def test_an_unknown_user_cannot_write(auth: AuthHarness) -> None:
 
 
 def test_an_auth_change_between_proposal_and_apply_rejects_the_write(auth: AuthHarness) -> None:
+    """A caller records the auth revision at which it proposed. A plain name stands for the current auth revision."""
     proposed_by, root = auth.as_user("alice"), auth.as_user("root")
     auth.must_change(requests.AUTH_ROLE_ADD, name="another")
     assert auth.apply(requests.PUT, put(b"w1"), proposed_by) == errors.AUTH_OLD_REVISION
@@ -199,4 +202,5 @@ def test_auth_management_requires_root(auth: AuthHarness, kind: int) -> None:
 
 
 def test_exactly_the_entries_that_manage_users_roles_and_authentication_require_root() -> None:
+    """MESSAGE_NAMES lists the log entry kinds that change users or roles or toggle authentication."""
     assert set(MESSAGE_NAMES) == ROOT_KINDS

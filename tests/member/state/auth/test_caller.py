@@ -18,6 +18,7 @@ names = st.text(st.characters(exclude_categories=["Cs"]), max_size=300)
 def test_a_caller_is_encoded_as_by_protobuf_and_round_trips(
     name: str, revision: int, request_id: int, kind: int
 ) -> None:
+    """The caller is the user and the auth revision in a log entry's header. Kind 1100 is AuthUserAdd."""
     message = pb.PutRequest(key=b"k") if kind == requests.PUT else pb.AuthUserAddRequest(name="k")
     field = "put" if kind == requests.PUT else "auth_user_add"
     caller = Caller(name, revision)

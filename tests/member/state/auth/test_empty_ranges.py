@@ -29,6 +29,7 @@ def test_allowed_ends_of_an_empty_range_match_etcd(
 
 
 def test_an_empty_range_is_allowed_exactly_at_each_permitted_key() -> None:
+    """The tree holds the first `count` single-key permissions. The range [key, key) is allowed for only those keys."""
     for count in range(1, len(SINGLE_KEYS) + 1):
         tree = PermissionTree(SINGLE_KEYS[:count])
         found = [low for low, _ in SINGLE_KEYS if tree.allows(low, low)]

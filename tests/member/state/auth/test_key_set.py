@@ -37,6 +37,7 @@ PROBES = [b"".join(letters) for length in (1, 2, 3, 4) for letters in product(AL
 def test_intervals_are_merged(
     intervals: list[tuple[bytes, bytes | None]], merged: list[tuple[bytes, bytes | None]]
 ) -> None:
+    """Overlapping and adjacent half-open intervals are joined, and empty ones dropped. An end of None is unbounded."""
     assert KeySet(intervals).intervals == merged
 
 
@@ -65,6 +66,7 @@ def test_intervals_are_merged(
     ],
 )
 def test_coverage_by_two_ranges_and_an_open_ended_range(key: bytes, range_end: bytes, is_covered: bool) -> None:
+    """A request is covered if all its keys are in [b, d) or from x on."""
     key_set = KeySet([(b"b", b"c"), (b"c", b"d"), (b"x", None)])
     assert key_set.covers(*interval(key, range_end)) is is_covered
 
@@ -77,6 +79,10 @@ pairs = st.tuples(st.sampled_from(KEYS), st.sampled_from([b"", *KEYS]))
 @example([(b"a", b"\x00")], (b"a", b"\x00"))
 @example([(b"\x00", b"a"), (b"a", b"\xff")], (b"\x00", b"\xff"))
 def test_coverage_matches_a_per_key_check(granted: list[tuple[bytes, bytes]], requested: tuple[bytes, bytes]) -> None:
+    """A range is covered if each of its keys is in a granted interval.
+
+    PROBES is all short keys of the test alphabet.
+    """
     granted_intervals = [interval(*pair) for pair in granted]
     low, high = interval(*requested)
     wanted = [key for key in PROBES if contains(low, high, key)]

@@ -49,6 +49,10 @@ def test_a_user_is_stored_in_the_etcd_format(auth: AuthHarness) -> None:
 
 
 def test_users_are_added_changed_and_deleted(auth: AuthHarness) -> None:
+    """A hash that is not base64 fails with NO_PASSWORD_USER.
+
+    Only the 3 successful changes advance the auth revision.
+    """
     assert_rejected(auth, USER_ADD, errors.USER_EMPTY, name="")
     auth.must_change(USER_ADD, name="bob", hashedPassword=password_hash("b"))
     assert_rejected(auth, USER_ADD, errors.USER_EXISTS, name="bob")
@@ -110,7 +114,7 @@ def test_roles_are_sorted_bytewise(auth: AuthHarness) -> None:
 
 def test_a_deleted_role_is_revoked_from_all_users(auth: AuthHarness) -> None:
     assert_rejected(auth, ROLE_ADD, errors.ROLE_EMPTY, name="")
-    auth.add_user(permission(READ, b"a"))
+    auth.add_user(permission(READ, b"a"))  # creates alice with the role "reader"
     auth.must_change(USER_ADD, name="bob")
     assert_rejected(auth, ROLE_ADD, errors.ROLE_EXISTS, name="reader")
     assert_rejected(auth, ROLE_DELETE, errors.ROLE_NOT_FOUND, role="writer")
@@ -122,6 +126,7 @@ def test_a_deleted_role_is_revoked_from_all_users(auth: AuthHarness) -> None:
 
 
 def test_permissions_are_granted_and_revoked(auth: AuthHarness) -> None:
+    """Permissions sort by key, granting a range again replaces its type, and revoking needs the exact range."""
     assert_rejected(auth, GRANT_PERMISSION, errors.PERMISSION_NOT_GIVEN, name="r")
     assert_rejected(auth, GRANT_PERMISSION, errors.INVALID_AUTH_MANAGEMENT, name="r", perm=permission(READ, b"", b"\0"))
     assert_rejected(auth, GRANT_PERMISSION, errors.INVALID_AUTH_MANAGEMENT, name="r", perm=permission(READ, b"b", b"a"))
@@ -139,6 +144,7 @@ def test_permissions_are_granted_and_revoked(auth: AuthHarness) -> None:
 
 def test_unknown_permission_fields_are_not_stored(auth: AuthHarness) -> None:
     auth.must_change(ROLE_ADD, name="r")
+    # The suffix is the unknown field 17.
     perm = authpb.Permission.FromString(permission(WRITE, b"a").SerializeToString() + b"\x88\x01\x01")
     auth.must_change(GRANT_PERMISSION, name="r", perm=perm)
     assert list(auth.accounts.role("r").keyPermission) == [permission(WRITE, b"a")]
@@ -218,7 +224,7 @@ def test_a_token_contains_the_index_before_its_log_entry(auth: AuthHarness) -> N
 
 
 def test_login_fails_for_a_missing_or_passwordless_user(auth: AuthHarness) -> None:
-    auth.add_user()
+    auth.add_user()  # creates alice, who has no password
     auth.enable()
     assert log_in(auth, "eve") == errors.AUTH_FAILED
     assert log_in(auth, "alice") == errors.AUTH_FAILED
@@ -233,12 +239,17 @@ def test_login_fails_for_a_missing_or_passwordless_user(auth: AuthHarness) -> No
     ],
 )
 def test_account_changes_invalidate_tokens(auth: AuthHarness, kind: int, fields: dict[str, Any]) -> None:
+    """A password change or a deletion invalidates that user's tokens.
+
+    Disabling authentication invalidates all tokens.
+    """
     auth.must_change(USER_ADD, name="bob", hashedPassword=password_hash("old"))
     auth.enable()
     tokens = auth.harness.applier._management.tokens
     token = log_in(auth, "bob").token
     root_token = log_in(auth, "root", "y" * 16).token
     auth.must_change(ROLE_ADD, name="r")
+    # 9 is an arbitrary current auth revision.
     assert tokens.caller_of(token, 9) == Caller("bob", 9), "a role change does not invalidate tokens"
     auth.must_change(kind, **fields)
     assert tokens.caller_of(token, 9) is None

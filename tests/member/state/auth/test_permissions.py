@@ -61,4 +61,5 @@ def test_invalid_permissions_from_an_older_etcd_grant_nothing() -> None:
     ],
 )
 def test_permission_ranges_are_validated(key: bytes, range_end: bytes, is_valid: bool) -> None:
+    """The key must not be empty, and the range end must be absent, the open-ended zero byte, or after the key."""
     assert is_permission_range(key, range_end) is is_valid

@@ -86,6 +86,10 @@ LEARNER = Member(3, ("http://three:2380",), is_learner=True)
 
 
 def test_a_member_is_added_promoted_updated_and_removed(cluster: MembershipHarness) -> None:
+    """`apply` returns (error, (voter IDs, learner IDs)). The cluster starts with voters 1 and 2, and LEARNER has ID 3.
+
+    The first argument of each change is its request ID.
+    """
     changed_ids: list[int] = []
     cluster.membership.on_change = changed_ids.append
     assert cluster.apply(add_change(7, LEARNER)) == (None, ((1, 2), (3,)))
@@ -116,6 +120,10 @@ def test_a_member_is_added_promoted_updated_and_removed(cluster: MembershipHarne
     ],
 )
 def test_an_invalid_change_has_no_effect(cluster: MembershipHarness, change: ConfChange, error: RpcError) -> None:
+    """The cluster has voters 1 and 2, at http://one and http://two. `apply` returns (error, (voters, learners)).
+
+    The first argument of each `*_change` is a request ID.
+    """
     assert cluster.apply(change) == (error, ((1, 2), ()))
     assert cluster.membership.members() == [ONE, TWO]
     assert cluster.membership.removed == []
@@ -125,7 +133,10 @@ def test_an_invalid_change_has_no_effect(cluster: MembershipHarness, change: Con
 def test_a_learner_that_etcd_stores_as_a_voter_stays_a_raft_learner(
     cluster: MembershipHarness, drops_learner_flag: bool
 ) -> None:
-    """If an update drops the learner flag, the member cannot be promoted until another update restores it."""
+    """If an update drops the learner flag, the member cannot be promoted until another update restores it.
+
+    Older etcd releases drop it. `apply` returns (error, (voters, learners)), and LEARNER has ID 3.
+    """
     cluster.membership.forgets_learners = lambda: drops_learner_flag
     still_a_learner, url = (None, ((1, 2), (3,))), ("http://elsewhere:2380",)
     assert cluster.apply(add_change(1, LEARNER)) == still_a_learner
@@ -142,15 +153,17 @@ def test_a_learner_that_etcd_stores_as_a_voter_stays_a_raft_learner(
 def test_a_learner_stored_as_a_voter_cannot_be_promoted_with_newer_etcd(cluster: MembershipHarness) -> None:
     """Later etcd releases update only the URLs, so they permanently treat the member as a voter."""
     cluster.apply(add_change(1, LEARNER))
-    cluster.membership.forgets_learners = lambda: True
+    cluster.membership.forgets_learners = lambda: True  # as in older etcd, an update drops the learner flag
     cluster.apply(update_change(2, Member(3, LEARNER.peer_urls)))
     cluster.membership.forgets_learners = lambda: False
     cluster.apply(update_change(3, LEARNER))
+    # `apply` returns (error, (voters, learners)).
     assert cluster.apply(promote_change(4, 3)) == (errors.MEMBER_NOT_LEARNER, ((1, 2), (3,)))
 
 
 def test_the_id_of_a_removed_member_cannot_be_added_again(cluster: MembershipHarness) -> None:
-    cluster.apply(remove_change(1, 2))
+    """The cluster starts with voters 1 and 2. `apply` returns (error, (voters, learners))."""
+    cluster.apply(remove_change(1, 2))  # request ID, member ID
     assert cluster.apply(add_change(2, TWO)) == (errors.MEMBER_NOT_FOUND, ((1,), ()))
 
 
@@ -182,6 +195,7 @@ def force_new_cluster(own_id: int, state: ConfState, *changes: ConfChange) -> tu
 
 
 def test_forcing_a_new_cluster_leaves_this_member_as_the_only_voter() -> None:
+    """The helper takes this member's ID, the initial membership and later changes, and returns (voters, learners)."""
     assert force_new_cluster(1, ConfState(voters=(1, 2, 3))) == ((1,), ())
     assert force_new_cluster(1, ConfState(voters=(1,))) == ((1,), ())
     assert force_new_cluster(1, ConfState(voters=(2, 3), learners=(1,))) == ((1,), ())

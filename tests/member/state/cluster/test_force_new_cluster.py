@@ -22,28 +22,39 @@ def decoded_changes(entries: list[Entry]) -> list[tuple[ConfChangeType, int]]:
 
 
 def test_all_other_members_are_removed() -> None:
+    """Member 1 survives from voters 1 to 3 and learner 4. The log ends at index 20, and the term is 7."""
     entries = single_member_entries(1, URLS, ConfState((1, 2, 3), (4,)), [], 7, 20)
     assert decoded_changes(entries) == [(ConfChangeType.REMOVE_NODE, member_id) for member_id in (2, 3, 4)]
     assert [(entry.term, entry.index) for entry in entries] == [(7, 21), (7, 22), (7, 23)]
 
 
 def test_a_surviving_learner_is_promoted_before_the_others_are_removed() -> None:
+    """Member 4 survives, as the learner of voters 1 and 2.
+
+    The last two arguments are the term and the last log index.
+    """
     entries = single_member_entries(4, URLS, ConfState((1, 2), (4,)), [], 7, 20)
     assert decoded_changes(entries)[0] == (ConfChangeType.ADD_NODE, 4)
     assert b'"isPromote":true' in entries[0].data
 
 
 def test_a_surviving_member_that_was_removed_is_added_again() -> None:
+    """Member 9 survives but is not among the voters 1 and 2.
+
+    The last two arguments are the term and the last log index.
+    """
     entries = single_member_entries(9, URLS, ConfState((1, 2)), [], 7, 20)
     assert decoded_changes(entries)[0] == (ConfChangeType.ADD_NODE, 9)
     assert b"http://one:2380" in entries[0].data
 
 
 def test_a_single_member_needs_no_entries() -> None:
+    """Member 1 is already the only voter. The last two arguments are the term and the last log index."""
     assert single_member_entries(1, URLS, ConfState((1,)), [], 7, 20) == []
 
 
 def test_membership_changes_after_the_snapshot_are_included() -> None:
+    """The snapshot has voters 1 and 2. The log then adds 5, removes 2 and adds 6, so member 1 must remove 5 and 6."""
     log = [
         add_member_entry(21, 7, Member(5, ("http://five:1",))),
         Entry(EntryType.NORMAL, 7, 22, b"x"),

@@ -9,8 +9,9 @@ from dualmode.member.state.kv.counts import LONG_BLOCK_PARTS, SHORT_BLOCK_DELTAS
 
 @pytest.mark.parametrize("seed", range(6))
 def test_the_delta_since_a_revision_equals_the_current_key_count_minus_the_count_then(seed: int) -> None:
+    """`KeyCountDeltas` logs recent key creations (+1) and deletions (-1), and can serve revisions from `start` on."""
     rng = random.Random(seed)
-    deltas = KeyCountDeltas(1, rng.choice((1, 10, 100)))
+    deltas = KeyCountDeltas(1, rng.choice((1, 10, 100)))  # first revision, number of deltas to retain
     keys: set[bytes] = set()
     history = {1: set(keys)}
     for revision in range(2, 120):
@@ -33,12 +34,15 @@ def test_the_delta_since_a_revision_equals_the_current_key_count_minus_the_count
 
 @pytest.mark.slow
 def test_about_the_configured_number_of_deltas_is_retained() -> None:
-    """A delta is available for a revision inside any block, long or short."""
+    """A delta records one key creation or deletion.
+
+    Old ones are dropped in blocks, so 10,000 is met to within a block.
+    """
     deltas = KeyCountDeltas(1, 10_000)
     for revision in range(2, 30_000):
-        deltas.add(revision, b"%d" % revision, 1)
+        deltas.add(revision, b"%d" % revision, 1)  # revision, key, +1 for a creation
     for past in range(deltas.start, 30_000, 97):
-        assert deltas.since(past, b"", None) == 29_999 - past
+        assert deltas.since(past, b"", None) == 29_999 - past  # keys gained in [low, high) since `past`
         assert deltas.since(past, b"25", b"26") == sum(
             b"25" <= b"%d" % changed_at < b"26" for changed_at in range(past + 1, 30_000)
         )

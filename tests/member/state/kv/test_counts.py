@@ -31,10 +31,14 @@ def store(tmp_path: Path) -> Iterator[CountingStore]:
 
 
 def test_subranges_of_a_counted_range_are_counted_with_little_scanning(store: CountingStore) -> None:
+    """The store has the keys 000 to 099.
+
+    Counting them caches the sizes of blocks of 10, so only partial blocks are scanned.
+    """
     counts = store.counts(step_keys=10)
     count(counts, store, *ALL)
     store.scanned_keys = 0
-    assert counts.total(store, *ALL, 0) == 100
+    assert counts.total(store, *ALL, 0) == 100  # revision 0 is the current one
     assert counts.total(store, b"01", b"\0", 0) == 90
     assert counts.total(store, b"015", b"0851", 0) == 71
     assert store.scanned_keys < 4 * 10
@@ -52,6 +56,10 @@ def test_subranges_of_a_counted_range_are_counted_with_little_scanning(store: Co
     ],
 )
 def test_changes_update_cached_counts(store: CountingStore, keys: tuple[bytes, ...], delete: bytes, total: int) -> None:
+    """The store starts with 100 keys.
+
+    After a write, the current (0) and the previous revision are counted without a scan.
+    """
     counts = store.counts()
     counts.total(store, *ALL, 0)
     before = store.revision
@@ -63,6 +71,10 @@ def test_changes_update_cached_counts(store: CountingStore, keys: tuple[bytes, .
 
 
 def test_revisions_older_than_the_retained_deltas_are_scanned(store: CountingStore) -> None:
+    """Only the last 10 or so key creations are remembered. Revisions 101 and 140 are older, so each opens a store view.
+
+    The store starts with 100 keys at revision 101.
+    """
     counts = store.counts(deltas=10)
     for number in range(50):
         write(store, b"new%d" % number)
@@ -71,6 +83,10 @@ def test_revisions_older_than_the_retained_deltas_are_scanned(store: CountingSto
 
 
 def test_a_large_historical_count_is_incremental_and_then_cached(store: CountingStore) -> None:
+    """Counting revision 90 scans the 100 keys 30 per step, in one store view.
+
+    `advance` returns True after the last step.
+    """
     counts = store.counts(deltas=0, past_rows=30)
     with pytest.raises(CountIncompleteError) as caught:
         counts.total(store, *ALL, 90)
@@ -98,14 +114,16 @@ def test_counting_an_unreadable_revision_fails(store: CountingStore, revision: i
 def test_counts_stay_exact_after_a_very_long_key_or_a_store_replacement_resets_the_deltas(
     store: CountingStore, reset: Any
 ) -> None:
+    """Both events discard the log of key creations and deletions (deltas) from which older counts are derived."""
     counts = store.counts()
     counts.total(store, *ALL, 0)
     reset(store)
     assert counts.total(store, *ALL, 0) == store.wrapped.count(*ALL)
-    assert counts.total(store, *ALL, 100) == 99
+    assert counts.total(store, *ALL, 100) == 99  # revision 100 had 99 keys
 
 
 def test_an_incremental_count_tolerates_concurrent_writes(store: CountingStore) -> None:
+    """The 100 keys are counted 10 per step, while 12 are created and 8 deleted on both sides of the scan position."""
     counts = store.counts(step_keys=10)
     with pytest.raises(CountIncompleteError) as caught:
         counts.total(store, *ALL, 0)
@@ -118,7 +136,7 @@ def test_an_incremental_count_tolerates_concurrent_writes(store: CountingStore) 
 
 def test_counts_stay_exact_after_a_compaction(store: CountingStore) -> None:
     counts = store.counts()
-    counts.total(store, *ALL, 0)
+    counts.total(store, *ALL, 0)  # caches the count of 100 keys; 0 is the current revision
     write(store, b"new")
     write(store, delete=b"new")
     write(store, b"other")
@@ -131,17 +149,19 @@ def test_counts_stay_exact_after_a_compaction(store: CountingStore) -> None:
 
 
 def test_page_counts_are_cached_only_for_their_revision(store: CountingStore) -> None:
+    """`note_page` caches the count that a paginated read found: 50 keys from "050" on, at revision 101."""
     counts = store.counts()
     counts.note_page(b"050", b"\0", 101, 50)
     assert counts.total(store, b"050", b"\0", 101) == 50
     assert store.scans == 0
     write(store, b"new")
     assert counts.total(store, b"050", b"\0", 101) == 50
-    assert counts.total(store, b"050", b"\0", 0) == 51
+    assert counts.total(store, b"050", b"\0", 0) == 51  # 0 is the current revision
     assert counts.total(store, b"050", b"\0", 100) == 49
 
 
 def test_a_cached_page_count_is_refused_after_its_revision_is_compacted(store: CountingStore) -> None:
+    """`note_page` caches the count that a paginated read found: 50 keys from "050" on, at revision 101."""
     counts = store.counts()
     counts.note_page(b"050", b"\0", 101, 50)
     write(store, b"new")
@@ -187,6 +207,7 @@ def test_counts_stay_exact_under_random_operations(store: CountingStore, seed: i
 
 
 def test_paging_the_current_revision_needs_no_full_count_despite_writes(store: CountingStore) -> None:
+    """Each page reports how many of the 100 keys remain. `scans` counts the full counts that the store performs."""
     counts, key, view = store.counts(), b"0", cast(Any, store)
     for remaining in range(100, 0, -10):
         request = pb.RangeRequest(key=key, range_end=b"\0", limit=10)

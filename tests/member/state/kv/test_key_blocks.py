@@ -40,6 +40,10 @@ def key_of(number: int) -> bytes:
 @pytest.mark.parametrize("max_blocks", [1000, 20])
 @pytest.mark.parametrize("seed", range(30))
 def test_counts_match_the_store_under_random_creations_and_deletions(seed: int, max_blocks: int) -> None:
+    """`KeyBlocks` caches the key counts of adjacent key ranges.
+
+    `add` reports a creation (1) or a deletion (-1) to it.
+    """
     rng, store = Random(seed), FakeKeyScanner()
     blocks = KeyBlocks(store, BLOCK_KEYS, max_blocks)
     for _ in range(600):
@@ -56,6 +60,7 @@ def test_counts_match_the_store_under_random_creations_and_deletions(seed: int, 
         high = rng.choice((None, key_of(rng.randrange(300)), b"z"))
         total, position = 0, key
         while position is not None:
+            # Scans at most 1 to 3 blocks, and returns where to resume.
             number, position = blocks.count(position, high, rng.randrange(1, 4))
             total += number
         assert total == len(store.between(key, FROM_KEY if high is None else high)) * (high is None or high > key)
@@ -63,11 +68,11 @@ def test_counts_match_the_store_under_random_creations_and_deletions(seed: int, 
 
 @pytest.mark.parametrize("high", [None, b"z", key_of(299), key_of(95)])
 def test_a_repeated_count_needs_no_scan(high: bytes | None) -> None:
-    """This also holds if the interval ends inside its last block, as that of a prefix does."""
+    """The first count caches the sizes of blocks of adjacent keys. They suffice even if `high` is inside a block."""
     store = FakeKeyScanner()
     store.all = [key_of(number) for number in range(100)]
     blocks = KeyBlocks(store, BLOCK_KEYS)
-    blocks.count(b"a", high, 1000)
+    blocks.count(b"a", high, 1000)  # low, high, maximum blocks to scan
     store.scans = 0
     for number in range(0, 90, 7):
         blocks.count(key_of(number), high, 1000)

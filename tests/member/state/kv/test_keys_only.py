@@ -26,6 +26,10 @@ RECORDS = st.builds(
 @pytest.mark.slow
 @given(st.lists(RECORDS, max_size=5))
 def test_only_values_are_removed(records: list[mvccpb.KeyValue]) -> None:
+    """`without_values` strips many serialized records in one call.
+
+    `field` wraps one as an element of RangeResponse.kvs.
+    """
     stored = [record.SerializeToString() for record in records]
     found = without_values(map(field, stored))
     assert found == b"".join(field(keyvalue.without_value(kv)) for kv in stored)

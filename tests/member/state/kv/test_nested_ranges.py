@@ -20,6 +20,10 @@ from tests.member.state.harness import ApplierHarness
 def test_nesting_the_ranges_of_random_transactions_changes_no_result(
     harness: ApplierHarness, other_harness: ApplierHarness
 ) -> None:
+    """Ranges are wrapped in nested transactions because etcd before 3.7 skips top-level ones on most members.
+
+    One store applies the original and another the wrapped form. Errors, responses and final hashes must match.
+    """
     world = KnownState(is_one_cluster=True)
     draw, succeeded, failed = OperationGenerator(Random(1), world), 0, 0
     while succeeded < 150:

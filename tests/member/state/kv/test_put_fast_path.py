@@ -24,6 +24,7 @@ def fields_of(request: Any) -> list[Any]:
 @pytest.mark.slow
 @given(KEYS, VALUES)
 def test_a_put_of_key_and_value_is_parsed(key: bytes, value: bytes) -> None:
+    """The hand-written parser returns None (protobuf then takes over) only if the key or the value is empty."""
     request = pb.PutRequest(key=key, value=value)
     parsed = fast_path.parse_put(request.SerializeToString())
     assert (parsed is None) == (not key or not value)

@@ -41,6 +41,7 @@ OTHER_REQUESTS = [
 
 @pytest.mark.parametrize("message", OTHER_REQUESTS)
 def test_the_fast_path_declines_all_but_short_lists_of_plain_single_key_reads(message: bytes) -> None:
+    """Each message has no read, more than the maximum of 3, or anything but plain reads of short keys on success."""
     assert fast_path.parse_gets(message, 3) is None
 
 
@@ -61,6 +62,10 @@ def test_corrupted_bytes_are_declined_or_parsed_as_by_protobuf(keys: list[bytes]
 
 
 def test_the_response_matches_the_general_path(harness: ApplierHarness) -> None:
+    """`gets_response` is the shortcut for a Txn of single-key reads.
+
+    It must produce the same bytes as `read_only_txn`.
+    """
     for key, size in ((b"a", 1), (b"b", 5000), (b"c", 0), (b"a", 130)):
         harness.apply(requests.PUT, pb.PutRequest(key=key, value=b"v" * size), pb.PutResponse)
     keys = [b"b", b"missing", b"a", b"a", b"c", b"missing"]

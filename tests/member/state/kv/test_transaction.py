@@ -51,6 +51,7 @@ def count_operations(transaction: Transaction) -> int:
 
 
 def test_a_transaction_with_too_many_operations_is_marked_and_not_parsed() -> None:
+    """The second argument of `parse_transaction` is --max-txn-ops."""
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
     assert count_operations(parse_transaction(pb.TxnRequest(success=[put] * 3), 3)) == 3
     too_long = parse_transaction(pb.TxnRequest(success=[put] * 4), 3)
@@ -60,6 +61,7 @@ def test_a_transaction_with_too_many_operations_is_marked_and_not_parsed() -> No
 
 @pytest.mark.parametrize(("nested_operations", "is_too_long"), [(1, False), (2, False), (3, True)])
 def test_a_nested_transaction_gets_the_remaining_operation_budget(nested_operations: int, is_too_long: bool) -> None:
+    """The limit is 3 operations and the outer transaction uses 1, which leaves 2 for the nested one."""
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
     child = pb.RequestOp(request_txn=pb.TxnRequest(failure=[put] * nested_operations))
     transaction = parse_transaction(pb.TxnRequest(success=[child]), 3)

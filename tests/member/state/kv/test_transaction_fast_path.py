@@ -21,6 +21,7 @@ from tests.member.state.kv.transactions import (
 @pytest.mark.slow
 @given(TRANSACTIONS, st.sampled_from([2, 3, 128, UNLIMITED]))
 def test_the_result_matches_protobuf(request_: Any, max_operations: int) -> None:
+    """The hand-written parser either declines a request (None) or returns the same fields as the protobuf-based one."""
     parsed = fast_path.parse_txn(request_.SerializeToString(), max_operations)
     if parsed is not None:
         assert fields_of(parsed) == fields_of(parse_transaction(request_, max_operations))
@@ -61,6 +62,7 @@ def put(key: bytes, value: bytes = b"v" * 256) -> Any:
     ],
 )
 def test_common_transactions_take_the_fast_path(request_: Any) -> None:
+    """The hand-written parser accepts compare-and-swap, create-if-absent and a batch of puts. 128 is --max-txn-ops."""
     parsed = fast_path.parse_txn(request_.SerializeToString(), 128)
     assert parsed is not None
     assert fields_of(parsed) == fields_of(parse_transaction(request_, 128))
@@ -112,6 +114,6 @@ def test_transactions_parsed_by_the_fast_path_and_by_protobuf_have_the_same_effe
 
 
 def test_a_field_with_the_wrong_wire_type_is_declined() -> None:
-    put, get = "1207 1205 0a0161 1200", "1a05 0a03 0a0161"
+    put, get = "1207 1205 0a0161 1200", "1a05 0a03 0a0161"  # a serialized success put and failure range of the key "a"
     assert fast_path.parse_txn(bytes.fromhex(put + get)) is not None
     assert fast_path.parse_txn(bytes.fromhex(put + "1a07 0a05 0a0161 1000")) is None  # range_end as a varint

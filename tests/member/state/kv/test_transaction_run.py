@@ -70,6 +70,7 @@ COMPARES = [
 def test_a_compare_is_evaluated_against_the_stored_keys(
     harness_with_keys: ApplierHarness, compare: dict[str, Any], holds: bool
 ) -> None:
+    """The store has a=1 (version 2, created at revision 2, modified at 3) and b=2 (created at 4)."""
     assert apply_txn(harness_with_keys, compare=[pb.Compare(**compare)]).succeeded is holds
 
 
@@ -85,6 +86,7 @@ def test_all_compares_must_hold(harness_with_keys: ApplierHarness) -> None:
 
 
 def test_writes_share_a_revision_and_reads_see_earlier_writes(harness_with_keys: ApplierHarness) -> None:
+    """The store starts at revision 4 with the keys "a" and "b"."""
     response = apply_txn(
         harness_with_keys, get(b"c"), put(b"c", b"3"), get(b"c"), delete(b"a"), get(b"\0", range_end=b"\0")
     )
@@ -100,6 +102,7 @@ def test_writes_share_a_revision_and_reads_see_earlier_writes(harness_with_keys:
 
 
 def test_a_transaction_without_writes_keeps_the_revision(harness_with_keys: ApplierHarness) -> None:
+    """The store is at revision 4 and has no key "x", so the deletion changes nothing."""
     assert apply_txn(harness_with_keys, get(b"a"), delete(b"x")).header.revision == 4
 
 
@@ -124,6 +127,10 @@ def test_nested_compares_see_the_state_before_the_transaction(harness_with_keys:
 def test_a_failed_operation_aborts_the_whole_transaction(
     harness_with_keys: ApplierHarness, operation: Any, error: errors.RpcError
 ) -> None:
+    """The store is at revision 4 and has no lease 5 and no key "z".
+
+    The put before the failing operation has no effect.
+    """
     assert apply_txn(harness_with_keys, put(b"c"), operation) == error
     assert harness_with_keys.store.get(b"c") is None
     assert harness_with_keys.store.revision == 4
@@ -152,6 +159,7 @@ def test_ignore_value_after_a_delete_in_the_same_transaction_stores_an_empty_val
 
 
 def test_a_read_only_transaction_bypasses_the_log(harness_with_keys: ApplierHarness) -> None:
+    """`read_only_txn` runs without a log entry. The store is at revision 4 and has "a" but not "x"."""
     response = pb.TxnResponse.FromString(
         harness_with_keys.applier.read_only_txn(parse_transaction(pb.TxnRequest(success=[get(b"a"), get(b"x")])))
     )
@@ -160,7 +168,10 @@ def test_a_read_only_transaction_bypasses_the_log(harness_with_keys: ApplierHarn
 
 
 def test_events_carry_the_record_from_before_the_transaction(harness_with_keys: ApplierHarness) -> None:
-    """etcd reads the previous revision, because a transaction's intermediate values were never visible."""
+    """etcd reads the previous revision, because a transaction's intermediate values were never visible.
+
+    The store starts with a=1 and b=2. Each tuple is (key, is a deletion, previous value).
+    """
     harness_with_keys.store.begin_batch()
     request = pb.TxnRequest(success=[put(b"a", b"2"), delete(b"\0", range_end=b"\0"), put(b"b", b"3")])
     harness_with_keys.applier.apply(parse_transaction(request))
@@ -170,6 +181,7 @@ def test_events_carry_the_record_from_before_the_transaction(harness_with_keys: 
 
 
 def test_changes_read_from_history_equal_the_published_changes(harness_with_keys: ApplierHarness) -> None:
+    """`end_batch` returns the changes sent to live watchers, and `changes` reads them back for lagging ones."""
     harness_with_keys.store.begin_batch()
     request = pb.TxnRequest(success=[put(b"a", b"2"), delete(b"\0", range_end=b"\0"), put(b"b", b"3")])
     harness_with_keys.applier.apply(parse_transaction(request))

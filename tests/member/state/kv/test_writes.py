@@ -27,6 +27,7 @@ def test_a_put_advances_the_revision_and_returns_the_previous_record(harness: Ap
 
 
 def test_ignore_value_and_ignore_lease_keep_the_existing_fields(harness: ApplierHarness) -> None:
+    """Each flag keeps only its own field: a put with just `ignore_value` still detaches the key from its lease."""
     harness.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60), pb.LeaseGrantResponse)
     put(harness, b"a", b"1", lease=7)
     put(harness, b"a", ignore_value=True)
@@ -82,9 +83,9 @@ def test_alarms_are_deduplicated_and_persisted(harness: ApplierHarness) -> None:
     activate = pb.AlarmRequest(action=1, memberID=5, alarm=1)  # ACTIVATE, NOSPACE
     for _ in range(2):
         assert len(harness.apply(requests.ALARM, activate, pb.AlarmResponse).alarms) == 1
-    reread = type(harness.applier.alarms)(harness.store)
+    reread = type(harness.applier.alarms)(harness.store)  # reload from the store
     assert [(alarm.memberID, alarm.alarm) for alarm in reread.raised()] == [(5, 1)]
-    clear = pb.AlarmRequest(action=2, memberID=5, alarm=1)
+    clear = pb.AlarmRequest(action=2, memberID=5, alarm=1)  # DEACTIVATE, NOSPACE
     assert len(harness.apply(requests.ALARM, clear, pb.AlarmResponse).alarms) == 1
     assert len(harness.apply(requests.ALARM, clear, pb.AlarmResponse).alarms) == 0
     assert not harness.applier.alarms.is_raised(1)
