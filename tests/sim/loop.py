@@ -8,13 +8,10 @@ import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from itertools import count
-from types import SimpleNamespace
 from typing import TypeVar
 
 import trio
 from trio._core import _run  # Hypothesis uses the same private switch.
-
-from dualmode.member.maintenance import hashes
 
 T = TypeVar("T")
 _MAX_IDLE_ITERATIONS = 100
@@ -108,8 +105,8 @@ def run(seed: int, main: Callable[[Clock], Awaitable[T]]) -> T:
 @contextmanager
 def _deterministic(seed: int, clock: Clock) -> Iterator[None]:
     """Make trio sort each batch of tasks by age and shuffle it with the seed."""
-    # Hashing sizes its steps by measured time.
-    hashes.time = SimpleNamespace(perf_counter=trio.current_time)  # type: ignore[assignment]
+    # Hashes and reads share the event loop by measured time, which would make a run depend on the machine's load.
+    perf_counter, time.perf_counter = time.perf_counter, clock.current_time
     before, state = _run._ALLOW_DETERMINISTIC_SCHEDULING, _run._r.getstate()
     _run._ALLOW_DETERMINISTIC_SCHEDULING = True  # type: ignore[misc]
     _run._r.seed(seed)
@@ -119,5 +116,5 @@ def _deterministic(seed: int, clock: Clock) -> Iterator[None]:
     finally:
         _run._ALLOW_DETERMINISTIC_SCHEDULING = before  # type: ignore[misc]
         _run._r.setstate(state)
-        hashes.time = time
+        time.perf_counter = perf_counter
         trio.sleep = sleep

@@ -33,13 +33,19 @@ def test_a_seeded_simulation_violates_no_invariant(seed: int) -> None:
     assert outcome.violation is None, describe_failure(outcome)
 
 
-_DIGEST_OF = "import sys; from tests.sim.run import run_seed; print(run_seed(int(sys.argv[1])).digest)"
+#: Prints the digest of a seed on a machine that appears to be 100 times slower.
+_DIGEST_OF = """
+import sys, time
+time.perf_counter = lambda real=time.perf_counter: real() * 100
+from tests.sim.run import run_seed
+print(run_seed(int(sys.argv[1])).digest)
+"""
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [5, 8])
 def test_a_seed_gives_the_same_run_in_every_process(seed: int) -> None:
-    """The digest is a hash of all events of a simulation. It must depend on the seed, but not on PYTHONHASHSEED."""
+    """The digest is a hash of all events of a simulation. It depends on the seed, not on PYTHONHASHSEED or speed."""
     digest = run_seed(seed).digest
     environment = os.environ | {"PYTHONHASHSEED": "77"}
     subprocess_digest = subprocess.run(
