@@ -27,7 +27,7 @@ pytestmark = pytest.mark.plain
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", [*range(40), 1098])  # 1098: a new member applies a write before the only voter
 def test_a_seeded_simulation_violates_no_invariant(seed: int) -> None:
     outcome = run_seed(seed)
     assert outcome.violation is None, describe_failure(outcome)

@@ -107,7 +107,7 @@ class PendingRequests:
         self.large_writes = LargeWrites()
         self._proposal_reserve = Reserve(WAITING_PROPOSALS)
         self._read_reserve = Reserve(WAITING_READS)
-        #: Whether linearizable reads need no ReadIndex, because this member is the leader and the only voter.
+        #: Whether linearizable reads need no ReadIndex, because this member is the leader and the only member.
         self.can_read_now = False
         #: The time of the last tick, which is precise enough for timeouts of seconds.
         self.now = trio.current_time()
@@ -186,7 +186,7 @@ class PendingRequests:
     def when_readable(self, respond: Callable[[], None], reply: Reply) -> None:
         """Call `respond` once every write acknowledged before this call is visible on this member.
 
-        A timeout, or an `RpcError` from a deferred `respond`, is passed to `reply`. A leader that is the only voter
+        A timeout, or an `RpcError` from a deferred `respond`, is passed to `reply`. A leader that is the only member
         calls `respond` immediately.
         """
         if self.can_read_now:

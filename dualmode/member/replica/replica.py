@@ -503,7 +503,9 @@ class Replica:
         # new term brings it up to date.
         node, pending = self.node, self.pending
         term = self.store.applied_term
-        pending.can_read_now = node.leader == node.id and term == node.term and self.has_sole_voter
+        # A learner may apply an entry first, and respond to it if an earlier one that is unapplied here promotes it.
+        is_only_member = self.has_sole_voter and not self._batches.conf_state.learners
+        pending.can_read_now = node.leader == node.id and term == node.term and is_only_member
         if term != self._applied_term:
             self._applied_term = term
             pending.settle_earlier_terms(term)

@@ -276,3 +276,17 @@ async def test_leader_only_proposals_are_not_forwarded_to_the_next_leader(tmp_pa
         with pytest.raises(RpcError) as caught:
             pending.propose_as_leader(request.SerializeToString(), request, reply)
         assert caught.value == errors.NOT_LEADER
+
+
+async def test_the_only_voter_uses_a_read_index_once_it_has_a_learner(tmp_path: Path) -> None:
+    """The learner can apply a committed write before its leader does, and respond to it once it is promoted."""
+    async with running_member(tmp_path) as member:
+        pending, served = member.replica.pending, []
+        await submit(member, pb.PutRequest(key=b"key"))
+        pending.when_readable(lambda: served.append("without a learner"), AwaitableReply())
+        added = AwaitableReply()
+        pending.propose_change(add_change(1, Member(77, ("http://127.0.0.1:1",), is_learner=True)), added)
+        await added.result()
+        pending.when_readable(lambda: served.append("with a learner"), AwaitableReply())
+        assert served == ["without a learner"]
+        await until(lambda: "with a learner" in served)
