@@ -95,11 +95,12 @@ def test_start_announces_settings_and_window() -> None:
 
 
 def test_no_window_update_for_the_default_window() -> None:
-    """A configured window below HTTP/2's initial 65,535 bytes needs no WINDOW_UPDATE. Byte 3 is the frame type."""
+    """A configured window below HTTP/2's initial 65,535 bytes needs no WINDOW_UPDATE after the SETTINGS frame."""
     server = ServerConnection(lambda head: 0, Http2Options(connection_window_bytes=1))
     server.start(0.0)
-    assert server.take_output()[3] == SETTINGS
-    assert server.take_output() == b""
+    output = server.take_output()
+    payload_bytes, frame_type = int.from_bytes(output[:3]), output[3]
+    assert (frame_type, len(output)) == (SETTINGS, 9 + payload_bytes)  # A frame header has 9 bytes.
 
 
 # --- Requests ------------------------------------------------------------------------------------------------------
