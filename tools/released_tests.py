@@ -90,6 +90,7 @@ RELEASES: Final = {
             "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
             "client/recipes/test_contention.py": "a long campaign, which the current suite runs",
         },
+        replaced={"dualmode.client.public.environment import": "dualmode.client.core.endpoints import"},
     ),
 }
 
