@@ -505,7 +505,9 @@ class Replica:
         term = self.store.applied_term
         # A learner may apply an entry first, and respond to it if an earlier one that is unapplied here promotes it.
         is_only_member = self.has_sole_voter and not self._batches.conf_state.learners
-        pending.can_read_now = node.leader == node.id and term == node.term and is_only_member
+        # A member that has just been removed may have responded to any entry that was committed by then.
+        is_caught_up = pending.can_read_now or self.store.applied_index >= node.committed
+        pending.can_read_now = node.leader == node.id and term == node.term and is_only_member and is_caught_up
         if term != self._applied_term:
             self._applied_term = term
             pending.settle_earlier_terms(term)

@@ -13,7 +13,9 @@ from dualmode.errors import RpcError
 from dualmode.member.concurrency.local_client import LocalWatch
 from dualmode.member.server import MemberServer
 from dualmode.member.state.applier import DEFAULT_DELETION_PACE
+from dualmode.member.state.cluster.conf_changes import remove_change
 from dualmode.member.state.kv.transaction import parse_transaction
+from dualmode.raft import MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import outcome, running_group, until
 from tests.member.harness import running_member, submit
@@ -204,3 +206,30 @@ async def test_a_former_leader_applies_the_deletion_that_replaced_its_own_entry(
         await group.assert_converged()
         assert (count(former), former.store.get(b"lost")) == (0, None)
         assert all(isinstance(one, RpcError) for one in outcomes)
+
+
+@pytest.mark.slow
+@pytest.mark.plain  # It replaces a method of a compiled class.
+async def test_the_last_member_reads_after_a_deletion_that_was_committed_with_the_removal(tmp_path: Path) -> None:
+    """An etcd member applies the entries that are committed together with its own removal, and responds to them."""
+    async with running_group(tmp_path) as group:
+        leader = await group.leader()
+        await fill(leader)
+        pending, deletions = leader.replica.pending, leader.replica.applying.large_deletions
+        first, second = (one for one in leader.replica.conf_state.voters if one != leader.replica.node.id)
+        removed = AwaitableReply()
+        pending.propose_change(remove_change(1, first), removed)
+        await removed.result()
+        step, deletions.step = deletions.step, lambda: False
+        last_index = leader.store.applied_index + 2
+        # The follower acknowledges both entries with one message.
+        group.should_deliver = lambda sent: sent.type is not MessageType.APPEND_RESPONSE or sent.index >= last_index
+        pending.propose_change(remove_change(2, second), AwaitableReply())
+        propose(leader, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        await until(lambda: deletions.is_preparing and leader.replica.has_sole_voter)
+        counts: list[int] = []
+        pending.when_readable(lambda: counts.append(count(leader)), AwaitableReply())
+        deletions.step = step
+        await until(lambda: counts)
+        assert counts == [0]
+        await until(lambda: pending.can_read_now)
