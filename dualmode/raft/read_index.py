@@ -25,7 +25,7 @@ def handle_read_index(core: Core, request: Message) -> None:
 
 def _serve(core: Core, request: Message) -> None:
     if (
-        core.tracker.singleton
+        (core.tracker.singleton and core.id in core.tracker.configuration.incoming)  # A removed leader may still lead.
         or core.config.read_only == ReadOnlyOption.LEASE_BASED
         or _is_confirmed_by_requester(core, request)
     ):

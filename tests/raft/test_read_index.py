@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dualmode.raft import Entry, HardState, Message, MessageType, ReadOnlyOption, ReadState
+from dualmode.raft import ConfChange, ConfChangeType, Entry, HardState, Message, MessageType, ReadOnlyOption, ReadState
 from tests.raft.leader_setup import acknowledge, heartbeat_response, leader
 from tests.raft.recording import Harness
 
@@ -126,3 +126,11 @@ def test_a_requester_in_a_later_term_discards_the_response_of_a_deposed_leader()
         requester = Harness((1, 2, 3), number=2, hard_state=HardState(term, 0, 10))
         requester.node.step(response)
         assert any(ready.read_states for ready in requester.settle()) is is_accepted
+
+
+def test_a_removed_leader_does_not_count_as_the_single_voter() -> None:
+    """The remaining voter can elect itself and commit writes without the removed leader noticing."""
+    harness = leader((1, 2))
+    harness.node.apply_conf_change(ConfChange(ConfChangeType.REMOVE_NODE, 1))
+    harness.node.read_index(b"r")
+    assert not any(ready.read_states for ready in harness.settle())
