@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import re
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
@@ -54,6 +54,12 @@ def _marker(state: Literal["uploading", "uploaded"], size_bytes: int, name: str)
     return f"{state}-{size_bytes}-bytes-{name}"
 
 
+def _unconfirmed(objects: Iterable[str]) -> set[str]:
+    """Return the names of the backups that have an `uploading` marker and no `uploaded` marker."""
+    markers = list(filter(None, map(_MARKER.fullmatch, objects)))
+    return {marker[2] for marker in markers} - {marker[2] for marker in markers if marker[0].startswith("uploaded")}
+
+
 class Bucket:
     """A `Location` in an object store. Credentials and endpoints come from the provider's environment variables."""
 
@@ -80,12 +86,8 @@ class Bucket:
 
     def sizes(self) -> dict[str, int]:
         sizes = self._objects()
-        marked = {marker[2] for marker in map(_MARKER.fullmatch, sizes) if marker}
-        return {
-            name: size
-            for name, size in sizes.items()
-            if parse_name(name) and (name not in marked or _marker("uploaded", size, name) in sizes)
-        }
+        hidden = _unconfirmed(sizes)
+        return {name: size for name, size in sizes.items() if parse_name(name) and name not in hidden}
 
     def _objects(self) -> dict[str, int]:
         with self._translated(f"list the backups in {self}"):
@@ -143,13 +145,13 @@ class Bucket:
     def remove_abandoned(self, now: float) -> None:
         with suppress(LocationError):
             sizes = self._objects()
+            unconfirmed = _unconfirmed(sizes)
             # In this order `uploaded` markers go last, so that an interruption hides no backup.
             for marker in filter(None, map(_MARKER.fullmatch, sorted(sizes, reverse=True))):
                 declared_bytes, name = int(marker[1]), marker[2]
                 parsed = parse_name(name)
                 if parsed and not parsed.extra_suffix and now - parsed.taken_at > ABANDONED_SECONDS:
-                    size_bytes = sizes.get(name, declared_bytes)
-                    if size_bytes != declared_bytes and _marker("uploaded", size_bytes, name) not in sizes:
+                    if name in unconfirmed and sizes.get(name, declared_bytes) != declared_bytes:
                         self.delete(name)
                     self.delete(marker[0])
 

@@ -164,6 +164,17 @@ def test_a_backup_is_listed_although_the_credentials_may_not_delete(s3, tmp_path
     assert [path.name for path in s3.files.iterdir()] == [name]
 
 
+def test_a_confirmed_backup_that_is_truncated_later_is_neither_hidden_nor_removed(s3):
+    """Otherwise `check` would pass and `restore` would silently use an older backup."""
+    location, name = open_location(s3.url), backup_name(1e9, 1, False)
+    for state in ("uploading", "uploaded"):  # left by credentials that may not delete
+        (s3.files / f"{state}-10-bytes-{name}").touch()
+    (s3.files / name).write_bytes(b"01234")
+    assert [backup.name for backup in list_backups(location)] == [name]
+    location.remove_abandoned(time.time())
+    assert [path.name for path in s3.files.iterdir()] == [name]
+
+
 def test_an_interrupted_upload_does_not_hide_a_later_one_with_the_same_name(s3, tmp_path):
     """An `uploading-*` marker, left by an interrupted upload, hides its backup until a later upload succeeds."""
     location, name = open_location(s3.url), backup_name(0, 1, False)
