@@ -63,7 +63,7 @@ class BucketsRun:
         for row, value in chunk:
             key = row[prefix_bytes:]
             if bucket != _META or key not in _NOT_HASHED:
-                crc = extend_crc(crc, key + value)
+                crc = extend_crc(extend_crc(crc, key), value)
         self.crc = crc
         if chunk:
             self._next_row = chunk[-1][0] + b"\x00"

@@ -27,6 +27,8 @@ _BUCKET_NAME: Final = b"key"
 
 #: A step stops after reading this many bytes, which keeps it under a millisecond whatever the record size.
 HASH_STEP_BYTES: Final = 1024 * 1024
+#: The records that are read before they are hashed. A whole step's would no longer be in the CPU's cache by then.
+_CHUNK_BYTES: Final = 128 * 1024
 #: The most history rows in one step. The byte limit does not apply to them, because it counts only values.
 _HISTORY_STEP_ROWS: Final = 512
 #: The search for a live key checks its budget after this many rows.
@@ -121,17 +123,22 @@ class HashRun:
         self._next_history_row = taken[-1][0] + b"\x00" if len(taken) == budget_rows else rows.HISTORY_END
 
     def _hash_records(self, budget_rows: int) -> bool:
-        """Hash the next records, and return whether there were any."""
-        taken = self._view.rows(self._next_record_row, self._end_row, budget_rows, HASH_STEP_BYTES)
-        crc = self._crc
-        for row, record in taken:
-            main, sub, is_delete = rows.revision_of(row)
-            if main > self._compacted or (not is_delete and self._is_newest(record, main, sub)):
-                crc = extend_crc(crc, row[1:] + record)
-        self._crc = crc
-        if taken:
+        """Hash the next records, and return whether more may follow."""
+        budget_bytes = HASH_STEP_BYTES
+        while budget_rows > 0 and budget_bytes > 0:
+            taken = self._view.rows(self._next_record_row, self._end_row, budget_rows, _CHUNK_BYTES)
+            if not taken:
+                return False
+            crc = self._crc
+            for row, record in taken:
+                main, sub, is_delete = rows.revision_of(row)
+                if main > self._compacted or (not is_delete and self._is_newest(record, main, sub)):
+                    crc = extend_crc(extend_crc(crc, row[1:]), record)
+                budget_bytes -= len(record)
+            self._crc = crc
             self._next_record_row = taken[-1][0] + b"\x00"
-        return bool(taken)
+            budget_rows -= len(taken)
+        return True
 
     def _is_newest(self, record: bytes, main: int, sub: int) -> bool:
         verdict = self._verdicts.get(main, sub)

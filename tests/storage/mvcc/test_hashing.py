@@ -8,7 +8,7 @@ import pytest
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.storage.mvcc import history, rows
-from dualmode.storage.mvcc.hashing import HashRun
+from dualmode.storage.mvcc.hashing import HASH_STEP_BYTES, HashRun
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 from tests.storage.mvcc.model import Model
@@ -103,6 +103,21 @@ def test_compacted_and_future_revisions_have_no_hash(store: Store) -> None:
 def complete(run: HashRun, budget_rows: int) -> None:
     while not run.step(budget_rows):
         pass
+
+
+def test_large_records_are_hashed_in_steps_of_bounded_size(store: Store) -> None:
+    """The row budget would allow one step, but the records total five times `HASH_STEP_BYTES`."""
+    rng = random.Random(0)
+    store.begin_batch()
+    for number in range(1000):
+        store.put(b"%d" % number, rng.randbytes(HASH_STEP_BYTES // 200))
+    store.end_batch(1, 1)
+    run, steps = store.start_hash(), 1
+    while not run.step(2000):
+        steps += 1
+    records = b"".join(row[1:] + record for row, record in store.backend.scan(*rows.RECORDS))
+    assert run.result().hash == google_crc32c.value(b"key" + records)
+    assert 5 <= steps <= 7
 
 
 def write_randomly(store: Store, model: Model, rng: random.Random, keys: list[bytes]) -> None:
