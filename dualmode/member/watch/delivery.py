@@ -12,7 +12,7 @@ from typing import Final
 from dualmode.member.watch.encoding import Batch, Commit, Event, LookBack, batches, fragments
 from dualmode.member.watch.index import EqualWatchers, Group, WatchIndex
 from dualmode.member.watch.watcher import Watcher, WatchStream
-from dualmode.rpc.grpc.framing import SharedMessage, frame
+from dualmode.rpc.grpc.framing import PREFIX_BYTES, SharedMessage, frame, frames_around
 
 #: An upper bound for the watch ID field plus the gRPC prefix of its message.
 _ID_FIELD_BYTES: Final = 16
@@ -153,15 +153,15 @@ class Delivery:
             if stream.capacity < 0 and stream.is_full(self.turn):
                 self._pause(watcher, batch.first_revision)
                 return
-            head = response.head + watcher.id_field
             if watcher.wants_fragments:
-                messages = fragments(head, batch.events, self._fragment_bytes)
+                parts = fragments(response.head + watcher.id_field, batch.events, self._fragment_bytes)
+                messages = [frame(part) for part in parts]
             else:
-                messages = [head + batch.body]
+                messages = [frames_around(response.head, [watcher.id_field], batch.body)]
             for message in messages:
-                stream.capacity -= len(message)
-                self.sent_bytes += len(message)
-                stream.outgoing.append(frame(message))
+                stream.capacity -= len(message) - PREFIX_BYTES
+                self.sent_bytes += len(message) - PREFIX_BYTES
+                stream.outgoing.append(message)
             stream.outgoing_count += len(messages)
             watcher.is_quiet = False
             self.events += len(batch.events)

@@ -33,8 +33,9 @@ FRAGMENT: Final = b"\x38\x01"
 _COMPACT_REVISION: Final = b"\x28"
 _CANCEL_REASON: Final = b"\x32"
 _EVENTS: Final = b"\x5a"
-_TYPE_DELETE: Final = b"\x08\x01"
 _KV: Final = b"\x12"
+#: The type DELETE, followed by the tag of the record. proto3 omits the type PUT.
+_DELETED_KV: Final = b"\x08\x01" + _KV
 _PREVIOUS_KV: Final = b"\x1a"
 
 
@@ -66,7 +67,7 @@ class Commit(Protocol):
     def changes(self) -> Sequence[Change]: ...
 
 
-#: Returns the record that a key had before a revision.
+#: Returns the record that a key had before a revision, or None if it did not exist or is compacted.
 LookBack = Callable[[bytes, int], bytes | None]
 
 
@@ -110,13 +111,14 @@ class Event:
 
 
 def _event(change: Change, previous: bytes | None) -> bytes:
+    """Return an element of `events`. The records may be large, so they are copied only once."""
     kv = change.kv
-    body = _KV + varint(len(kv)) + kv
-    if change.is_delete:
-        body = _TYPE_DELETE + body
-    if previous is not None:
-        body += _PREVIOUS_KV + varint(len(previous)) + previous
-    return _EVENTS + varint(len(body)) + body
+    start = (_DELETED_KV if change.is_delete else _KV) + varint(len(kv))
+    size = len(start) + len(kv)
+    if previous is None:
+        return b"".join([_EVENTS, varint(size), start, kv])
+    middle = _PREVIOUS_KV + varint(len(previous))
+    return b"".join([_EVENTS, varint(size + len(middle) + len(previous)), start, kv, middle, previous])
 
 
 class Batch:

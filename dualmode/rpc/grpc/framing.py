@@ -46,7 +46,8 @@ def frames_around(head: bytes, middles: Sequence[bytes], tail: bytes) -> bytes:
     This is a single `join` however many there are, which makes large numbers of watchers cheap.
     """
     start = _PREFIX.pack(0, len(head) + len(middles[0]) + len(tail)) + head
-    return start + (tail + start).join(middles) + tail
+    inner = middles[0] if len(middles) == 1 else (tail + start).join(middles)
+    return b"".join([start, inner, tail])
 
 
 class SharedMessage:
