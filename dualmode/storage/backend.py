@@ -72,9 +72,14 @@ def _take_values(values: Iterator[bytes], limit_bytes: int) -> tuple[list[bytes]
     return found, False
 
 
-def _for_walk(high: bytes | None = None) -> ReadOptions:
+def _uncached() -> ReadOptions:
     options = ReadOptions()
     options.fill_cache(False)  # type: ignore[call-arg] # the stub is wrong
+    return options
+
+
+def _for_walk(high: bytes | None = None) -> ReadOptions:
+    options = _uncached()
     options.set_readahead_size(STORE_WALK_READAHEAD_BYTES)
     if high is not None:
         options.set_iterate_upper_bound(high)
@@ -171,6 +176,15 @@ class Backend:
             return postponed.get(key)
         try:
             return self._database_get(key)  # type: ignore[no-any-return]
+        except Exception as error:
+            raise self._failures.record("read", error) from error
+
+    def get_once(self, key: bytes) -> bytes | None:
+        """Return what `get` does, for a row that will not be read again soon. Its block is not cached."""
+        if self._postponed is not None:
+            return self.get(key)
+        try:
+            return self._database.get_with(key, _uncached())  # type: ignore[no-any-return]
         except Exception as error:
             raise self._failures.record("read", error) from error
 
@@ -314,9 +328,8 @@ class Backend:
         if self._postponed is not None:
             keys = list(first(self.keys(low, high), limit))
             return len(keys), keys[-1] if len(keys) == limit > 0 else None
-        bounds = ReadOptions()
+        bounds = _uncached()
         bounds.set_iterate_upper_bound(high)
-        bounds.fill_cache(False)  # type: ignore[call-arg] # the stub is wrong
         iterator = first(self._database.keys(low, high, bounds), limit)
         number, last = 0, None
         while chunk := list(islice(iterator, _CHUNK_ROWS)):
@@ -342,7 +355,8 @@ class Backend:
         return View(main, records, self.directory, self._failures, self._postponed, twin, Walk(low, high, rows))
 
     def _cursor(self, low: bytes, high: bytes) -> Any:
-        bounds = ReadOptions()
+        # Scans of records are not repeated soon, and would evict the indexes and history rows that lookups need.
+        bounds = _uncached() if low >= RECORDS_FROM else ReadOptions()
         bounds.set_iterate_upper_bound(high)
         try:
             return self._database.cursor(low, high, bounds)

@@ -44,7 +44,7 @@ class _UnmigratedRecords:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
 
-    def get(self, key: object) -> Any:
+    def get(self, key: object, default: object = None, options: object = None) -> Any:
         raise self._error()
 
     def iter(self, options: object) -> Any:
@@ -101,6 +101,10 @@ class Database:
     def get(self, key: bytes) -> bytes | None:
         """Return the value of one row, or None if it does not exist."""
         return (self._main if key < RECORDS_FROM else self._records).get(key)  # type: ignore[no-any-return]
+
+    def get_with(self, key: bytes, options: ReadOptions) -> bytes | None:
+        """Return what `get` does, reading with `options`."""
+        return (self._main if key < RECORDS_FROM else self._records).get(key, None, options)  # type: ignore[no-any-return]
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return the values of several rows, faster than separate reads."""

@@ -157,6 +157,9 @@ class Database:
     def get(self, key: bytes) -> bytes | None:
         return self._state.values.get(key)
 
+    def get_with(self, key: bytes, options: object) -> bytes | None:
+        return self.get(key)
+
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         return [self._state.values.get(key) for key in keys]
 

@@ -192,6 +192,7 @@ def test_a_damaged_block_is_an_error_and_never_a_partial_result(tmp_path: Path) 
         lambda: backend.values(low, high, 2500, row_of=lambda value: value[:6]),
         lambda: backend.get_many([b"%06d" % number for number in range(3000)]),
         lambda: [backend.get(b"%06d" % number) for number in range(3000)],
+        lambda: [backend.get_once(b"%06d" % number) for number in range(3000)],
         lambda: [view.get(b"%06d" % number) for number in range(3000)],
         lambda: list(view.scan(low, high)),
         lambda: list(backend.view((low, high)).scan(low, high)),

@@ -125,5 +125,6 @@ def test_families_are_written_together_and_scanned_separately(
     assert list(backend.keys(low, high)) == [key for key, _ in remaining]
     assert backend.count(low, high) == len(remaining)
     assert backend.get_many([key for key, _ in before]) == [dict(remaining).get(key) for key, _ in before]
+    assert [backend.get_once(key) for key, _ in before] == [dict(remaining).get(key) for key, _ in before]
     view.close()
     backend.close()

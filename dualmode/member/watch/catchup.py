@@ -21,14 +21,14 @@ from __future__ import annotations
 import sys
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final, Protocol
 
 from dualmode.member.watch.delivery import Delivery
-from dualmode.member.watch.encoding import Change, Commit
+from dualmode.member.watch.encoding import Commit
 from dualmode.member.watch.index import WatchIndex
-from dualmode.member.watch.large_revision import LargeRevision
+from dualmode.member.watch.large_revision import LargeRevision, RevisionReader
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
 from dualmode.storage.mvcc.changes import LargeCommit
 
@@ -43,7 +43,7 @@ _FIRST_KEY: Final = b"\0"
 _TO_THE_END: Final = b"\0"
 
 
-class History(Protocol):
+class History(RevisionReader, Protocol):
     """The part of `storage.mvcc.store.Store` that watches use."""
 
     @property
@@ -54,24 +54,12 @@ class History(Protocol):
         """The revision before which history has been compacted, or -1 if there was no compaction."""
 
     def changes(
-        self,
-        low_revision: int,
-        high_revision: int,
-        key: bytes,
-        range_end: bytes,
-        with_previous: bool = False,
-        most_changes: int = sys.maxsize,
+        self, low_revision: int, high_revision: int, key: bytes, range_end: bytes, most_changes: int = sys.maxsize
     ) -> Iterator[Commit]:
         """Yield the commits from `low_revision` to `high_revision` inclusive, restricted to the range.
 
         A commit with more than `most_changes` changes is yielded as a `LargeCommit` and ends the iteration.
         """
-
-    def changes_page(self, revision: int, start: int, count: int) -> Sequence[Change]:
-        """Return up to `count` changes of a revision, from position `start`."""
-
-    def record_before(self, key: bytes, revision: int) -> bytes | None:
-        """Return the record of `key` just before `revision`, or None if it did not exist or is compacted."""
 
 
 class CatchUpGroup:
@@ -160,11 +148,11 @@ class CatchUp:
             if covered < group.cursor:
                 self._groups.remove(group)
                 step_changes = self._bounds.large_slice_changes
-                watchers, look_back = group.index.release(), self.history.record_before
-                self._large.append(LargeRevision(self.history, group.cursor, watchers, look_back, step_changes))
+                self._large.append(LargeRevision(self.history, group.cursor, group.index.release(), step_changes))
                 return
             group.cursor = covered + 1
-            self._delivery.deliver(group.index, commits, covered, self.history.record_before)
+            with self.history.previous_records() as look_back:
+                self._delivery.deliver(group.index, commits, covered, look_back)
         if group.cursor > head:
             for watcher in list(islice(group.index.watchers(), self._bounds.slice_watchers)):
                 group.index.remove(watcher)

@@ -7,6 +7,7 @@ even for the deletion of a million keys, which is too much work for one event-lo
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import AbstractContextManager
 from typing import Protocol
 
 from dualmode.member.watch.delivery import Delivery
@@ -21,6 +22,9 @@ class RevisionReader(Protocol):
     def changes_page(self, revision: int, start: int, count: int) -> Sequence[Change]:
         """Return up to `count` changes of a revision, from position `start`."""
 
+    def previous_records(self) -> AbstractContextManager[LookBack]:
+        """Return a context manager for a function that finds the record of a key just before a revision."""
+
 
 class LargeRevision:
     """One large revision and the watchers that wait for it."""
@@ -30,7 +34,6 @@ class LargeRevision:
         reader: RevisionReader,
         revision: int,
         watchers: Iterable[Watcher],
-        look_back: LookBack,
         step_changes: int = WATCH_LARGE_SLICE_CHANGES,
     ) -> None:
         self._step_changes = step_changes
@@ -39,7 +42,6 @@ class LargeRevision:
         for watcher in watchers:
             self.index.add(watcher)
         self._reader = reader
-        self._look_back = look_back
         self._place = 0
         #: The encoded events for each group and option set, with one byte string per slice.
         self._encoded: dict[tuple[Group, int], list[bytes]] = {}
@@ -50,18 +52,22 @@ class LargeRevision:
             return True
         changes = self._reader.changes_page(self.revision, self._place, self._step_changes)
         self._place += len(changes)
+        with self._reader.previous_records() as look_back:
+            for key, events in self._encode(changes, look_back).items():
+                self._encoded.setdefault(key, []).append(b"".join(events))
+        return len(changes) < self._step_changes
+
+    def _encode(self, changes: Sequence[Change], look_back: LookBack) -> dict[tuple[Group, int], list[bytes]]:
         found: dict[tuple[Group, int], list[bytes]] = {}
         for change in changes:
             groups = self.index.matching(change.key)
             if groups:
-                event = Event(self.revision, change, self._look_back)
+                event = Event(self.revision, change, look_back)
                 for group in groups:
                     for wants in {wants for _, wants, _ in group.equal_watchers}:
                         if not wants & event.without:
                             found.setdefault((group, wants), []).append(event.encoded(wants))
-        for key, events in found.items():
-            self._encoded.setdefault(key, []).append(b"".join(events))
-        return len(changes) < self._step_changes
+        return found
 
     def deliver(self, delivery: Delivery) -> None:
         """Send the revision to every watcher that it matches. A watcher whose stream is full is paused."""

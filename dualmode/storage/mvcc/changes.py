@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 
 from dualmode.runtime.varints import varint
 from dualmode.storage.backend import Reader
 from dualmode.storage.mvcc import keyvalue, rows
-from dualmode.storage.mvcc.history import record_before
 from dualmode.storage.mvcc.interval import contains, interval
 
 
@@ -55,14 +53,7 @@ class LargeCommit(Commit):
 
 
 def read_changes(
-    reader: Reader,
-    compacted: int,
-    low_revision: int,
-    high_revision: int,
-    key: bytes,
-    range_end: bytes,
-    with_previous: bool,
-    most_changes: int = sys.maxsize,
+    reader: Reader, low_revision: int, high_revision: int, key: bytes, range_end: bytes, most_changes: int
 ) -> Iterator[Commit]:
     """Yield the commits from `low_revision` to `high_revision`, inclusive, that touch the interval.
 
@@ -77,17 +68,12 @@ def read_changes(
             continue
         main, _, is_delete = rows.revision_of(row)
         kv = keyvalue.encode_deleted(changed_key, varint(main)) if is_delete else record
-        previous = None
-        # Revision main - 1 must still be readable. A put that creates its key has no previous value, even if the same
-        # transaction deleted one.
-        if with_previous and main > compacted and (is_delete or keyvalue.fields(record).create_revision != main):
-            previous = record_before(reader, changed_key, main)
         if commit is not None and commit.revision != main:
             yield commit
             commit = None
         if commit is None:
             commit = Commit(main, [])
-        commit.changes.append(Change(changed_key, kv, is_delete, previous))
+        commit.changes.append(Change(changed_key, kv, is_delete, None))
         if len(commit.changes) > most_changes:
             yield LargeCommit(main)
             return

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from dualmode.api.key_range import prefix_end
 from dualmode.storage.backend import Backend, Reader
 from dualmode.storage.mvcc import keyvalue, rows
+from dualmode.storage.view import View
 
 _ANY_SUB: Final = (1 << 63) - 1
 #: After this many versions of one key, a seek skips the rest.
@@ -87,15 +88,38 @@ def is_put_after_delete(reader: Reader, main: int, sub: int) -> bool:
     return any(mark and rows.history_of(row)[1] == main for row, mark in reader.rows(start, end, limit=1))
 
 
-def record_before(reader: Reader, key: bytes, main: int) -> bytes | None:
-    """Return the KeyValue of `key` just before revision `main`, or None if it did not exist then."""
-    version = version_at(reader, key, main - 1)
-    if version is None or version[2]:
-        return None
-    record = reader.get(rows.revision_row(version[0], version[1]))
-    if record is None:
-        raise reader.report_corruption(f"the record at revision {version[0]} is missing")
-    return record
+class PreviousRecords:
+    """Lookups of the records that keys had before their changes. Use it as a context manager, without awaiting.
+
+    The lookups share one view of the history rows, because opening a cursor costs as much as a seek.
+    """
+
+    def __init__(self, backend: Backend, compacted: int) -> None:
+        self._backend = backend
+        self._compacted = compacted
+        self._view: View | None = None
+
+    def before(self, key: bytes, revision: int) -> bytes | None:
+        """Return the KeyValue of `key` just before a written revision, or None if it did not exist or is compacted."""
+        if revision <= self._compacted:
+            return None
+        if self._view is None:
+            self._view = self._backend.view()
+        version = version_at(self._view, key, revision - 1)
+        if version is None or version[2]:
+            return None
+        record = self._backend.get_once(rows.revision_row(version[0], version[1]))
+        if record is None:
+            raise self._backend.report_corruption(f"the record at revision {version[0]} is missing")
+        return record
+
+    def __enter__(self) -> Callable[[bytes, int], bytes | None]:
+        return self.before
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        view, self._view = self._view, None
+        if view is not None:
+            view.close()
 
 
 def changed_since(

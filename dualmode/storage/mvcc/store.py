@@ -256,25 +256,17 @@ class Store:
             raise errors.COMPACTED
 
     def changes(
-        self,
-        low_revision: int,
-        high_revision: int,
-        key: bytes,
-        range_end: bytes = b"",
-        with_previous: bool = False,
-        most_changes: int = sys.maxsize,
+        self, low_revision: int, high_revision: int, key: bytes, range_end: bytes = b"", most_changes: int = sys.maxsize
     ) -> Iterator[Commit]:
         """Iterate over the written commits in the inclusive revision range, limited to their changes in the interval.
 
-        A commit with more than `most_changes` such changes is yielded as a `LargeCommit` and ends the iteration. Raises
-        `errors.COMPACTED` if `low_revision` is below `compacted`.
+        The changes have no previous values. A commit with more than `most_changes` of them is yielded as a
+        `LargeCommit` and ends the iteration. Raises `errors.COMPACTED` if `low_revision` is below `compacted`.
         """
         if low_revision < self.state.compacted:
             raise errors.COMPACTED
         high = min(high_revision, self.state.revision)
-        return changes.read_changes(
-            self.backend, self.state.compacted, low_revision, high, key, range_end, with_previous, most_changes
-        )
+        return changes.read_changes(self.backend, low_revision, high, key, range_end, most_changes)
 
     def changes_page(self, revision: int, start: int, count: int) -> list[Change]:
         """Return up to `count` changes of one revision from sub-revision `start` on, without previous values.
@@ -283,11 +275,9 @@ class Store:
         """
         return changes.read_changes_page(self.backend, revision, start, count)
 
-    def record_before(self, key: bytes, revision: int) -> bytes | None:
-        """Return the KeyValue of `key` just before a written revision, or None if it did not exist or is compacted."""
-        if revision <= self.state.compacted:
-            return None
-        return history.record_before(self.backend, key, revision)
+    def previous_records(self) -> history.PreviousRecords:
+        """Return a context manager for a function that finds the KeyValue of a key just before a written revision."""
+        return history.PreviousRecords(self.backend, self.state.compacted)
 
     def pending_changes(self, key: bytes, range_end: bytes, revision: int = 0) -> list[tuple[bytes, bytes | None]]:
         """Return what the open batch has changed in the interval up to `revision` (0: so far), in key order.

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, nullcontext
 from types import SimpleNamespace
 from typing import Any
 
 from dualmode.api import etcdserverpb, mvccpb
 from dualmode.errors import RpcError
 from dualmode.member.state.headers import ResponseHeaders
+from dualmode.member.watch.encoding import LookBack
 from dualmode.member.watch.hub import WatchHub
 from dualmode.rpc.grpc.framing import unframed
 from dualmode.storage.mvcc.changes import LargeCommit
@@ -129,7 +131,6 @@ class FakeHistory:
         high_revision: int,
         key: bytes,
         range_end: bytes,
-        with_previous: bool = False,
         most_changes: int = sys.maxsize,
     ) -> Iterator[FakeCommit | LargeCommit]:
         assert low_revision >= self.compacted, "the store cannot read compacted revisions"
@@ -154,7 +155,10 @@ class FakeHistory:
             for change in commit.changes[start : start + count]
         ]
 
-    def record_before(self, key: bytes, revision: int) -> bytes | None:
+    def previous_records(self) -> AbstractContextManager[LookBack]:
+        return nullcontext(self._record_before)
+
+    def _record_before(self, key: bytes, revision: int) -> bytes | None:
         if revision <= self.compacted:
             return None
         found = None

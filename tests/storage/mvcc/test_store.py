@@ -10,6 +10,7 @@ from dualmode.errors import RpcError, StorageError
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.keyvalue import fields
 from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store
+from tests.storage.mvcc.replay import replay
 
 
 def test_an_empty_store_has_revision_one_and_no_keys(store: Store) -> None:
@@ -79,7 +80,7 @@ def test_a_transaction_can_delete_a_key_and_put_it_again(store: Store) -> None:
     (now,) = store.select(b"a")
     assert fields(now) == (b"a", 3, 3, 1, b"1", 0)
     assert store.select(b"a", revision=3) == [now]
-    (commit,) = store.changes(3, 3, b"a", with_previous=True)
+    (commit,) = replay(store, 3, 3, b"a")
     assert [change.is_delete for change in commit.changes] == [True, False]
 
 
@@ -96,7 +97,7 @@ def test_previous_values_are_the_same_in_live_and_replayed_events(store: Store) 
     store.delete_range(b"c")
     store.commit_transaction()
     *_, live = store.end_batch(1, 1)
-    (replayed,) = store.changes(4, 4, b"a", b"\x00", with_previous=True)
+    (replayed,) = replay(store, 4, 4, b"a", b"\x00")
     previous = [
         [change.previous and fields(change.previous).value for change in one.changes] for one in (live, replayed)
     ]
@@ -189,7 +190,7 @@ def test_changes_below_the_compacted_revision_are_refused(store: Store) -> None:
     with pytest.raises(RpcError) as raised:
         list(store.changes(2, 9, b"a"))
     assert raised.value == errors.COMPACTED
-    (commit,) = store.changes(3, 9, b"a", with_previous=True)
+    (commit,) = replay(store, 3, 9, b"a")
     assert commit.changes[0].previous is None
 
 
@@ -367,5 +368,5 @@ def test_the_lookup_of_a_previous_value_detects_a_missing_record(store: Store) -
     batch = store.backend.new_batch()
     batch.delete(b"R" + (2).to_bytes(8, "big") + b"_" + bytes(8))
     store.backend.write(batch)
-    with pytest.raises(StorageError, match="is missing"):
-        store.record_before(b"a", 3)
+    with pytest.raises(StorageError, match="is missing"), store.previous_records() as look_back:
+        look_back(b"a", 3)

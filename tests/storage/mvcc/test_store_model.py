@@ -23,6 +23,7 @@ from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store
 from dualmode.storage.rocksdb import BLOB_BYTES, LARGE_RECORD_BYTES
 from tests.storage.full_disk import full_disk
 from tests.storage.mvcc.model import ChangeTuple, Model
+from tests.storage.mvcc.replay import replay
 
 ALL_KEYS = [b"\x00", b"a", b"a\x00", b"a\x00\xff", b"a\x01", b"ab", b"b", b"b\xff", b"\xff\xff"]
 KEYS = st.sampled_from(ALL_KEYS)
@@ -178,7 +179,8 @@ class StoreMachine(RuleBasedStateMachine):
         revision = self.model.revision - back
         if revision > 1:
             expected = self.model.select(key, b"", revision - 1) if revision > self.model.compacted else []
-            assert decode(self.store.record_before(key, revision)) == (expected[0] if expected else None)
+            with self.store.previous_records() as look_back:
+                assert decode(look_back(key, revision)) == (expected[0] if expected else None)
 
     def _read_error(self, revision: int) -> RpcError | None:
         if revision <= 0:
@@ -194,7 +196,7 @@ class StoreMachine(RuleBasedStateMachine):
         while not self.store.compaction_step(7):  # reads at a compacted revision depend on progress
             pass
         start = max(self.model.compacted, 0) + low
-        commits = self.store.changes(start, start + length, key, range_end, with_previous=True)
+        commits = replay(self.store, start, start + length, key, range_end)
         found = [(commit.revision, list(map(as_tuple, commit.changes))) for commit in commits]
         assert found == self.model.changes(start, start + length, key, range_end)
 

@@ -9,6 +9,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.member.state import requests
 from dualmode.member.state.kv.transaction import parse_transaction
 from tests.member.state.harness import ApplierHarness
+from tests.storage.mvcc.replay import replay
 
 EQUAL, GREATER, LESS, NOT_EQUAL = range(4)
 VERSION, CREATE, MOD, VALUE, LEASE = range(5)
@@ -186,7 +187,7 @@ def test_changes_read_from_history_equal_the_published_changes(harness_with_keys
     request = pb.TxnRequest(success=[put(b"a", b"2"), delete(b"\0", range_end=b"\0"), put(b"b", b"3")])
     harness_with_keys.applier.apply(parse_transaction(request))
     [published] = harness_with_keys.store.end_batch(99, 1)
-    [read] = harness_with_keys.store.changes(published.revision, published.revision, b"\0", b"\0", with_previous=True)
+    [read] = replay(harness_with_keys.store, published.revision, published.revision, b"\0", b"\0")
     assert [(change.key, change.kv, change.is_delete, change.previous) for change in read.changes] == [
         (change.key, change.kv, change.is_delete, change.previous) for change in published.changes
     ]
