@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final
@@ -128,13 +129,16 @@ class View:
 
     def scan(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Iterate lazily over the rows in [low, high)."""
-        return self._stored(low, high) if self._postponed is None else self._postponed.scan(low, high, self._stored)
+        return self._scan(low, high, _CHUNK_ROWS, 0)
 
-    def _stored(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
-        while True:
-            chunk = self._stored_rows(low, high, _CHUNK_ROWS, 0)
+    def _scan(self, low: bytes, high: bytes, chunk_rows: int, chunk_bytes: int) -> Iterator[tuple[bytes, bytes]]:
+        stored = partial(self._stored, chunk_rows, chunk_bytes)
+        return stored(low, high) if self._postponed is None else self._postponed.scan(low, high, stored)
+
+    def _stored(self, chunk_rows: int, chunk_bytes: int, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
+        while chunk := self._stored_rows(low, high, chunk_rows, chunk_bytes):
             yield from chunk
-            if len(chunk) < _CHUNK_ROWS:
+            if len(chunk) < chunk_rows and not chunk_bytes:
                 return
             low = chunk[-1][0] + b"\x00"
 
@@ -147,7 +151,7 @@ class View:
             return self._stored_rows(low, high, limit, limit_bytes)
         found: list[tuple[bytes, bytes]] = []
         left_bytes = limit_bytes or sys.maxsize
-        for key, value in self.scan(low, high):
+        for key, value in self._scan(low, high, limit or _CHUNK_ROWS, limit_bytes):
             found.append((key, value))
             left_bytes -= len(value)
             if len(found) == limit or left_bytes <= 0:
