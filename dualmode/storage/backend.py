@@ -78,6 +78,13 @@ def _uncached() -> ReadOptions:
     return options
 
 
+def _for_scan(low: bytes, high: bytes) -> ReadOptions:
+    # Scans of records are not repeated soon, and would evict the indexes and history rows that lookups need.
+    options = _uncached() if low >= RECORDS_FROM else ReadOptions()
+    options.set_iterate_upper_bound(high)
+    return options
+
+
 def _for_walk(high: bytes | None = None) -> ReadOptions:
     options = _uncached()
     options.set_readahead_size(STORE_WALK_READAHEAD_BYTES)
@@ -219,8 +226,7 @@ class Backend:
             return list(first(self.scan(low, high), limit))
         if not 0 < limit < _FEW_ROWS:
             # The iterator is three times as fast as a cursor, but its end has to be confirmed.
-            bounds = ReadOptions()
-            bounds.set_iterate_upper_bound(high)
+            bounds = _for_scan(low, high)
             read: list[tuple[bytes, bytes]] = list(first(self._database.items(low, high, bounds), limit))
             if len(read) == limit > 0 or self._is_last(read[-1][0] if read else None, low, high):
                 return read
@@ -355,9 +361,7 @@ class Backend:
         return View(main, records, self.directory, self._failures, self._postponed, twin, Walk(low, high, rows))
 
     def _cursor(self, low: bytes, high: bytes) -> Any:
-        # Scans of records are not repeated soon, and would evict the indexes and history rows that lookups need.
-        bounds = _uncached() if low >= RECORDS_FROM else ReadOptions()
-        bounds.set_iterate_upper_bound(high)
+        bounds = _for_scan(low, high)
         try:
             return self._database.cursor(low, high, bounds)
         except Exception as error:

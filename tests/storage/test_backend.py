@@ -332,3 +332,16 @@ def test_creating_a_store_syncs_its_parent_directory(tmp_path: Path, monkeypatch
 def test_a_store_on_a_small_disk_recovers_automatically_from_a_full_disk(tmp_path: Path) -> None:
     """The assertions are in a child program, which mounts a 100 MB file system and fills it."""
     run_with_own_mounts("tests.storage.on_a_small_disk", tmp_path)
+
+
+@pytest.mark.parametrize("limit", [16, 512])
+def test_pages_of_records_bypass_the_block_cache(backend: Backend, limit: int) -> None:
+    """A watch reads a large revision in pages, which would evict the history rows that it needs for previous values."""
+    batch = backend.new_batch()
+    for number in range(limit):
+        batch.put(b"R%04d" % number, bytes(4096))
+    backend.write(batch)
+    backend.flush()
+    before = backend._database.property_int_value("rocksdb.block-cache-usage")
+    assert len(backend.rows(b"R", b"S", limit)) == limit
+    assert backend._database.property_int_value("rocksdb.block-cache-usage") - before < limit * 1024
