@@ -248,6 +248,7 @@ class _Run:
             self._record("New member, own CPU s", _cpu_seconds(learner))
             self._record("New member, peak resident MB", costs.peak_mib(learner.running.pid) * _MB_PER_MIB)
             self._record("New member, leader's CPU s", _cpu_seconds(leader) - before)
+            self._record("New member, leader's peak resident MB", costs.peak_mib(leader.running.pid) * _MB_PER_MIB)
             self._record("New member, slowest write, s", max(durations))
         return learner
 

@@ -2,7 +2,7 @@
 
 import math
 import os
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
@@ -16,9 +16,10 @@ from dualmode.edge.flusher import Flusher
 from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.open_member import Bootstrap, open_member
-from dualmode.member.replica.peers import Peers
+from dualmode.member.replica.peers import NoPeers, Peers
 from dualmode.member.server import MemberServer
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds
+from dualmode.raft import Message
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
 
@@ -86,3 +87,13 @@ async def submit(member: MemberServer, request: Any) -> bytes:
     member.replica.pending.propose(request.SerializeToString(), request, reply)
     with trio.fail_after(20):
         return await reply.result()
+
+
+class RecordingPeers(NoPeers):
+    """A transport that records what is sent."""
+
+    def __init__(self) -> None:
+        self.sent: list[Message] = []
+
+    def send(self, messages: Sequence[Message]) -> None:
+        self.sent.extend(messages)

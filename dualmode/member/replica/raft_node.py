@@ -12,6 +12,9 @@ from dualmode.storage.wal import Recovered
 
 #: The maximum size of the entries in one append message (etcd's maxSizePerMsg).
 APPEND_BYTES: Final = 1024 * 1024
+#: The most entry data that is sent to a peer before it acknowledges any. It is encoded at once, and so this limits the
+#: memory and the delay that a lagging peer causes. It is below `PEER_UNSENT_BYTES`, beyond which messages are dropped.
+APPEND_WINDOW_BYTES: Final = 8 * 1024 * 1024
 
 
 def raft_storage(recovered: Recovered, log_snapshot: LogSnapshot, applied: LogSnapshot) -> MemoryStorage:
@@ -45,6 +48,7 @@ def make_node(
         applied=applied_index,
         max_message_bytes=APPEND_BYTES,
         max_inflight_messages=512,
+        max_inflight_bytes=APPEND_WINDOW_BYTES,
         check_quorum=True,
         pre_vote=pre_vote,
         async_storage_writes=True,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +13,6 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError, StorageError
 from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.log_writer import BACKLOG_BYTES
-from dualmode.member.replica.peers import NoPeers
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import ANONYMOUS
@@ -22,20 +21,10 @@ from dualmode.peer.member import Member
 from dualmode.peer.renewal_batches import NOT_FOUND
 from dualmode.raft import Entry, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.harness import QUICK_DISK, read_round, running_member, submit
+from tests.member.harness import QUICK_DISK, RecordingPeers, read_round, running_member, submit
 from tests.storage.wal.disk import FaultyDisk, io_error, no_space_error
 
 PUT = pb.PutRequest(key=b"a", value=b"v")
-
-
-class RecordingPeers(NoPeers):
-    """A transport that records what is sent."""
-
-    def __init__(self) -> None:
-        self.sent: list[Message] = []
-
-    def send(self, messages: Sequence[Message]) -> None:
-        self.sent.extend(messages)
 
 
 def put_from_read(member: MemberServer, reply: Any) -> None:
