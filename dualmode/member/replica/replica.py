@@ -67,6 +67,8 @@ FREE_SPACE_CHECK_SECONDS: Final = 0.2
 #: A member whose disk has completed no write for this many election timeouts falls silent until it does. The other
 #: members then replace it as their leader, and the messages that wait for its disk stop accumulating.
 STALLED_DISK_ELECTION_TIMEOUTS: Final = 1.5
+#: One election timeout later it reports no leader, as a partitioned member would, so that clients use another member.
+HUNG_DISK_ELECTION_TIMEOUTS: Final = STALLED_DISK_ELECTION_TIMEOUTS + 1
 
 _log = log.get("replica")
 
@@ -172,6 +174,7 @@ class Replica:
         #: The Ready that the task has to complete, because it involves waiting. Nothing else is processed until then.
         self._blocked: _BlockedReady | None = None
         self._stalled_ticks = round(STALLED_DISK_ELECTION_TIMEOUTS * node.core.config.election_ticks)
+        self._hung_ticks = round(HUNG_DISK_ELECTION_TIMEOUTS * node.core.config.election_ticks)
         #: Whether `_process_inline` may process: true while `run` is running and nothing has failed.
         self._is_running = False
         #: An exception from `_process_inline`, which the task raises.
@@ -207,7 +210,10 @@ class Replica:
 
     @property
     def has_leader(self) -> bool:
-        """Whether a leader is known."""
+        """Whether a leader is known. A member whose disk hangs handles no messages, so it cannot know."""
+        log_writer = self._log_writer
+        if log_writer.waiting_ticks > self._hung_ticks and not log_writer.is_disk_full and not self.has_sole_voter:
+            return False
         return self.node.leader != 0
 
     @property

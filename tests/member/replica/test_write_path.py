@@ -254,6 +254,32 @@ async def lead_with_fast_followers(member: MemberServer, peers: RecordingPeers) 
     return respond
 
 
+@pytest.mark.parametrize("has_other_voters", [True, False])
+async def test_a_member_whose_disk_hangs_reports_no_leader_unless_it_is_the_only_voter(
+    tmp_path: Path, mock_clock: trio.testing.MockClock, has_other_voters: bool
+) -> None:
+    """The election timeout is 1 s. Proxies and clients that require a leader use `has_leader` to choose a member."""
+    disk, peers = HeldDisk(), RecordingPeers()
+
+    async def has_leader_after(seconds: float) -> bool:
+        for _ in range(round(seconds * 10)):
+            mock_clock.jump(0.101)
+            await trio.testing.wait_all_tasks_blocked()
+            respond()
+        return member.replica.has_leader
+
+    async with running_member(tmp_path, environment=disk.environment, peers=peers) as member:
+        respond = await lead_with_fast_followers(member, peers) if has_other_voters else peers.sent.clear
+        disk.is_holding = True
+        await put_and_settle(member)
+        assert await has_leader_after(2)
+        had_leader = await has_leader_after(1)
+        disk.is_holding = False
+        await disk.finish_sync()
+        assert had_leader is not has_other_voters
+        assert member.replica.has_leader
+
+
 async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
     tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
