@@ -67,7 +67,8 @@ FREE_SPACE_CHECK_SECONDS: Final = 0.2
 #: A member whose disk has completed no write for this many election timeouts falls silent until it does. The other
 #: members then replace it as their leader, and the messages that wait for its disk stop accumulating.
 STALLED_DISK_ELECTION_TIMEOUTS: Final = 1.5
-#: One election timeout later it reports no leader, as a partitioned member would, so that clients use another member.
+#: One election timeout later, a leader takes itself to be replaced and reports no leader, so that its clients leave.
+#: A follower does not, because it can still forward keep-alives.
 HUNG_DISK_ELECTION_TIMEOUTS: Final = STALLED_DISK_ELECTION_TIMEOUTS + 1
 
 _log = log.get("replica")
@@ -210,9 +211,9 @@ class Replica:
 
     @property
     def has_leader(self) -> bool:
-        """Whether a leader is known. A member whose disk hangs handles no messages, so it cannot know."""
-        log_writer = self._log_writer
-        if log_writer.waiting_ticks > self._hung_ticks and not log_writer.is_disk_full and not self.has_sole_voter:
+        """Whether a leader is known. A leader whose disk hangs handles no messages, so it cannot know."""
+        is_hung = self._log_writer.waiting_ticks > self._hung_ticks and not self._log_writer.is_disk_full
+        if is_hung and self.is_leader and not self.has_sole_voter:
             return False
         return self.node.leader != 0
 

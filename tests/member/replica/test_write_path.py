@@ -255,7 +255,7 @@ async def lead_with_fast_followers(member: MemberServer, peers: RecordingPeers) 
 
 
 @pytest.mark.parametrize("has_other_voters", [True, False])
-async def test_a_member_whose_disk_hangs_reports_no_leader_unless_it_is_the_only_voter(
+async def test_a_leader_whose_disk_hangs_reports_no_leader_unless_it_is_the_only_voter(
     tmp_path: Path, mock_clock: trio.testing.MockClock, has_other_voters: bool
 ) -> None:
     """The election timeout is 1 s. Proxies and clients that require a leader use `has_leader` to choose a member."""
@@ -278,6 +278,21 @@ async def test_a_member_whose_disk_hangs_reports_no_leader_unless_it_is_the_only
         await disk.finish_sync()
         assert had_leader is not has_other_voters
         assert member.replica.has_leader
+
+
+async def test_a_follower_whose_disk_hangs_keeps_its_leader(tmp_path: Path, mock_clock: trio.testing.MockClock) -> None:
+    """It can still forward keep-alives, whose streams require a leader."""
+    disk, peers = HeldDisk(), RecordingPeers()
+    async with running_member(tmp_path, environment=disk.environment, peers=peers) as member:
+        await lead_with_fast_followers(member, peers)
+        node, disk.is_holding = member.replica.node, True
+        member.replica.peer_messages.receive(Message(MessageType.HEARTBEAT, to=node.id, sender=77, term=node.term + 1))
+        for _ in range(40):
+            await trio.testing.wait_all_tasks_blocked()
+            mock_clock.jump(0.101)
+        had_leader, disk.is_holding = member.replica.has_leader, False
+        await disk.finish_sync()
+        assert had_leader
 
 
 async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(
