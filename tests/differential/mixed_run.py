@@ -26,10 +26,11 @@ from tests.differential.member_state import buckets, key_state, without_password
 from tests.differential.odd_bytes import UnusualEncoder
 from tests.differential.operation import Operation
 from tests.differential.operations import KnownState, OperationGenerator, flattened, without_etcd_panics
-from tests.differential.reset import call_method, has_auth_status
+from tests.differential.reset import call_method
 from tests.differential.services import SELF_ID
 from tests.differential.transport import GrpcTransport, Tokens
 from tests.interop.clusters.cluster import Cluster
+from tests.interop.grpc_client import has_auth_status
 
 OPERATIONS_BETWEEN_COMPARISONS: Final = 25
 COMPARISONS_BETWEEN_SNAPSHOTS: Final = 20

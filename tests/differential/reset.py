@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-from typing import Any, Final
+from typing import Any
 
 import grpc
 
-from dualmode.api import authpb
 from tests.differential.accounts import PASSWORDS, ROOT
 from tests.differential.methods import METHODS
 from tests.interop import grpc_client
-from tests.interop.grpc_client import Client
-
-_ALIGNMENT_ROLE: Final = "level"
+from tests.interop.grpc_client import Client, has_auth_status
 
 
 def call_method(client: Client, method: str, token: str = "", /, **fields: Any) -> Any:
@@ -38,21 +35,7 @@ def reset_servers(*clients: Client) -> int:
         for member in call_method(client, "MemberList").members:
             if member.isLearner:
                 call_method(client, "MemberRemove", ID=member.ID)
-        for user in call_method(client, "UserList").users:
-            call_method(client, "UserDelete", name=user)
-        for role in call_method(client, "RoleList").roles:
-            call_method(client, "RoleDelete", role=role)
-    align_auth_revisions(*clients)
     return grpc_client.reset_servers(*clients)
-
-
-def has_auth_status(client: Client) -> bool:
-    """Return whether the server is newer than etcd 3.4."""
-    try:
-        call_method(client, "AuthStatus")
-    except grpc.RpcError as error:
-        return bool(error.code() is not grpc.StatusCode.UNIMPLEMENTED)
-    return True
 
 
 def disable_auth(client: Client) -> None:
@@ -65,17 +48,6 @@ def disable_auth(client: Client) -> None:
             call_method(client, "AuthDisable", call_method(client, "Authenticate", name=ROOT, password=password).token)
             return
     raise AssertionError("authentication is enabled and root has none of the known passwords")
-
-
-def align_auth_revisions(*clients: Client) -> None:
-    """Change a role on the servers whose auth revision lags, until all revisions are equal."""
-    revisions = [call_method(client, "AuthStatus").authRevision for client in clients]
-    goal = max(revisions) + 2
-    for client, revision in zip(clients, revisions, strict=True):
-        call_method(client, "RoleAdd", name=_ALIGNMENT_ROLE)
-        for _ in range(goal - revision - 2):
-            call_method(client, "RoleGrantPermission", name=_ALIGNMENT_ROLE, perm=authpb.Permission(key=b"a"))
-        call_method(client, "RoleDelete", role=_ALIGNMENT_ROLE)
 
 
 def can_change_members(client: Client) -> bool:

@@ -13,9 +13,10 @@ from tests.differential.history import line_of
 from tests.differential.known import explanation
 from tests.differential.operation import Operation
 from tests.differential.operations import KnownState, OperationGenerator
-from tests.differential.reset import can_change_members, has_auth_status, member_ids, reset_servers
+from tests.differential.reset import can_change_members, member_ids, reset_servers
 from tests.differential.services import LEADER_REVISION, LEARNER_ID, SELF_ID
 from tests.differential.transport import Transport, Watches, wait_until
+from tests.interop.grpc_client import has_auth_status
 
 #: Watches are compared after this many operations, and at the end.
 CHECKPOINT_OPERATIONS: Final = 1000

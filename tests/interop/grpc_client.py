@@ -18,7 +18,7 @@ os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 import grpc
 from google.protobuf.message_factory import GetMessageClass
 
-from dualmode.api import etcdserverpb
+from dualmode.api import authpb, etcdserverpb
 from dualmode.api.descriptors import POOL
 from tests.interop.servers import Certificates, Server
 
@@ -199,7 +199,7 @@ def suppress_not_found() -> Iterator[None]:
 def reset_servers(*clients: Client) -> int:
     """Reset shared servers to the same empty state, and return their common revision.
 
-    This deletes all keys, leases, users and roles, aligns the revisions and compacts the history.
+    This deletes all keys, leases, users and roles, aligns the store and auth revisions and compacts the history.
     """
     for client in clients:
         for user in client.UserList().users:
@@ -210,11 +210,31 @@ def reset_servers(*clients: Client) -> int:
             with suppress_not_found():  # it may expire meanwhile
                 client.LeaseRevoke(ID=lease.ID)
         client.DeleteRange(key=b"\0", range_end=b"\0")
+    if all(map(has_auth_status, clients)):
+        _align_auth_revisions(*clients)
     revision = align_revisions(*clients)
     for client in clients:
         with contextlib.suppress(grpc.RpcError):  # already compacted if nothing was written since
             client.Compact(revision=revision, physical=True)
     return revision
+
+
+def has_auth_status(client: Client) -> bool:
+    """Return whether the server is newer than etcd 3.4."""
+    error = error_of(client.AuthStatus)
+    return error is None or error[0] is not grpc.StatusCode.UNIMPLEMENTED
+
+
+def _align_auth_revisions(*clients: Client) -> None:
+    """Change a temporary role on each server until all have the same auth revision."""
+    revisions = [client.AuthStatus().authRevision for client in clients]
+    if len(set(revisions)) == 1:
+        return
+    for client, revision in zip(clients, revisions, strict=True):
+        client.RoleAdd(name="level")
+        for _ in range(max(revisions) - revision):
+            client.RoleGrantPermission(name="level", perm=authpb.Permission(key=b"a"))
+        client.RoleDelete(role="level")
 
 
 def align_revisions(*clients: Client) -> int:
