@@ -117,9 +117,6 @@ class Reader(Protocol):
     def rows(self, low: bytes, high: bytes, limit: int = 0) -> list[tuple[bytes, bytes]]:
         """Return the first `limit` rows (0: all) in [low, high)."""
 
-    def keys(self, low: bytes, high: bytes) -> Iterator[bytes]:
-        """Iterate lazily over the keys in [low, high)."""
-
     def report_corruption(self, detail: str) -> CorruptionError:
         """Record that the store's contents are inconsistent, which stops the member, and return the error to raise."""
 
@@ -191,7 +188,7 @@ class Backend:
         if self._postponed is not None:
             return self.get(key)
         try:
-            return self._database.get_with(key, _uncached())  # type: ignore[no-any-return]
+            return self._database.get(key, _uncached())  # type: ignore[no-any-return]
         except Exception as error:
             raise self._failures.record("read", error) from error
 

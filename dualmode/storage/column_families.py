@@ -98,12 +98,8 @@ class Database:
 
     # --- Reading -------------------------------------------------------------------------------------------------
 
-    def get(self, key: bytes) -> bytes | None:
+    def get(self, key: bytes, options: ReadOptions | None = None) -> bytes | None:
         """Return the value of one row, or None if it does not exist."""
-        return (self._main if key < RECORDS_FROM else self._records).get(key)  # type: ignore[no-any-return]
-
-    def get_with(self, key: bytes, options: ReadOptions) -> bytes | None:
-        """Return what `get` does, reading with `options`."""
         return (self._main if key < RECORDS_FROM else self._records).get(key, None, options)  # type: ignore[no-any-return]
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:

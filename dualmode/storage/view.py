@@ -169,10 +169,6 @@ class View:
             self._walk = None  # the cursor reads the last chunk, because it can tell the end from damage
         return cursor.rows(low, high, limit, limit_bytes)
 
-    def keys(self, low: bytes, high: bytes) -> Iterator[bytes]:
-        """Iterate lazily over the keys in [low, high)."""
-        return (key for key, _ in self.scan(low, high))
-
     def close(self) -> None:
         """Release the cursors, so that RocksDB can drop old data."""
         self._main = self._records = self._walk = None

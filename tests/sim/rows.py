@@ -154,11 +154,8 @@ class Database:
     def new_batch(self) -> Batch:
         return Batch()
 
-    def get(self, key: bytes) -> bytes | None:
+    def get(self, key: bytes, options: object = None) -> bytes | None:
         return self._state.values.get(key)
-
-    def get_with(self, key: bytes, options: object) -> bytes | None:
-        return self.get(key)
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         return [self._state.values.get(key) for key in keys]

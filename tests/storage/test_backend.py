@@ -53,7 +53,6 @@ def test_scans_are_slices_of_the_sorted_rows(
     assert backend.count_page(low, high, limit) == (len(first), first[-1][0] if len(first) == limit > 0 else None)
     view = backend.view()
     assert list(view.scan(low, high)) == expected
-    assert list(view.keys(low, high)) == [key for key, _ in expected]
     assert view.rows(low, high, limit) == first
     view.close()
 
