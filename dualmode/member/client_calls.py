@@ -52,5 +52,8 @@ class ClientCalls:
         if not count and (len(counts) >= MOST_VERSIONS or len(version) > VERSION_CHARACTERS):
             version, count = OTHER_VERSION, counts.get(OTHER_VERSION, 0)
         counts[version] = count + 1
-        if metadata.has_leader and not self._replica.has_leader:
+        if metadata.has_leader and not self._has_leader_for(method):
             raise errors.NO_LEADER
+
+    def _has_leader_for(self, method: Method) -> bool:
+        return self._replica.has_leader_for_keep_alives if method.name == "LeaseKeepAlive" else self._replica.has_leader

@@ -38,7 +38,7 @@ def _server(member: MemberServer) -> Bindings:
     own_id = f"{applier.headers.member_id:x}"
     return {
         "etcd_server_has_leader": lambda: int(replica.has_leader),
-        "etcd_server_is_leader": lambda: int(replica.is_leader),
+        "etcd_server_is_leader": lambda: int(replica.reported_leader == replica.node.id),
         "etcd_server_is_learner": lambda: int(replica.is_learner),
         "etcd_server_leader_changes_seen_total": lambda: counters.leader_changes,
         "etcd_server_proposals_committed_total": lambda: replica.node.committed,

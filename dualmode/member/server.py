@@ -333,6 +333,7 @@ class MemberServer:
         replica.pending.party_of = self.access.party_of
         self.prechecks = PrecheckingProposer(replica.pending, replica.applier)
         self.leader_streams = LeaderStreams()
+        self._keep_alive_streams = LeaderStreams()
         #: Schedules incremental work fairly, one step per event-loop iteration.
         self.step_scheduler = StepScheduler(before_step=self.disk_sync.let_finish)
         watches_turn = partial(self.step_scheduler.step, Party("", "watches"))
@@ -402,7 +403,7 @@ class MemberServer:
             self.lessor,
             self.store.leases,
             leader,
-            self.leader_streams,
+            self._keep_alive_streams,
             propose=self.prechecks.propose,
             header_field=lambda: self.headers.field(self.store.revision),
             next_lease_id=self.request_ids.next_lease,
@@ -460,3 +461,4 @@ class MemberServer:
         while True:
             await trio.sleep(self.settings.election_seconds)
             self.leader_streams.check(self.replica.has_leader)
+            self._keep_alive_streams.check(self.replica.has_leader_for_keep_alives)

@@ -63,17 +63,15 @@ class Overview:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._try_to_read, problems)
             responses = await self._query_peers(self._client.state)
-        node, applier = self._replica.node, self._replica.applier
+        node, applier, leader = self._replica.node, self._replica.applier, self._replica.reported_leader
         responses[node.id] = self._own.state()
         alarms = [{"id": f"{alarm.memberID:x}", "alarm": alarm_name(alarm.alarm)} for alarm in applier.alarms.raised()]
         return {
             "member_id": f"{node.id:x}",
-            "leader": f"{node.leader:x}" if node.leader else "",
+            "leader": f"{leader:x}" if leader else "",
             "fault": "".join(problems),
             "alarms": alarms,
-            "members": rows(
-                applier.membership.members(), responses, node.id, node.leader, self._match_indexes(), committed
-            ),
+            "members": rows(applier.membership.members(), responses, node.id, leader, self._match_indexes(), committed),
         }
 
     async def _try_to_read(self, problems: list[str]) -> None:

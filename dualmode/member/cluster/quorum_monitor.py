@@ -18,6 +18,11 @@ ELECTION_TIMEOUTS: Final = 4
 #: How often the error is repeated.
 REPEAT_SECONDS: Final = 60.0
 
+_HUNG_DISK: Final = (
+    "this member's disk has stopped responding, so it takes no part in the cluster. The other members are unaffected "
+    "if they have a quorum. Check the disk and its other users, and replace this member if the disk has failed"
+)
+
 _log = log.get("member")
 
 
@@ -56,7 +61,7 @@ class QuorumMonitor:
             if self._replica.has_leader:
                 if logged_at > leader_seen_at:
                     _log.info("there is a leader again", without_seconds=round(now - leader_seen_at))
-                leader_seen_at = now
+                leader_seen_at, logged_at = now, -math.inf
             elif (
                 now - leader_seen_at >= ELECTION_TIMEOUTS * self._election_seconds and now - logged_at >= REPEAT_SECONDS
             ):
@@ -68,6 +73,5 @@ class QuorumMonitor:
         voters = [member for member in members if not member.is_learner]
         missing = [member for member in voters if member.id != own_id and self._connected_since(member.id) is None]
         if voters:
-            _log.error(
-                "no leader: writes and linearizable reads are blocked", error=describe_no_leader(voters, missing)
-            )
+            cause = _HUNG_DISK if self._replica.is_cut_off_by_disk else describe_no_leader(voters, missing)
+            _log.error("no leader: writes and linearizable reads are blocked", error=cause)

@@ -94,7 +94,7 @@ class MaintenanceService:
             version=ETCD_VERSION,
             dbSize=store.total_size,
             dbSizeInUse=store.in_use_size,
-            leader=node.leader if replica.has_leader else 0,
+            leader=replica.reported_leader,
             raftIndex=node.committed,
             raftTerm=node.term,
             raftAppliedIndex=store.applied_index,

@@ -67,8 +67,7 @@ FREE_SPACE_CHECK_SECONDS: Final = 0.2
 #: A member whose disk has completed no write for this many election timeouts falls silent until it does. The other
 #: members then replace it as their leader, and the messages that wait for its disk stop accumulating.
 STALLED_DISK_ELECTION_TIMEOUTS: Final = 1.5
-#: One election timeout later, a leader takes itself to be replaced and reports no leader, so that its clients leave.
-#: A follower does not, because it can still forward keep-alives.
+#: One election timeout later it reports no leader, as a partitioned member would, so that its clients leave.
 HUNG_DISK_ELECTION_TIMEOUTS: Final = STALLED_DISK_ELECTION_TIMEOUTS + 1
 
 _log = log.get("replica")
@@ -210,12 +209,25 @@ class Replica:
         return self.node.leader == self.node.id
 
     @property
+    def is_cut_off_by_disk(self) -> bool:
+        """Whether a hung disk has kept this member silent for so long that the others have moved on without it."""
+        writer = self._log_writer
+        return writer.waiting_ticks > self._hung_ticks and not writer.is_disk_full and not self.has_sole_voter
+
+    @property
+    def reported_leader(self) -> int:
+        """The ID of the leader as clients and operators are told, or 0 if there is none."""
+        return 0 if self.is_cut_off_by_disk else self.node.leader
+
+    @property
     def has_leader(self) -> bool:
-        """Whether a leader is known. A leader whose disk hangs handles no messages, so it cannot know."""
-        is_hung = self._log_writer.waiting_ticks > self._hung_ticks and not self._log_writer.is_disk_full
-        if is_hung and self.is_leader and not self.has_sole_voter:
-            return False
-        return self.node.leader != 0
+        """Whether this member reports a leader."""
+        return self.reported_leader != 0
+
+    @property
+    def has_leader_for_keep_alives(self) -> bool:
+        """Whether a leader can renew leases for this member's clients. A follower forwards them without its disk."""
+        return self.has_leader if self.is_leader else self.node.leader != 0
 
     @property
     def conf_state(self) -> ConfState:

@@ -27,19 +27,25 @@ def test_the_no_leader_message_describes_the_cause(missing: list[Member], messag
 
 
 async def test_a_lasting_leader_loss_and_its_recovery_are_logged(autojump_clock: Any) -> None:
-    """With a 1 s election timeout, 3 s without a leader are not logged, and 100 s are logged once a minute."""
+    """With a 1 s election timeout, 3 s without a leader are not logged, and 100 s are logged once a minute.
+
+    The next loss is logged although it follows within a minute.
+    """
     membership = SimpleNamespace(members=lambda: [*VOTERS, Member(4, ("http://d:1",), "learner", is_learner=True)])
     replica: Any = SimpleNamespace(
-        has_leader=True, node=SimpleNamespace(id=1), applier=SimpleNamespace(membership=membership)
+        has_leader=True,
+        is_cut_off_by_disk=False,
+        node=SimpleNamespace(id=1),
+        applier=SimpleNamespace(membership=membership),
     )
     with capture_logs() as lines:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(QuorumMonitor(replica, lambda member_id: None, 1.0).run)
-            for has_leader, seconds in ((True, 9.5), (False, 3), (True, 2), (False, 100), (True, 9)):
+            for has_leader, seconds in ((True, 9.5), (False, 3), (True, 2), (False, 100), (True, 9), (False, 5), (True, 2)):
                 replica.has_leader = has_leader
                 await trio.sleep(seconds)
             nursery.cancel_scope.cancel()
     messages = [line["event"] for line in lines]
-    lost = "no leader: writes and linearizable reads are blocked"
-    assert messages == [lost, lost, "there is a leader again"]
+    lost, found = "no leader: writes and linearizable reads are blocked", "there is a leader again"
+    assert messages == [lost, lost, found, lost, found]
     assert "two (http://b:1), c (http://c:1)" in lines[0]["error"]

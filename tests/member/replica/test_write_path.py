@@ -266,6 +266,7 @@ async def test_a_leader_whose_disk_hangs_reports_no_leader_unless_it_is_the_only
             mock_clock.jump(0.101)
             await trio.testing.wait_all_tasks_blocked()
             respond()
+        assert member.replica.has_leader_for_keep_alives == member.replica.has_leader
         return member.replica.has_leader
 
     async with running_member(tmp_path, environment=disk.environment, peers=peers) as member:
@@ -280,8 +281,9 @@ async def test_a_leader_whose_disk_hangs_reports_no_leader_unless_it_is_the_only
         assert member.replica.has_leader
 
 
-async def test_a_follower_whose_disk_hangs_keeps_its_leader(tmp_path: Path, mock_clock: trio.testing.MockClock) -> None:
-    """It can still forward keep-alives, whose streams require a leader."""
+async def test_a_follower_whose_disk_hangs_has_a_leader_only_for_keep_alives(
+    tmp_path: Path, mock_clock: trio.testing.MockClock
+) -> None:
     disk, peers = HeldDisk(), RecordingPeers()
     async with running_member(tmp_path, environment=disk.environment, peers=peers) as member:
         await lead_with_fast_followers(member, peers)
@@ -290,9 +292,11 @@ async def test_a_follower_whose_disk_hangs_keeps_its_leader(tmp_path: Path, mock
         for _ in range(40):
             await trio.testing.wait_all_tasks_blocked()
             mock_clock.jump(0.101)
-        had_leader, disk.is_holding = member.replica.has_leader, False
+        while_hung = member.replica.has_leader, member.replica.has_leader_for_keep_alives
+        disk.is_holding = False
         await disk.finish_sync()
-        assert had_leader
+        assert while_hung == (False, True)
+        assert member.replica.reported_leader == 77
 
 
 async def test_a_leader_renews_leases_while_its_disk_is_behind_its_followers(

@@ -1,0 +1,109 @@
+"""Clients leave a member whose disk hangs, in a cluster of three with mutual TLS, authentication and slow disks."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+
+import grpc
+import pytest
+
+from dualmode import errors
+from dualmode.api import etcdserverpb
+from tests.interop.clusters import slow_disk
+from tests.interop.clusters.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster, eventually
+from tests.interop.grpc_client import Client, RequestFeed, once
+from tests.interop.servers import make_certificates
+
+pytestmark = pytest.mark.interop
+
+NAMES = ("a", "b", "c")
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with Cluster(tmp_path, tls=make_certificates(tmp_path / "tls"), has_relays=False) as cluster:
+        cluster.start_new({name: slow_disk.program(tmp_path / f"{name}.hung") for name in NAMES})
+        cluster.enable_authentication()
+        yield cluster
+
+
+@contextlib.contextmanager
+def hung_disk(cluster: Cluster, name: str) -> Iterator[None]:
+    file = cluster.directory / f"{name}.hung"
+    file.touch()
+    try:
+        yield
+    finally:
+        file.unlink()
+
+
+def log_in(cluster: Cluster, name: str) -> Client:
+    return cluster.connect(cluster.server(name)).log_in("root", ROOT_PASSWORD)
+
+
+def put(client: Client, key: bytes) -> bool:
+    """Put `key`, and return whether that succeeded within a second."""
+    try:
+        client.call("Put", etcdserverpb.PutRequest(key=key), timeout_seconds=1)
+    except grpc.RpcError:
+        return False
+    return True
+
+
+def requiring_leader(client: Client) -> dict[str, object]:
+    """Return the options of a stream that requires a leader."""
+    return {"metadata": [("token", client.token), ("hasleader", "true")], "timeout": 2 * TIMEOUT_SECONDS}
+
+
+def metrics(cluster: Cluster, name: str, path: str = "/metrics") -> list[str]:
+    return cluster.http.get(cluster.server(name).url + path).text.splitlines()
+
+
+@pytest.mark.parametrize("is_leader", [True, False], ids=["leader", "follower"])
+def test_a_proxy_moves_its_writes_and_watches_to_another_member(cluster: Cluster, is_leader: bool) -> None:
+    cluster.launch_proxy("proxy").process.wait_ready()
+    lines = metrics(cluster, "proxy", "/proxy/metrics")
+    [hung] = [
+        name for name in NAMES if f'dualmode_proxy_endpoint_up{{endpoint="{cluster.server(name).url}"}} 1' in lines
+    ]
+    cluster.move_leader(hung if is_leader else next(name for name in NAMES if name != hung))
+    client = log_in(cluster, "proxy")
+    watch = client.stream(
+        "etcdserverpb.Watch/Watch", {"create_request": {"key": b"key"}}, timeout_seconds=2 * TIMEOUT_SECONDS
+    )
+    assert next(watch).created
+
+    with hung_disk(cluster, hung):
+        eventually(lambda: put(client, b"key"), "a write through the proxy succeeds")
+        assert next(watch).events[0].kv.version == 1
+        assert {"etcd_server_has_leader 0", "etcd_server_is_leader 0"} <= set(metrics(cluster, hung))
+
+    cluster.wait_until_equal()
+
+
+def test_a_follower_ends_its_watches_but_forwards_keep_alives(cluster: Cluster) -> None:
+    cluster.move_leader("a")
+    client, leader = log_in(cluster, "b"), log_in(cluster, "a")
+    renewal = etcdserverpb.LeaseKeepAliveRequest(ID=client.LeaseGrant(TTL=600).ID)
+    renewals, watch_requests = RequestFeed(), RequestFeed()
+    with contextlib.closing(renewals), contextlib.closing(watch_requests):
+        renewed = client.keep_alive(renewals, **requiring_leader(client))
+        watch = client.watch(watch_requests, **requiring_leader(client))
+        watch_requests.send(etcdserverpb.WatchRequest(create_request={"key": b"watched"}))
+        assert next(watch).created
+
+        with hung_disk(cluster, "b"):
+            leader.Put(key=b"key")
+            with pytest.raises(grpc.RpcError) as ended:
+                next(watch)
+            assert ended.value.details() == errors.NO_LEADER.message
+            renewals.send(renewal)
+            assert next(renewed).TTL == 600
+            assert next(client.keep_alive(once(renewal), **requiring_leader(client))).TTL == 600
+            log = cluster.members["b"].running.log_since_launch
+            eventually(lambda: "disk has stopped responding" in log(), "the log names the cause")
+
+    eventually(lambda: client.Status().leader, "the member has a leader again")
+    assert put(client, b"key")
