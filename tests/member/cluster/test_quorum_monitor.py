@@ -41,7 +41,15 @@ async def test_a_lasting_leader_loss_and_its_recovery_are_logged(autojump_clock:
     with capture_logs() as lines:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(QuorumMonitor(replica, lambda member_id: None, 1.0).run)
-            for has_leader, seconds in ((True, 9.5), (False, 3), (True, 2), (False, 100), (True, 9), (False, 5), (True, 2)):
+            for has_leader, seconds in (
+                (True, 9.5),
+                (False, 3),
+                (True, 2),
+                (False, 100),
+                (True, 9),
+                (False, 5),
+                (True, 2),
+            ):
                 replica.has_leader = has_leader
                 await trio.sleep(seconds)
             nursery.cancel_scope.cancel()
