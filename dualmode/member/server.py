@@ -21,6 +21,7 @@ from dualmode.member.cluster.service import ClusterService
 from dualmode.member.concurrency.election import ElectionService
 from dualmode.member.concurrency.local_client import LocalClient, Services
 from dualmode.member.concurrency.lock import LockService
+from dualmode.member.concurrency.waiters import Waiters
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.kv.range_stream import RangeStream
 from dualmode.member.kv.service import KvService
@@ -382,8 +383,9 @@ class MemberServer:
             replica, self.environment.run_blocking, observe_seconds=self.snapshot_files.seconds.observe
         )
         local = Services(self.kv.range, self.kv.txn, self.kv.delete_range, self.lease.grant, self.watch_hub)
-        self.election = ElectionService(partial(LocalClient, local), self.leader_streams)
-        self.lock = LockService(partial(LocalClient, local))
+        self._waiters = Waiters()
+        self.election = ElectionService(partial(LocalClient, local), self._waiters, self.leader_streams)
+        self.lock = LockService(partial(LocalClient, local), self._waiters)
 
     def _make_lease_services(self) -> None:
         settings, replica = self.settings, self.replica
@@ -462,3 +464,4 @@ class MemberServer:
             await trio.sleep(self.settings.election_seconds)
             self.leader_streams.check(self.replica.has_leader)
             self._keep_alive_streams.check(self.replica.has_leader_for_keep_alives)
+            self._waiters.check(self.replica.is_cut_off_by_disk)

@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from dualmode import errors
-from dualmode.api import etcdserverpb
+from dualmode.api import etcdserverpb, v3electionpb, v3lockpb
 from tests.interop.clusters import slow_disk
 from tests.interop.clusters.cluster import ROOT_PASSWORD, TIMEOUT_SECONDS, Cluster, eventually
 from tests.interop.grpc_client import Client, RequestFeed, once
@@ -61,14 +61,23 @@ def metrics(cluster: Cluster, name: str, path: str = "/metrics") -> list[str]:
     return cluster.http.get(cluster.server(name).url + path).text.splitlines()
 
 
+def endpoint_of_proxy(cluster: Cluster) -> str | None:
+    """Return the name of the member that the proxy uses, or None while it changes to another."""
+    lines = metrics(cluster, "proxy", "/proxy/metrics")
+    in_use = 'dualmode_proxy_endpoint_up{{endpoint="{}"}} 1'
+    return next((name for name in NAMES if in_use.format(cluster.server(name).url) in lines), None)
+
+
 @pytest.mark.parametrize("is_leader", [True, False], ids=["leader", "follower"])
 def test_a_proxy_moves_its_writes_and_watches_to_another_member(cluster: Cluster, is_leader: bool) -> None:
     cluster.launch_proxy("proxy").process.wait_ready()
-    lines = metrics(cluster, "proxy", "/proxy/metrics")
-    [hung] = [
-        name for name in NAMES if f'dualmode_proxy_endpoint_up{{endpoint="{cluster.server(name).url}"}} 1' in lines
-    ]
-    cluster.move_leader(hung if is_leader else next(name for name in NAMES if name != hung))
+
+    def endpoint_with_role() -> str | None:
+        name = eventually(lambda: endpoint_of_proxy(cluster), "the proxy is connected")
+        cluster.move_leader(name if is_leader else next(other for other in NAMES if other != name))
+        return name if endpoint_of_proxy(cluster) == name else None  # The election can make the proxy move.
+
+    hung = eventually(endpoint_with_role, "the proxy stays with its endpoint")
     client = log_in(cluster, "proxy")
     watch = client.stream(
         "etcdserverpb.Watch/Watch", {"create_request": {"key": b"key"}}, timeout_seconds=2 * TIMEOUT_SECONDS
@@ -78,7 +87,8 @@ def test_a_proxy_moves_its_writes_and_watches_to_another_member(cluster: Cluster
     with hung_disk(cluster, hung):
         eventually(lambda: put(client, b"key"), "a write through the proxy succeeds")
         assert next(watch).events[0].kv.version == 1
-        assert {"etcd_server_has_leader 0", "etcd_server_is_leader 0"} <= set(metrics(cluster, hung))
+        no_leader = {"etcd_server_has_leader 0", "etcd_server_is_leader 0"}
+        eventually(lambda: no_leader <= set(metrics(cluster, hung)), "the metrics report no leader")
 
     cluster.wait_until_equal()
 
@@ -107,3 +117,30 @@ def test_a_follower_ends_its_watches_but_forwards_keep_alives(cluster: Cluster) 
 
     eventually(lambda: client.Status().leader, "the member has a leader again")
     assert put(client, b"key")
+
+
+def test_waiting_lock_and_campaign_calls_fail_and_keep_their_places(cluster: Cluster) -> None:
+    """They would otherwise never learn of their turn, and block all later waiters.
+
+    A client may have repeated its call at another member, so the hung one must not delete its key when it recovers.
+    """
+    cluster.move_leader("a")
+    client, leader = log_in(cluster, "b"), log_in(cluster, "a")
+    first, second = (leader.LeaseGrant(TTL=600).ID for _ in range(2))
+    requests = {
+        "v3lockpb.Lock/Lock": v3lockpb.LockRequest(name=b"queue/lock", lease=second),
+        "v3electionpb.Election/Campaign": v3electionpb.CampaignRequest(name=b"queue/election", lease=second),
+    }
+    for method, request in requests.items():
+        leader(method, name=request.name, lease=first)
+    waiting = [client.begin(method, request, 2 * TIMEOUT_SECONDS) for method, request in requests.items()]
+    eventually(lambda: client.Range(key=b"queue/", range_end=b"queue0").count == 4, "both calls wait")
+
+    with hung_disk(cluster, "b"):
+        revision = leader.LeaseRevoke(ID=first).header.revision
+        assert [call.exception().details() for call in waiting] == [errors.NO_LEADER.message] * 2
+        for method, request in requests.items():
+            leader.call(method, request)
+
+    eventually(lambda: put(client, b"key"), "the member has recovered")
+    assert [kv.create_revision < revision for kv in client.Range(key=b"queue/", range_end=b"queue0").kvs] == [True] * 2

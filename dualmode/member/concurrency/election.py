@@ -11,6 +11,7 @@ from dualmode.api import concurrency, etcdserverpb, mvccpb, v3electionpb
 from dualmode.errors import Code, RpcError, fixed_error
 from dualmode.member.concurrency.local_client import LocalClient
 from dualmode.member.concurrency.queue import enqueue
+from dualmode.member.concurrency.waiters import Waiters
 from dualmode.member.replica.leader_streams import LeaderStreams
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
@@ -26,9 +27,13 @@ class ElectionService:
     """The Election service of one member. `client_of` returns a client with a call's identity."""
 
     def __init__(
-        self, client_of: Callable[[UnaryCall | ServerStream], LocalClient], leader_streams: LeaderStreams
+        self,
+        client_of: Callable[[UnaryCall | ServerStream], LocalClient],
+        waiters: Waiters,
+        leader_streams: LeaderStreams,
     ) -> None:
         self._client_of = client_of
+        self._waiters = waiters
         self._leader_streams = leader_streams
 
     def methods(self) -> list[Method]:
@@ -52,7 +57,7 @@ class ElectionService:
         client = self._client_of(call)
         lease_id = await client.session(request.lease)
         key = concurrency.key_of(request.name, lease_id)
-        place = await enqueue(client, request.name, key, concurrency.enter(key, request.value, lease_id))
+        place = await enqueue(client, self._waiters, request.name, key, concurrency.enter(key, request.value, lease_id))
         try:
             if not place.response.succeeded:
                 await self._take_value_over(client, place.response, key, lease_id, request.value)

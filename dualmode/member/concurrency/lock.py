@@ -11,6 +11,7 @@ from dualmode.api import concurrency, etcdserverpb, v3lockpb
 from dualmode.errors import Code, fixed_error
 from dualmode.member.concurrency.local_client import LocalClient
 from dualmode.member.concurrency.queue import QueueEntry, enqueue
+from dualmode.member.concurrency.waiters import Waiters
 from dualmode.rpc.calls import Kind, Method, UnaryCall
 from dualmode.rpc.decode import decode
 
@@ -21,8 +22,9 @@ _SESSION_EXPIRED: Final = fixed_error(Code.UNKNOWN, "mutex: session is expired")
 class LockService:
     """The Lock service of one member. `client_of` returns a client with a call's identity."""
 
-    def __init__(self, client_of: Callable[[UnaryCall], LocalClient]) -> None:
+    def __init__(self, client_of: Callable[[UnaryCall], LocalClient], waiters: Waiters) -> None:
         self._client_of = client_of
+        self._waiters = waiters
 
     def methods(self) -> list[Method]:
         """Return the service's entries for the method table."""
@@ -40,7 +42,8 @@ class LockService:
         client = self._client_of(call)
         lease_id = await client.session(request.lease)
         key = concurrency.key_of(request.name, lease_id)
-        place = await enqueue(client, request.name, key, concurrency.enter_and_look(request.name, key, lease_id))
+        entering = concurrency.enter_and_look(request.name, key, lease_id)
+        place = await enqueue(client, self._waiters, request.name, key, entering)
         try:
             header = await self._wait(call, client, place)
         except BaseException:

@@ -10,6 +10,7 @@ from dualmode import errors
 from dualmode.api import concurrency, etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.concurrency.local_client import LocalClient
+from dualmode.member.concurrency.waiters import Waiters
 from dualmode.rpc.calls import UnaryCall
 
 _DELETE: Final = 1
@@ -18,8 +19,11 @@ _DELETE: Final = 1
 class QueueEntry:
     """One waiter's key. `response` is the response to the transaction that created or found it."""
 
-    def __init__(self, client: LocalClient, name: bytes, key: bytes, response: etcdserverpb.TxnResponse) -> None:
+    def __init__(
+        self, client: LocalClient, waiters: Waiters, name: bytes, key: bytes, response: etcdserverpb.TxnResponse
+    ) -> None:
         self._client = client
+        self._waiters = waiters
         self._name = name
         self.key = key
         self.response = response
@@ -45,7 +49,7 @@ class QueueEntry:
             raise errors.REQUEST_CANCELED
 
     async def _wait_until_deleted(self, key: bytes, start_revision: int) -> None:
-        with self._client.watch(concurrency.watch(key, start_revision)) as watch:
+        with self._waiters.waiting(), self._client.watch(concurrency.watch(key, start_revision)) as watch:
             try:
                 while not any(event.type == _DELETE for event in (await watch.next()).events):
                     pass
@@ -54,15 +58,22 @@ class QueueEntry:
                     raise
 
     def abandon(self) -> None:
-        """Delete the key of a departed caller, without waiting for the result."""
-        self._client.start_txn(concurrency.leave(self.key, self.create_revision))
+        """Delete the key of a departed caller, without waiting for the result.
+
+        A member that is cut off leaves the key. By the time it could delete it, the caller may have repeated its call
+        at another member and hold the lock with that key.
+        """
+        if not self._waiters.is_cut_off:
+            self._client.start_txn(concurrency.leave(self.key, self.create_revision))
 
 
-async def enqueue(client: LocalClient, name: bytes, key: bytes, request: etcdserverpb.TxnRequest) -> QueueEntry:
+async def enqueue(
+    client: LocalClient, waiters: Waiters, name: bytes, key: bytes, request: etcdserverpb.TxnRequest
+) -> QueueEntry:
     """Join a queue with the transaction `request` (see `api.concurrency.enter`).
 
     Cancellation is deferred until the transaction completes, because only its result shows which key to delete.
     """
     with trio.CancelScope(shield=True):
         response = await client.txn(request)
-    return QueueEntry(client, name, key, response)
+    return QueueEntry(client, waiters, name, key, response)
