@@ -156,7 +156,8 @@ def as_python_client(driver: str, recorder: Recorder) -> dict[str, bool]:
                     client.get("key")
 
     for url in recorder.urls.values():
-        threading.Thread(target=dial, args=(url,), daemon=True).start()
+        # Not a daemon thread, because the process crashes if one is inside OpenSSL when it exits.
+        threading.Thread(target=dial, args=(url,)).start()
     return recorder.results()
 
 

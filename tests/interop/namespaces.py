@@ -27,7 +27,7 @@ def run_in_namespaces(module: str, *arguments: str, directory: Path, timeout_sec
         text=True,
         timeout=timeout_seconds,
     )
-    assert result.returncode == 0, result.stdout + result.stderr
+    assert result.returncode == 0, f"exit code {result.returncode}\n{result.stdout}{result.stderr}"
     return result.stdout
 
 

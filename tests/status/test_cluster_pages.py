@@ -60,8 +60,12 @@ def status_rows(cluster: Cluster, page: str = "members") -> dict[str, Any]:
 @pytest.mark.interop
 def test_a_mixed_cluster_lists_its_members_and_watches(cluster: Cluster) -> None:
     """m1 and m2 run dualmode. m3 runs etcd, which reports neither its size nor its watches. Keys are in base64."""
-    found = status_rows(cluster)
-    assert [row["fault"] for row in found.values()] == ["", "", ""]
+
+    def rows_without_faults() -> dict[str, Any] | None:
+        found = status_rows(cluster)  # The cached rows may be from another test, which suspends a member.
+        return found if [row["fault"] for row in found.values()] == ["", "", ""] else None
+
+    found = eventually(rows_without_faults, "all three members respond")
     assert {name for name, row in found.items() if "size_bytes" in row} == {"m1", "m2"}
     with Client(cluster.members["m2"].target) as client, client.watch("a/", prefix=True):
         watches = eventually(lambda: status_rows(cluster, "watches")["m2"]["watches"], "the watch is listed")
