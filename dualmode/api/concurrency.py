@@ -20,6 +20,7 @@ SESSION_TTL_SECONDS: Final = 60
 _DESCEND, _ASCEND = 2, 1
 _BY_CREATE_REVISION: Final = 2
 _CREATE: Final = 1
+_GREATER: Final = 1
 
 
 def prefix_of(name: bytes) -> bytes:
@@ -79,6 +80,16 @@ def leave(key: bytes, create_revision: int) -> etcdserverpb.TxnRequest:
     """Return a transaction that deletes the contender's key if it still exists."""
     deletion = etcdserverpb.RequestOp(request_delete_range=etcdserverpb.DeleteRangeRequest(key=key))
     return etcdserverpb.TxnRequest(compare=[has_create_revision(key, create_revision)], success=[deletion])
+
+
+def leave_unless_oldest(name: bytes, key: bytes, create_revision: int) -> etcdserverpb.TxnRequest:
+    """Return the transaction of `leave`, restricted to a contender that does not hold the lock or leadership."""
+    prefix = prefix_of(name)
+    none_is_older = etcdserverpb.Compare(
+        key=prefix, range_end=prefix_end(prefix), target=_CREATE, result=_GREATER, create_revision=create_revision - 1
+    )
+    leaving = etcdserverpb.RequestOp(request_txn=leave(key, create_revision))
+    return etcdserverpb.TxnRequest(compare=[none_is_older], failure=[leaving])
 
 
 def oldest(prefix: bytes) -> etcdserverpb.RangeRequest:

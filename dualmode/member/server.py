@@ -66,6 +66,7 @@ from dualmode.peer.client import PeerClient
 from dualmode.peer.identity_headers import is_before
 from dualmode.raft import RawNode
 from dualmode.rpc.calls import Method, Reply
+from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.runtime.metrics import Histogram, exponential_buckets
@@ -383,7 +384,8 @@ class MemberServer:
             replica, self.environment.run_blocking, observe_seconds=self.snapshot_files.seconds.observe
         )
         local = Services(self.kv.range, self.kv.txn, self.kv.delete_range, self.lease.grant, self.watch_hub)
-        self._waiters = Waiters()
+        self._departed_clients = DepartedClients()
+        self._waiters = Waiters(self._departed_clients, lambda: replica.are_writes_delayed)
         self.election = ElectionService(partial(LocalClient, local), self._waiters, self.leader_streams)
         self.lock = LockService(partial(LocalClient, local), self._waiters)
 
@@ -447,6 +449,7 @@ class MemberServer:
                 nursery.start_soon(self.lease.run)
                 nursery.start_soon(self.lease_expiry.run)
                 nursery.start_soon(self._check_for_leader)
+                nursery.start_soon(self._departed_clients.run)
                 nursery.start_soon(self.compactor.run)
                 if self.prefix_quotas is not None:
                     nursery.start_soon(self.prefix_quotas.run)

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from dualmode.edge.mux import Guard
 from dualmode.proxy.endpoints.connecting import HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.read_timeout import ReadTimeouts
 from dualmode.proxy.identity.logins import Logins
 from dualmode.proxy.observability.observed_calls import CallObservers
@@ -17,6 +16,7 @@ from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.workers.worker import Worker
 from dualmode.rpc.calls import Method
+from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.status.metrics import Bindings

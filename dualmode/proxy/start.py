@@ -32,7 +32,6 @@ from dualmode.proxy.endpoints.load_balancing import POLICIES, LoadBalancer
 from dualmode.proxy.endpoints.member_discovery import MemberDiscovery
 from dualmode.proxy.endpoints.same_address import refuse_loops
 from dualmode.proxy.endpoints.tls import EndpointTls
-from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.read_timeout import ReadTimeouts
 from dualmode.proxy.identity.limit_keys import known_user
 from dualmode.proxy.identity.logins import Logins
@@ -52,6 +51,7 @@ from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.workers.worker import Worker
 from dualmode.rpc.calls import ClientCall
+from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.runtime import log

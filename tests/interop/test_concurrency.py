@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
 import grpc
+import httpx
 import pytest
 
 from dualmode.api import v3electionpb, v3lockpb
@@ -228,3 +230,22 @@ def test_locks_and_elections_match_etcd_over_json(server_pool: ServerPool) -> No
     with connect(server_pool.etcd()) as etcd, connect(server_pool.tested()) as tested:
         reset_servers(etcd, tested)
     assert run_json_scenario(server_pool.tested()) == run_json_scenario(server_pool.etcd())
+
+
+def test_a_lock_request_that_is_repeated_after_an_http_timeout_keeps_its_key(tested: Server) -> None:
+    """Closing an HTTP/1.1 connection looks like a half-close, so the first request outlives its client."""
+    request = {"name": b64("m"), "lease": "2"}
+    with connect(tested) as client, ThreadPoolExecutor() as pool:
+        reset_servers(client)
+        for lease in (1, 2):
+            client.LeaseGrant(ID=lease, TTL=60)
+        client("v3lockpb.Lock/Lock", name=b"m", lease=1)
+        with pytest.raises(httpx.ReadTimeout):
+            httpx.post(f"{tested.url}/v3/lock/lock", json=request, timeout=SHORT_TIMEOUT_SECONDS)
+        repeated = pool.submit(post, tested, "/v3/lock/lock", request)
+        assert not wait([repeated], timeout=1).done
+        client("v3lockpb.Lock/Unlock", key=b"m/1")
+        status, response = repeated.result()
+        assert (status, response.get("key")) == (200, b64("m/2"))
+        client.Put(key=b"later")  # It follows any deletion that the first request has started.
+        assert client.Range(key=b"m/2").count == 1

@@ -119,7 +119,7 @@ def test_a_follower_ends_its_watches_but_forwards_keep_alives(cluster: Cluster) 
     assert put(client, b"key")
 
 
-def test_waiting_lock_and_campaign_calls_fail_and_keep_their_places(cluster: Cluster) -> None:
+def test_waiting_lock_and_campaign_calls_fail_and_can_be_repeated_elsewhere(cluster: Cluster) -> None:
     """They would otherwise never learn of their turn, and block all later waiters.
 
     A client may have repeated its call at another member, so the hung one must not delete its key when it recovers.
@@ -144,3 +144,18 @@ def test_waiting_lock_and_campaign_calls_fail_and_keep_their_places(cluster: Clu
 
     eventually(lambda: put(client, b"key"), "the member has recovered")
     assert [kv.create_revision < revision for kv in client.Range(key=b"queue/", range_end=b"queue0").kvs] == [True] * 2
+
+
+def test_a_call_that_timed_out_does_not_release_the_lock_after_the_recovery(cluster: Cluster) -> None:
+    cluster.move_leader("a")
+    client, leader = log_in(cluster, "b"), log_in(cluster, "a")
+    request = v3lockpb.LockRequest(name=b"lock", lease=leader.LeaseGrant(TTL=600).ID)
+
+    with hung_disk(cluster, "b"):
+        with pytest.raises(grpc.RpcError):
+            client.call("v3lockpb.Lock/Lock", request, timeout_seconds=1)
+        key = leader.call("v3lockpb.Lock/Lock", request).key
+
+    for _ in range(2):  # The second write follows any deletion that the recovery has caused.
+        eventually(lambda: put(client, b"key"), "the member has recovered")
+    assert leader.Range(key=key).count == 1

@@ -15,9 +15,9 @@ from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import Code
 from dualmode.proxy.endpoints.health_checks import HealthChecker
 from dualmode.proxy.endpoints.probing import probe_endpoint
-from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
+from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.urls import parse_address
 from tests.client.channel import Channel, open_channel

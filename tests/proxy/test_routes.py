@@ -9,7 +9,6 @@ import pytest
 from dualmode.edge.mux import NOT_FOUND
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Mux, PeerIdentity
-from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
 from dualmode.proxy.member_pages import PlainNamesRoute
 from dualmode.proxy.parts import Parts
@@ -18,6 +17,7 @@ from dualmode.proxy.routes import muxes
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
+from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
 from tests.proxy.fake_upstreams import FakeUpstreams

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-import trio
-
 from dualmode.api import concurrency, etcdserverpb, mvccpb, v3electionpb
 from dualmode.errors import Code, RpcError, fixed_error
 from dualmode.member.concurrency.local_client import LocalClient
-from dualmode.member.concurrency.queue import enqueue
+from dualmode.member.concurrency.queue import QueueEntry
 from dualmode.member.concurrency.waiters import Waiters
 from dualmode.member.replica.leader_streams import LeaderStreams
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
@@ -56,18 +54,16 @@ class ElectionService:
     async def _campaign(self, call: UnaryCall, request: v3electionpb.CampaignRequest) -> None:
         client = self._client_of(call)
         lease_id = await client.session(request.lease)
-        key = concurrency.key_of(request.name, lease_id)
-        place = await enqueue(client, self._waiters, request.name, key, concurrency.enter(key, request.value, lease_id))
-        try:
-            if not place.response.succeeded:
-                await self._take_value_over(client, place.response, key, lease_id, request.value)
-            await place.wait_for_turn(call)
-        except trio.Cancelled:
-            place.abandon()
-            raise
-        leader = v3electionpb.LeaderKey(name=request.name, key=key, rev=place.create_revision, lease=lease_id)
-        response = v3electionpb.CampaignResponse(header=place.response.header, leader=leader)
-        call.reply(response.SerializeToString())
+        with QueueEntry(client, self._waiters, request.name, lease_id, is_lease_private=not request.lease) as place:
+            while True:
+                entered = await place.enter(concurrency.enter(place.key, request.value, lease_id))
+                if not entered.succeeded:
+                    await self._take_value_over(client, entered, place.key, lease_id, request.value)
+                await place.wait_for_turn(call)
+                if entered.succeeded or await place.confirm() is not None:
+                    break
+        leader = v3electionpb.LeaderKey(name=request.name, key=place.key, rev=place.create_revision, lease=lease_id)
+        call.reply(v3electionpb.CampaignResponse(header=entered.header, leader=leader).SerializeToString())
 
     async def _take_value_over(
         self, client: LocalClient, response: etcdserverpb.TxnResponse, key: bytes, lease_id: int, value: bytes

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-import trio
-
 from dualmode.api import concurrency, etcdserverpb, v3lockpb
 from dualmode.errors import Code, fixed_error
 from dualmode.member.concurrency.local_client import LocalClient
-from dualmode.member.concurrency.queue import QueueEntry, enqueue
+from dualmode.member.concurrency.queue import QueueEntry
 from dualmode.member.concurrency.waiters import Waiters
 from dualmode.rpc.calls import Kind, Method, UnaryCall
 from dualmode.rpc.decode import decode
@@ -41,27 +39,23 @@ class LockService:
     async def _lock(self, call: UnaryCall, request: v3lockpb.LockRequest) -> None:
         client = self._client_of(call)
         lease_id = await client.session(request.lease)
-        key = concurrency.key_of(request.name, lease_id)
-        entering = concurrency.enter_and_look(request.name, key, lease_id)
-        place = await enqueue(client, self._waiters, request.name, key, entering)
-        try:
-            header = await self._wait(call, client, place)
-        except BaseException:
-            place.abandon()
-            raise
-        call.reply(v3lockpb.LockResponse(header=header, key=key).SerializeToString())
+        with QueueEntry(client, self._waiters, request.name, lease_id, is_lease_private=not request.lease) as place:
+            header = await self._acquire(call, place, concurrency.enter_and_look(request.name, place.key, lease_id))
+        call.reply(v3lockpb.LockResponse(header=header, key=place.key).SerializeToString())
 
-    async def _wait(self, call: UnaryCall, client: LocalClient, place: QueueEntry) -> etcdserverpb.ResponseHeader:
-        await trio.lowlevel.checkpoint_if_cancelled()
-        first = place.response.responses[1].response_range.kvs
-        if first and first[0].create_revision == place.create_revision:
-            return place.response.header
-        await place.wait_for_turn(call)
-        # The key's lease may have expired during the wait.
-        own = await client.range(etcdserverpb.RangeRequest(key=place.key))
-        if not own.kvs:
-            raise _SESSION_EXPIRED
-        return own.header
+    async def _acquire(
+        self, call: UnaryCall, place: QueueEntry, entering: etcdserverpb.TxnRequest
+    ) -> etcdserverpb.ResponseHeader:
+        while True:
+            response = await place.enter(entering)
+            first = response.responses[1].response_range.kvs
+            if first and first[0].create_revision == place.create_revision:
+                return response.header
+            await place.wait_for_turn(call)
+            if (header := await place.confirm()) is not None:
+                return header
+            if response.succeeded:  # No earlier call can have deleted a key that this one created.
+                raise _SESSION_EXPIRED
 
     def unlock(self, call: UnaryCall, message: bytes) -> None:
         """Release a lock by deleting its key, regardless of which client created it."""

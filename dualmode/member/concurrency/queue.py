@@ -1,7 +1,18 @@
-"""The wait queue behind locks and elections, in which each waiter has a key and waits for all older keys."""
+"""The wait queue behind locks and elections, in which each waiter has a key and waits for all older keys.
+
+A call that fails or is cancelled deletes its key. Its client may already have repeated it with the same lease, and
+thus the same key, at any member. Deleting that key must not release a lock that the repetition has acquired:
+
+- A call deletes a key unconditionally only if it created it and the deletion is prompt, as etcd's is, or if nobody else
+  knows the lease.
+- Any other deletion takes effect only while an older key exists, so that nobody can hold the lock with this one.
+- A call that found its key already there checks it again at its turn, and enters the queue anew if it has gone.
+"""
 
 from __future__ import annotations
 
+from functools import partial
+from types import TracebackType
 from typing import Final
 
 import trio
@@ -17,23 +28,62 @@ _DELETE: Final = 1
 
 
 class QueueEntry:
-    """One waiter's key. `response` is the response to the transaction that created or found it."""
+    """One call's key in the queue `name`. An exception that leaves the `with` block withdraws it.
+
+    `is_lease_private` means that the member has granted the lease for this call.
+    """
 
     def __init__(
-        self, client: LocalClient, waiters: Waiters, name: bytes, key: bytes, response: etcdserverpb.TxnResponse
+        self, client: LocalClient, waiters: Waiters, name: bytes, lease_id: int, *, is_lease_private: bool
     ) -> None:
         self._client = client
         self._waiters = waiters
         self._name = name
-        self.key = key
-        self.response = response
+        self._is_lease_private = is_lease_private
+        self.key = concurrency.key_of(name, lease_id)
+        self.create_revision = 0
+        #: Whether this call created the key, and its caller was still there afterwards.
+        self._is_creator = False
+
+    def __enter__(self) -> QueueEntry:
+        self._waiters.newest[self.key] = self
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        newest = self._waiters.newest.get(self.key)
+        if newest is self:
+            del self._waiters.newest[self.key]
+        elif newest is not None and newest.create_revision == self.create_revision:
+            return  # A repetition of this call has taken over the key.
+        if error is None or not self.create_revision:
+            return
+        # REQUEST_CANCELED means a half-closed connection, whose client left a while ago.
+        has_left_earlier = isinstance(error, RpcError) and error == errors.REQUEST_CANCELED
+        is_prompt = not (has_left_earlier or self._waiters.are_writes_delayed())
+        if self._is_lease_private or (self._is_creator and newest is self and is_prompt):
+            self._client.start_txn(concurrency.leave(self.key, self.create_revision))
+        else:
+            self._client.start_txn(concurrency.leave_unless_oldest(self._name, self.key, self.create_revision))
+
+    async def enter(self, request: etcdserverpb.TxnRequest) -> etcdserverpb.TxnResponse:
+        """Join the queue with the transaction `request` (see `api.concurrency.enter`), and return its response.
+
+        Cancellation is deferred until the transaction completes, because only its result shows which key to delete.
+        """
+        with trio.CancelScope(shield=True):
+            response = await self._client.txn(request)
         self.create_revision = concurrency.create_revision_of(response)
+        await trio.lowlevel.checkpoint_if_cancelled()
+        self._is_creator = response.succeeded
+        return response
 
     async def wait_for_turn(self, call: UnaryCall) -> None:
         """Wait until no older key remains.
 
-        Raises `RpcError` if the caller is no longer waiting by then. Over HTTP/1.1 that is known some seconds before
-        the call is cancelled, and a lock granted to a departed client would block all later waiters.
+        Raises `RpcError` if the caller is no longer waiting. Over HTTP/1.1 that is known some seconds before the call
+        is cancelled, and a lock granted to a departed client would block all later waiters.
         """
         has_waited = False
         while True:
@@ -43,37 +93,21 @@ class QueueEntry:
             if not before.kvs:
                 break
             has_waited = True
-            await self._wait_until_deleted(before.kvs[0].key, before.header.revision + 1)
+            start_revision = before.header.revision + 1
+            await self._waiters.wait(call, partial(self._wait_until_deleted, before.kvs[0].key, start_revision))
         if has_waited and not call.is_awaited:
-            self.abandon()
             raise errors.REQUEST_CANCELED
 
+    async def confirm(self) -> etcdserverpb.ResponseHeader | None:
+        """Read the key, and return the header of the response, or None if the key has been deleted since `enter`."""
+        own = await self._client.range(etcdserverpb.RangeRequest(key=self.key))
+        return own.header if own.kvs and own.kvs[0].create_revision == self.create_revision else None
+
     async def _wait_until_deleted(self, key: bytes, start_revision: int) -> None:
-        with self._waiters.waiting(), self._client.watch(concurrency.watch(key, start_revision)) as watch:
+        with self._client.watch(concurrency.watch(key, start_revision)) as watch:
             try:
                 while not any(event.type == _DELETE for event in (await watch.next()).events):
                     pass
             except RpcError as error:
                 if error != errors.COMPACTED:  # after a compaction, the caller reads the queue again
                     raise
-
-    def abandon(self) -> None:
-        """Delete the key of a departed caller, without waiting for the result.
-
-        A member that is cut off leaves the key. By the time it could delete it, the caller may have repeated its call
-        at another member and hold the lock with that key.
-        """
-        if not self._waiters.is_cut_off:
-            self._client.start_txn(concurrency.leave(self.key, self.create_revision))
-
-
-async def enqueue(
-    client: LocalClient, waiters: Waiters, name: bytes, key: bytes, request: etcdserverpb.TxnRequest
-) -> QueueEntry:
-    """Join a queue with the transaction `request` (see `api.concurrency.enter`).
-
-    Cancellation is deferred until the transaction completes, because only its result shows which key to delete.
-    """
-    with trio.CancelScope(shield=True):
-        response = await client.txn(request)
-    return QueueEntry(client, waiters, name, key, response)

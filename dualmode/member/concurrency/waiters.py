@@ -1,47 +1,53 @@
-"""Fail the calls that wait for a lock or an election at a member whose disk hangs.
-
-Such a member applies nothing, so a waiter would never learn of its turn. Its lease is still renewed, so it would block
-all later waiters for as long as the disk hangs.
-"""
+"""The state that all Lock and Campaign calls of one member share."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-
-import trio
+from collections.abc import Awaitable, Callable
+from typing import Protocol
 
 from dualmode import errors
+from dualmode.errors import RpcError
 from dualmode.member.replica.leader_streams import CHECKS_WITHOUT_LEADER
+from dualmode.rpc.calls import UnaryCall
+from dualmode.rpc.departed_clients import DepartedClients
+
+
+class Waiter(Protocol):
+    """One call. `create_revision` is that of its key, or 0 until it has entered the queue."""
+
+    create_revision: int
 
 
 class Waiters:
-    """The calls that wait for their turn at this member."""
+    """The calls that want a lock or leadership at this member. `departed_clients` must be running.
 
-    def __init__(self) -> None:
-        self._scopes: set[trio.CancelScope] = set()
+    `are_writes_delayed` returns whether a write would have to wait for a leader or for this member's disk.
+    """
+
+    def __init__(self, departed_clients: DepartedClients, are_writes_delayed: Callable[[], bool]) -> None:
+        self._departed_clients = departed_clients
+        self.are_writes_delayed = are_writes_delayed
+        #: By key, the call that began last, for as long as it runs.
+        self.newest: dict[bytes, Waiter] = {}
         self._checks_cut_off = 0
-
-    @property
-    def is_cut_off(self) -> bool:
-        """Whether the last check found this member cut off by its disk."""
-        return self._checks_cut_off > 0
-
-    @contextmanager
-    def waiting(self) -> Iterator[None]:
-        """Interrupt the block with NO_LEADER if this member stays cut off."""
-        with trio.CancelScope() as scope:
-            self._scopes.add(scope)
-            try:
-                yield
-            finally:
-                self._scopes.remove(scope)
-        if scope.cancelled_caught:
-            raise errors.NO_LEADER
 
     def check(self, is_cut_off: bool) -> None:
         """Record whether this member is cut off by its disk. Call this once per election timeout."""
         self._checks_cut_off = self._checks_cut_off + 1 if is_cut_off else 0
-        if self._checks_cut_off >= CHECKS_WITHOUT_LEADER:
-            for scope in self._scopes:
-                scope.cancel()
+
+    async def wait(self, call: UnaryCall, function: Callable[[], Awaitable[None]]) -> None:
+        """Run `function`. Raises REQUEST_CANCELED if the caller departs, and NO_LEADER if this member stays cut off.
+
+        A member that is cut off applies nothing, so the caller would never learn of its turn. Its lease is still
+        renewed, so it would block all later waiters.
+        """
+        try:
+            await self._departed_clients.while_awaited(lambda: call.is_awaited and not self._stays_cut_off, function)
+        except RpcError:
+            if self._stays_cut_off:
+                raise errors.NO_LEADER from None
+            raise
+
+    @property
+    def _stays_cut_off(self) -> bool:
+        return self._checks_cut_off >= CHECKS_WITHOUT_LEADER

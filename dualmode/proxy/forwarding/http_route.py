@@ -28,9 +28,9 @@ from dualmode.proxy.endpoints.health_checks import health
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.endpoints.probing import probe_endpoint
 from dualmode.proxy.forwarding import headers
-from dualmode.proxy.forwarding.departed_clients import DepartedClients, waits_for_lock
 from dualmode.proxy.forwarding.http_exchange import SWITCHED, Exchange
 from dualmode.proxy.forwarding.retry_rule import may_send_again
+from dualmode.rpc.departed_clients import DepartedClients, waits_for_lock
 from dualmode.rpc.tasks import scope_for
 from dualmode.runtime import log
 from dualmode.urls import Url

@@ -21,7 +21,6 @@ from dualmode.errors import Code, FixedError, RpcError
 from dualmode.http.routing import Route
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.buffered_body import check_operations, most_operations
-from dualmode.proxy.forwarding.departed_clients import DepartedClients, waits_for_lock
 from dualmode.proxy.forwarding.grpc_messages import MessageForward
 from dualmode.proxy.forwarding.large_response_turns import LargeResponseTurns
 from dualmode.proxy.member_pages import WITHOUT_KEYS as PAGES_WITHOUT_KEYS
@@ -33,6 +32,7 @@ from dualmode.proxy.namespace.rewriting import REFUSED, REWRITTEN, WITHOUT_KEYS,
 from dualmode.proxy.sharing.observe_service import Pass
 from dualmode.rpc.calls import Kind, Method, ServerStream, StreamHandler, UnaryCall, UnaryHandler
 from dualmode.rpc.decode import decode
+from dualmode.rpc.departed_clients import DepartedClients, waits_for_lock
 from dualmode.rpc.gateway.json_paths import ALIASES, PREFIX
 from dualmode.rpc.gateway.routes import JsonNotFoundRoute, json_routes
 from dualmode.rpc.grpc.routes import UnknownMethodRoute, grpc_routes

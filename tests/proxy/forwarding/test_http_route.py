@@ -20,11 +20,11 @@ from dualmode.http.routing import Link, Sink
 from dualmode.proxy.endpoints.connecting import PROXY_IDLE_HTTP_CONNECTIONS, HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import http_route
-from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.http_exchange import Exchange
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
 from dualmode.proxy.forwarding.retry_rule import ATTEMPTS
 from dualmode.proxy.limits import SILENCE_SECONDS
+from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.urls import parse_address
 from tests.edge.fakes import OK, BufferedRoute, RecordingSink, StreamedRoute, echo
 from tests.edge.peers import H2Peer, dial, get, read_all, serving, until

@@ -18,11 +18,11 @@ from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.http.routing import Mux, PeerIdentity
 from dualmode.proxy.forwarding import large_response_turns
-from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.namespace import service
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.large_responses import STEP_FIELDS
 from dualmode.proxy.namespace.service import NamespaceRoutes
+from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
 from tests.edge.peers import until

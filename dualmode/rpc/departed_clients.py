@@ -1,8 +1,8 @@
 """Cancellation of Lock and Campaign calls whose HTTP/1.1 client has disconnected.
 
 A client that closes an HTTP/1.1 connection may only have half-closed it, so its call continues for a few seconds.
-During that time a member checks whether the caller is still there before it grants a lock. Its caller is the proxy, so
-the proxy must cancel the call, or the lock would go to a client that has left.
+A member must take such a caller out of the queue sooner, or the lock would go to a client that has left. A proxy must
+cancel the call for the same reason, because the member sees only the proxy.
 """
 
 from __future__ import annotations
@@ -15,14 +15,16 @@ import trio
 from dualmode import errors, limits
 from dualmode.api.methods import METHODS
 from dualmode.edge.mux import plain
-from dualmode.proxy.observability.containment import contained
 from dualmode.rpc.gateway.json_paths import with_aliases
+from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 
 _LOCKING_METHODS: Final = ("v3lockpb.Lock/Lock", "v3electionpb.Election/Campaign")
 _PATHS: Final = frozenset(f"/{name}".encode() for name in _LOCKING_METHODS) | {
     alias.encode() for name in _LOCKING_METHODS for path in METHODS[name].json_paths for alias in with_aliases(path)
 }
+
+_log = log.get("rpc")
 
 
 def waits_for_lock(path: bytes) -> bool:
@@ -44,9 +46,11 @@ class DepartedClients:
             await self._is_needed.wait()
             while self._waiting:
                 for scope, is_awaited in self._waiting.items():
-                    is_wanted = False
-                    with contained():
+                    try:
                         is_wanted = is_awaited()
+                    except Exception:  # A bug must end only this call.
+                        _log.exception("a call failed; this is a bug in dualmode, please report it")
+                        is_wanted = False
                     if not is_wanted:
                         scope.cancel()
                 await trio.sleep(limits.TYPICAL_RESPONSE_SECONDS)

@@ -1,0 +1,85 @@
+"""A call that is given up never deletes a key with which its repetition holds the lock or the leadership."""
+
+import pytest
+import trio
+import trio.testing
+
+from dualmode import errors
+from dualmode.errors import RpcError
+from tests.member.concurrency.client import MemberClient, UnaryCall
+
+pytestmark = pytest.mark.parametrize("method", ["Lock", "Campaign"])
+
+
+async def start_waiting(client: MemberClient, method: str) -> UnaryCall:
+    """Return a call with lease 2 that waits behind the holder, which has lease 1."""
+    for lease in (1, 2):
+        await client.call("LeaseGrant", ID=lease, TTL=60)
+    await client.call(method, name=b"q", lease=1)
+    call = client.start_call(method, name=b"q", lease=2)
+    await client.wait_for_keys(2)
+    return call
+
+
+async def settle(client: MemberClient) -> None:
+    """Wait until the calls have reacted and their writes have been applied."""
+    for _ in range(3):
+        await trio.testing.wait_all_tasks_blocked()
+        await client.call("DeleteRange", key=b"nothing")
+
+
+async def expect_canceled(client: MemberClient, method: str, call: UnaryCall) -> None:
+    with pytest.raises(RpcError) as caught:
+        await client.response(method, call)
+    assert caught.value == errors.REQUEST_CANCELED
+
+
+async def test_a_half_closed_caller_leaves_the_queue_before_its_turn(client: MemberClient, method: str) -> None:
+    call = await start_waiting(client, method)
+    call.is_awaited = False
+    await expect_canceled(client, method, call)
+    assert await client.wait_for_keys(1) == [b"q/1"]
+
+
+async def test_a_half_closed_caller_keeps_a_key_whose_turn_has_come(client: MemberClient, method: str) -> None:
+    """Its repetition may be at another member, which grants the lock at that moment."""
+    call = await start_waiting(client, method)
+    release = client.start_call("Unlock", key=b"q/1")
+    call.is_awaited = False
+    await client.response("Unlock", release)
+    await expect_canceled(client, method, call)
+    await settle(client)
+    assert await client.keys() == [b"q/2"]
+
+
+async def test_a_repeated_call_takes_over_the_place(client: MemberClient, method: str) -> None:
+    first = await start_waiting(client, method)
+    before = (await client.call("Range", key=b"q/2")).kvs
+    repeated = client.start_call(method, name=b"q", lease=2)
+    await settle(client)
+    first.disconnect()
+    await settle(client)
+    await client.call("Unlock", key=b"q/1")
+    await client.response(method, repeated)
+    assert (await client.call("Range", key=b"q/2")).kvs == before
+
+
+async def test_a_repeated_call_enters_again_if_its_key_was_deleted(client: MemberClient, method: str) -> None:
+    """The Put and the deletion stand for an earlier call at another member."""
+    for lease in (1, 2):
+        await client.call("LeaseGrant", ID=lease, TTL=60)
+        await client.call("Put", key=b"q/%d" % lease, lease=lease)
+    repeated = client.start_call(method, name=b"q", lease=2)
+    await settle(client)
+    await client.call("DeleteRange", key=b"q/2")
+    await client.call("Unlock", key=b"q/1")
+    await client.response(method, repeated)
+    assert await client.keys() == [b"q/2"]
+
+
+async def test_a_canceled_call_of_the_holder_does_not_release(client: MemberClient, method: str) -> None:
+    await client.call("LeaseGrant", ID=1, TTL=60)
+    await client.call(method, name=b"q", lease=1)
+    client.start_call(method, name=b"q", lease=1).disconnect()
+    await settle(client)
+    assert await client.keys() == [b"q/1"]
