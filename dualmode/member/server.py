@@ -385,7 +385,7 @@ class MemberServer:
         )
         local = Services(self.kv.range, self.kv.txn, self.kv.delete_range, self.lease.grant, self.watch_hub)
         self._departed_clients = DepartedClients()
-        self._waiters = Waiters(self._departed_clients, lambda: replica.are_writes_delayed)
+        self._waiters = Waiters(self._departed_clients)
         self.election = ElectionService(partial(LocalClient, local), self._waiters, self.leader_streams)
         self.lock = LockService(partial(LocalClient, local), self._waiters)
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dualmode.api import concurrency, etcdserverpb, mvccpb, v3electionpb
-from dualmode.errors import Code, RpcError, fixed_error
+from dualmode.errors import Code, fixed_error
 from dualmode.member.concurrency.local_client import LocalClient
 from dualmode.member.concurrency.queue import QueueEntry
 from dualmode.member.concurrency.waiters import Waiters
@@ -60,8 +60,10 @@ class ElectionService:
                 if not entered.succeeded:
                     await self._take_value_over(client, entered, place.key, lease_id, request.value)
                 await place.wait_for_turn(call)
-                if entered.succeeded or await place.confirm() is not None:
+                if await place.confirm() is not None:
                     break
+                if entered.succeeded:  # Otherwise the call that created the key has withdrawn it.
+                    raise _NOT_LEADER
         leader = v3electionpb.LeaderKey(name=request.name, key=place.key, rev=place.create_revision, lease=lease_id)
         call.reply(v3electionpb.CampaignResponse(header=entered.header, leader=leader).SerializeToString())
 
@@ -70,13 +72,8 @@ class ElectionService:
     ) -> None:
         """Update the value of a candidate's key that already existed."""
         own = response.responses[0].response_range.kvs[0]
-        if own.value == value:
-            return
-        try:
+        if own.value != value:
             await self._replace(client, key, own.create_revision, value, lease_id)
-        except RpcError:
-            client.start_txn(concurrency.leave(key, own.create_revision))
-            raise
 
     async def _replace(
         self, client: LocalClient, key: bytes, create_revision: int, value: bytes, lease_id: int

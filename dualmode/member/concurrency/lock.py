@@ -54,7 +54,7 @@ class LockService:
             await place.wait_for_turn(call)
             if (header := await place.confirm()) is not None:
                 return header
-            if response.succeeded:  # No earlier call can have deleted a key that this one created.
+            if response.succeeded:  # Otherwise the call that created the key has withdrawn it.
                 raise _SESSION_EXPIRED
 
     def unlock(self, call: UnaryCall, message: bytes) -> None:

@@ -1,12 +1,14 @@
 """The wait queue behind locks and elections, in which each waiter has a key and waits for all older keys.
 
-A call that fails or is cancelled deletes its key. Its client may already have repeated it with the same lease, and
-thus the same key, at any member. Deleting that key must not release a lock that the repetition has acquired:
+A call that fails or is cancelled withdraws its key. Its client may already have repeated the call with the same lease,
+and thus the same key, at any member, and the withdrawal may be delayed for any time. Two rules keep it from releasing a
+lock that the repetition has acquired:
 
-- A call deletes a key unconditionally only if it created it and the deletion is prompt, as etcd's is, or if nobody else
-  knows the lease.
-- Any other deletion takes effect only while an older key exists, so that nobody can hold the lock with this one.
-- A call that found its key already there checks it again at its turn, and enters the queue anew if it has gone.
+- A withdrawal takes effect only while an older key exists, unless nobody else knows the lease.
+- A call succeeds only if it has seen its key at a revision at which no older key existed. None can appear later.
+
+The price is that a key whose turn comes just as its call is given up holds the lock until the client deletes it or
+the lease ends.
 """
 
 from __future__ import annotations
@@ -42,8 +44,6 @@ class QueueEntry:
         self._is_lease_private = is_lease_private
         self.key = concurrency.key_of(name, lease_id)
         self.create_revision = 0
-        #: Whether this call created the key, and its caller was still there afterwards.
-        self._is_creator = False
 
     def __enter__(self) -> QueueEntry:
         self._waiters.newest[self.key] = self
@@ -59,10 +59,7 @@ class QueueEntry:
             return  # A repetition of this call has taken over the key.
         if error is None or not self.create_revision:
             return
-        # REQUEST_CANCELED means a half-closed connection, whose client left a while ago.
-        has_left_earlier = isinstance(error, RpcError) and error == errors.REQUEST_CANCELED
-        is_prompt = not (has_left_earlier or self._waiters.are_writes_delayed())
-        if self._is_lease_private or (self._is_creator and newest is self and is_prompt):
+        if self._is_lease_private:
             self._client.start_txn(concurrency.leave(self.key, self.create_revision))
         else:
             self._client.start_txn(concurrency.leave_unless_oldest(self._name, self.key, self.create_revision))
@@ -74,9 +71,10 @@ class QueueEntry:
         """
         with trio.CancelScope(shield=True):
             response = await self._client.txn(request)
+        if not response.succeeded:
+            await trio.lowlevel.checkpoint_if_cancelled()  # The key is another call's, so it is not withdrawn.
         self.create_revision = concurrency.create_revision_of(response)
         await trio.lowlevel.checkpoint_if_cancelled()
-        self._is_creator = response.succeeded
         return response
 
     async def wait_for_turn(self, call: UnaryCall) -> None:

@@ -19,14 +19,10 @@ class Waiter(Protocol):
 
 
 class Waiters:
-    """The calls that want a lock or leadership at this member. `departed_clients` must be running.
+    """The calls that want a lock or leadership at this member. `departed_clients` must be running."""
 
-    `are_writes_delayed` returns whether a write would have to wait for a leader or for this member's disk.
-    """
-
-    def __init__(self, departed_clients: DepartedClients, are_writes_delayed: Callable[[], bool]) -> None:
+    def __init__(self, departed_clients: DepartedClients) -> None:
         self._departed_clients = departed_clients
-        self.are_writes_delayed = are_writes_delayed
         #: By key, the call that began last, for as long as it runs.
         self.newest: dict[bytes, Waiter] = {}
         self._checks_cut_off = 0

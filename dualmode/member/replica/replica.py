@@ -215,11 +215,6 @@ class Replica:
         return writer.waiting_ticks > self._hung_ticks and not writer.is_disk_full and not self.has_sole_voter
 
     @property
-    def are_writes_delayed(self) -> bool:
-        """Whether a new write would have to wait for a leader or for this member's disk."""
-        return self._is_stalled or not self.leadership.takes_proposals
-
-    @property
     def reported_leader(self) -> int:
         """The ID of the leader as clients and operators are told, or 0 if there is none."""
         return 0 if self.is_cut_off_by_disk else self.node.leader

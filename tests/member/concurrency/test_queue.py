@@ -83,3 +83,33 @@ async def test_a_canceled_call_of_the_holder_does_not_release(client: MemberClie
     client.start_call(method, name=b"q", lease=1).disconnect()
     await settle(client)
     assert await client.keys() == [b"q/1"]
+
+
+async def test_a_canceled_caller_keeps_a_key_whose_turn_has_come(client: MemberClient, method: str) -> None:
+    """Its repetition may be at another member, which grants the lock before a deletion would arrive."""
+    call = await start_waiting(client, method)
+    release = client.start_call("Txn", success=[{"request_delete_range": {"key": b"q/1"}}])
+    call.disconnect()
+    await client.response("Txn", release)
+    await settle(client)
+    assert await client.keys() == [b"q/2"]
+
+
+async def test_a_waiter_whose_key_was_deleted_fails(client: MemberClient, method: str) -> None:
+    call = await start_waiting(client, method)
+    await client.call("DeleteRange", key=b"q/2")
+    await client.call("Unlock", key=b"q/1")
+    with pytest.raises(RpcError) as caught:
+        await client.response(method, call)
+    assert caught.value.message == {"Lock": "mutex: session is expired", "Campaign": "election: not leader"}[method]
+
+
+async def test_a_call_that_is_canceled_before_it_enters_leaves_another_call_alone(
+    client: MemberClient, method: str
+) -> None:
+    waiting = await start_waiting(client, method)
+    client.start_call(method, name=b"q", lease=2).disconnect()
+    await settle(client)
+    await client.call("Unlock", key=b"q/1")
+    await client.response(method, waiting)
+    assert await client.keys() == [b"q/2"]
