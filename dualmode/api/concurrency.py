@@ -19,7 +19,7 @@ SESSION_TTL_SECONDS: Final = 60
 
 _DESCEND, _ASCEND = 2, 1
 _BY_CREATE_REVISION: Final = 2
-_CREATE: Final = 1
+_CREATE, _MOD = 1, 2
 _GREATER: Final = 1
 
 
@@ -80,6 +80,13 @@ def leave(key: bytes, create_revision: int) -> etcdserverpb.TxnRequest:
     """Return a transaction that deletes the contender's key if it still exists."""
     deletion = etcdserverpb.RequestOp(request_delete_range=etcdserverpb.DeleteRangeRequest(key=key))
     return etcdserverpb.TxnRequest(compare=[has_create_revision(key, create_revision)], success=[deletion])
+
+
+def leave_unless_rewritten(key: bytes, create_revision: int) -> etcdserverpb.TxnRequest:
+    """Return the transaction of `leave`, restricted to a key that has not been written since its creation."""
+    request = leave(key, create_revision)
+    request.compare.add(key=key, target=_MOD, mod_revision=create_revision)
+    return request
 
 
 def leave_unless_oldest(name: bytes, key: bytes, create_revision: int) -> etcdserverpb.TxnRequest:

@@ -54,34 +54,16 @@ class ElectionService:
     async def _campaign(self, call: UnaryCall, request: v3electionpb.CampaignRequest) -> None:
         client = self._client_of(call)
         lease_id = await client.session(request.lease)
-        with QueueEntry(client, self._waiters, request.name, lease_id, is_lease_private=not request.lease) as place:
+        with QueueEntry(client, self._waiters, request.name, lease_id) as place:
             while True:
-                entered = await place.enter(concurrency.enter(place.key, request.value, lease_id))
-                if not entered.succeeded:
-                    await self._take_value_over(client, entered, place.key, lease_id, request.value)
+                entered = await place.enter(concurrency.enter(place.key, request.value, lease_id), request.value)
                 await place.wait_for_turn(call)
                 if await place.confirm() is not None:
                     break
-                if entered.succeeded:  # Otherwise the call that created the key has withdrawn it.
+                if place.is_creator:
                     raise _NOT_LEADER
         leader = v3electionpb.LeaderKey(name=request.name, key=place.key, rev=place.create_revision, lease=lease_id)
         call.reply(v3electionpb.CampaignResponse(header=entered.header, leader=leader).SerializeToString())
-
-    async def _take_value_over(
-        self, client: LocalClient, response: etcdserverpb.TxnResponse, key: bytes, lease_id: int, value: bytes
-    ) -> None:
-        """Update the value of a candidate's key that already existed."""
-        own = response.responses[0].response_range.kvs[0]
-        if own.value != value:
-            await self._replace(client, key, own.create_revision, value, lease_id)
-
-    async def _replace(
-        self, client: LocalClient, key: bytes, create_revision: int, value: bytes, lease_id: int
-    ) -> etcdserverpb.ResponseHeader:
-        response = await client.txn(concurrency.replace(key, create_revision, value, lease_id))
-        if not response.succeeded:
-            raise _NOT_LEADER
-        return response.header
 
     def proclaim(self, call: UnaryCall, message: bytes) -> None:
         """Change the leader's value without a new election."""
@@ -92,8 +74,10 @@ class ElectionService:
     async def _proclaim(self, call: UnaryCall, request: v3electionpb.ProclaimRequest) -> None:
         client, leader = self._client_of(call), request.leader
         lease_id = await client.session(leader.lease)
-        header = await self._replace(client, leader.key, leader.rev, request.value, lease_id)
-        call.reply(v3electionpb.ProclaimResponse(header=header).SerializeToString())
+        response = await client.txn(concurrency.replace(leader.key, leader.rev, request.value, lease_id))
+        if not response.succeeded:
+            raise _NOT_LEADER
+        call.reply(v3electionpb.ProclaimResponse(header=response.header).SerializeToString())
 
     def resign(self, call: UnaryCall, message: bytes) -> None:
         """Give up the leadership. This also succeeds if the caller is no longer the leader."""

@@ -39,7 +39,7 @@ class LockService:
     async def _lock(self, call: UnaryCall, request: v3lockpb.LockRequest) -> None:
         client = self._client_of(call)
         lease_id = await client.session(request.lease)
-        with QueueEntry(client, self._waiters, request.name, lease_id, is_lease_private=not request.lease) as place:
+        with QueueEntry(client, self._waiters, request.name, lease_id) as place:
             header = await self._acquire(call, place, concurrency.enter_and_look(request.name, place.key, lease_id))
         call.reply(v3lockpb.LockResponse(header=header, key=place.key).SerializeToString())
 
@@ -54,7 +54,7 @@ class LockService:
             await place.wait_for_turn(call)
             if (header := await place.confirm()) is not None:
                 return header
-            if response.succeeded:  # Otherwise the call that created the key has withdrawn it.
+            if place.is_creator:
                 raise _SESSION_EXPIRED
 
     def unlock(self, call: UnaryCall, message: bytes) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Protocol
+from typing import Final
 
 from dualmode import errors
 from dualmode.errors import RpcError
@@ -11,11 +11,8 @@ from dualmode.member.replica.leader_streams import CHECKS_WITHOUT_LEADER
 from dualmode.rpc.calls import UnaryCall
 from dualmode.rpc.departed_clients import DepartedClients
 
-
-class Waiter(Protocol):
-    """One call. `create_revision` is that of its key, or 0 until it has entered the queue."""
-
-    create_revision: int
+#: The number of recent acquisitions that are remembered.
+_GRANTS_KEPT: Final = 4096
 
 
 class Waiters:
@@ -23,9 +20,19 @@ class Waiters:
 
     def __init__(self, departed_clients: DepartedClients) -> None:
         self._departed_clients = departed_clients
-        #: By key, the call that began last, for as long as it runs.
-        self.newest: dict[bytes, Waiter] = {}
+        #: The create revisions of keys, oldest acquisition first.
+        self._granted: dict[int, None] = {}
         self._checks_cut_off = 0
+
+    def note_granted(self, create_revision: int) -> None:
+        """Record that the call which created a key has succeeded, so that it will never withdraw it."""
+        self._granted[create_revision] = None
+        if len(self._granted) > _GRANTS_KEPT:
+            del self._granted[next(iter(self._granted))]
+
+    def was_granted(self, create_revision: int) -> bool:
+        """Return whether a key was recently granted here, so that its holder can ask again without a write."""
+        return create_revision in self._granted
 
     def check(self, is_cut_off: bool) -> None:
         """Record whether this member is cut off by its disk. Call this once per election timeout."""

@@ -41,27 +41,53 @@ async def test_a_half_closed_caller_leaves_the_queue_before_its_turn(client: Mem
     assert await client.wait_for_keys(1) == [b"q/1"]
 
 
-async def test_a_half_closed_caller_keeps_a_key_whose_turn_has_come(client: MemberClient, method: str) -> None:
-    """Its repetition may be at another member, which grants the lock at that moment."""
-    call = await start_waiting(client, method)
-    release = client.start_call("Unlock", key=b"q/1")
-    call.is_awaited = False
-    await client.response("Unlock", release)
-    await expect_canceled(client, method, call)
+@pytest.mark.parametrize("is_repeated", [False, True])
+async def test_a_key_whose_turn_has_come_is_withdrawn_unless_a_repetition_has_adopted_it(
+    client: MemberClient, method: str, is_repeated: bool
+) -> None:
+    first = await start_waiting(client, method)
+    if is_repeated:
+        repeated = client.start_call(method, name=b"q", lease=2)
+        await settle(client)
+    release = client.start_call("Txn", success=[{"request_delete_range": {"key": b"q/1"}}])
+    first.disconnect()
+    await client.response("Txn", release)
+    if is_repeated:
+        await client.response(method, repeated)
     await settle(client)
-    assert await client.keys() == [b"q/2"]
+    assert await client.keys() == ([b"q/2"] if is_repeated else [])
+
+
+async def test_a_canceled_repetition_leaves_the_queue_unless_its_turn_has_come(
+    client: MemberClient, method: str
+) -> None:
+    """At its turn, the first call may be granted the lock by another member."""
+    first = await start_waiting(client, method)
+    repeated = client.start_call(method, name=b"q", lease=2)
+    await settle(client)
+    release = client.start_call("Txn", success=[{"request_delete_range": {"key": b"q/1"}}])
+    repeated.disconnect()
+    await client.response("Txn", release)
+    await client.response(method, first)
+    await client.call("LeaseGrant", ID=3, TTL=60)
+    calls = [client.start_call(method, name=b"q", lease=3) for _ in range(2)]
+    await settle(client)
+    assert await client.keys() == [b"q/2", b"q/3"]
+    for call in calls:
+        call.disconnect()
+    assert await client.wait_for_keys(1) == [b"q/2"]
 
 
 async def test_a_repeated_call_takes_over_the_place(client: MemberClient, method: str) -> None:
     first = await start_waiting(client, method)
-    before = (await client.call("Range", key=b"q/2")).kvs
+    [before] = (await client.call("Range", key=b"q/2")).kvs
     repeated = client.start_call(method, name=b"q", lease=2)
     await settle(client)
     first.disconnect()
     await settle(client)
     await client.call("Unlock", key=b"q/1")
     await client.response(method, repeated)
-    assert (await client.call("Range", key=b"q/2")).kvs == before
+    assert (await client.call("Range", key=b"q/2")).kvs[0].create_revision == before.create_revision
 
 
 async def test_a_repeated_call_enters_again_if_its_key_was_deleted(client: MemberClient, method: str) -> None:
@@ -83,16 +109,6 @@ async def test_a_canceled_call_of_the_holder_does_not_release(client: MemberClie
     client.start_call(method, name=b"q", lease=1).disconnect()
     await settle(client)
     assert await client.keys() == [b"q/1"]
-
-
-async def test_a_canceled_caller_keeps_a_key_whose_turn_has_come(client: MemberClient, method: str) -> None:
-    """Its repetition may be at another member, which grants the lock before a deletion would arrive."""
-    call = await start_waiting(client, method)
-    release = client.start_call("Txn", success=[{"request_delete_range": {"key": b"q/1"}}])
-    call.disconnect()
-    await client.response("Txn", release)
-    await settle(client)
-    assert await client.keys() == [b"q/2"]
 
 
 async def test_a_waiter_whose_key_was_deleted_fails(client: MemberClient, method: str) -> None:
