@@ -1,11 +1,14 @@
 """A call that is given up never deletes a key with which its repetition holds the lock or the leadership."""
 
+from typing import Any
+
 import pytest
 import trio
 import trio.testing
 
 from dualmode import errors
 from dualmode.errors import RpcError
+from dualmode.member.concurrency.local_client import LocalClient
 from tests.member.concurrency.client import MemberClient, UnaryCall
 
 pytestmark = pytest.mark.parametrize("method", ["Lock", "Campaign"])
@@ -129,3 +132,41 @@ async def test_a_call_that_is_canceled_before_it_enters_leaves_another_call_alon
     await client.call("Unlock", key=b"q/1")
     await client.response(method, waiting)
     assert await client.keys() == [b"q/2"]
+
+
+async def test_a_waiter_does_not_take_a_later_key_of_the_same_name_for_its_own(
+    client: MemberClient, method: str
+) -> None:
+    call = await start_waiting(client, method)
+    await client.call("DeleteRange", key=b"q/2")
+    for key in (b"q/3", b"q/2"):
+        await client.call("Put", key=key)
+    await client.call("Unlock", key=b"q/1")
+    with pytest.raises(RpcError):
+        await client.response(method, call)
+
+
+async def test_a_key_that_is_withdrawn_during_its_adoption_is_created_again(
+    client: MemberClient, method: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The Put and the deletion stand for an earlier call at another member."""
+    await client.call("LeaseGrant", ID=1, TTL=60)
+    await client.call("Put", key=b"q/1", lease=1)
+    txn = LocalClient.txn
+
+    async def txn_then_withdrawal(self: LocalClient, request: Any) -> Any:
+        monkeypatch.setattr(LocalClient, "txn", txn)
+        response = await txn(self, request)
+        await client.call("DeleteRange", key=b"q/1")
+        return response
+
+    monkeypatch.setattr(LocalClient, "txn", txn_then_withdrawal)
+    await client.call(method, name=b"q", lease=1)
+    assert await client.keys() == [b"q/1"]
+
+
+async def test_the_holder_asks_again_without_a_write(client: MemberClient, method: str) -> None:
+    await client.call("LeaseGrant", ID=1, TTL=60)
+    for _ in range(2):
+        await client.call(method, name=b"q", lease=1)
+    assert (await client.call("Range", key=b"q/1")).kvs[0].version == 1
