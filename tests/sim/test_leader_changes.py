@@ -98,16 +98,16 @@ def test_a_broken_member_is_detected(
 ) -> None:
     """With a bug injected into every member, some seed of the simulation must report `violation`.
 
-    The same seed must pass without the bug.
+    Another invariant may report the bug first in other seeds. Each seed that fails must pass without the bug.
     """
     for seed in range(_SEEDS):
         found = run_plan(plan(seed), prepare=in_every_member(inject_bug)).violation
         if found is not None:
-            assert violation in found
             outcome = run_plan(plan(seed))
             assert outcome.violation is None, describe_failure(outcome)
-            return
-    pytest.fail(f"{_SEEDS} runs did not detect the bug")
+            if violation in found:
+                return
+    pytest.fail(f"{_SEEDS} runs did not report {violation!r}")
 
 
 @pytest.mark.parametrize("seed", range(3))
