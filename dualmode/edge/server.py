@@ -157,6 +157,7 @@ class Server:
         try:
             while True:
                 await self._until_capacity()
+                await trio.lowlevel.checkpoint_if_cancelled()  # A cancellation may have closed the poller already.
                 if not await self._accept_while_possible(listener):
                     await trio.sleep(self.options.accept_pause_seconds)
         finally:

@@ -800,6 +800,19 @@ async def test_serve_returns_the_server_and_stops_with_its_nursery() -> None:
     assert listeners[0].sock.fileno() == -1
 
 
+async def test_a_server_that_is_cancelled_as_it_starts_ends_without_an_error() -> None:
+    """The cancellation has already ended the other users of its poller, as when a starting member is removed."""
+    listeners = bind_all(listen_sockets(["http://127.0.0.1:0"]))
+    server = Server(listeners, mux_with(), ServerOptions())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(server.polling.run)
+        nursery.cancel_scope.cancel()
+    with trio.CancelScope() as scope:
+        scope.cancel()
+        await server.run()
+    assert listeners[0].sock.fileno() == -1
+
+
 async def test_connections_close_when_their_server_stops() -> None:
     """Sinks and their tasks are notified however the server stops."""
     sinks: list[RecordingSink] = []
