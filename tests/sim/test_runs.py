@@ -179,9 +179,11 @@ def test_injected_bugs_are_detected(prepare: Callable[[World], None], violation:
     """
     for seed in range(8):
         plan = replace(frequent_faults_plan(seed, delay_seconds=0.05, pre_vote=False), **changes)
-        if violation in (run_plan(plan, prepare=prepare).violation or ""):
+        outcome = run_plan(plan, prepare=prepare)
+        if outcome.violation is not None:
+            assert violation in outcome.violation
             return
-    pytest.fail(f"8 runs did not report {violation!r}")
+    pytest.fail("the bug was not detected in 8 runs")
 
 
 def stores_do_not_wait_for_the_log(process: MemberProcess) -> None:
