@@ -208,6 +208,8 @@ def _requires(name: str, required: str) -> None:
 for _name in ("cluster-size", "cluster-allow-insecure-peers", "cluster-witness-timeout", "restore-from"):
     _requires(_name, "cluster-hosts")
 _requires("cluster-hosts", "cluster-size")
+_requires("cluster-forbid-empty", "cluster-hosts")
+_requires("restore-candidate", "restore-from")
 _requires("restore-identity", "restore-from")
 
 

@@ -244,9 +244,15 @@ GROUPS: Final = (
             Option("cluster-witness-timeout", DURATION, "0",
                    "With --cluster-hosts, how long a restarted member waits for absent members to confirm that its "
                    "data is not an older copy. 0 waits indefinitely.", since=DUALMODE),
+            Option("cluster-forbid-empty", BOOL, "false",
+                   "With --cluster-hosts, never found an empty cluster. If all members are empty, they wait until "
+                   "--restore-from provides a backup. Set it once the cluster exists.", since=DUALMODE),
             Option("restore-from", TEXT, "",
                    "With --cluster-hosts, start a cluster whose members are all empty from the newest backup in this "
                    "directory or at this s3://, gs:// or az:// URL.", since=DUALMODE),
+            Option("restore-candidate", TEXT, "",
+                   "Name of the backup to restore if --restore-from has several candidates for the newest one.",
+                   since=DUALMODE),
             Option("restore-identity", FILE, "", "Path to the age identity that decrypts the backups of "
                    "--restore-from.", since=DUALMODE),
             Option("force-new-cluster", BOOL, "false",

@@ -137,6 +137,8 @@ class UnattendedSettings:
     witness_timeout_seconds: float = math.inf
     restore_from: str = ""  # the location of backups; empty: a new cluster starts empty
     restore_identity: Path | None = None
+    restore_candidate: str = ""
+    forbids_empty: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -72,7 +72,9 @@ class MemberOptions(TypedDict, total=False):
     cluster_size: int
     cluster_allow_insecure_peers: bool
     cluster_witness_timeout: str | float
+    cluster_forbid_empty: bool
     restore_from: str
+    restore_candidate: str
     restore_identity: str | PathLike[str]
     force_new_cluster: bool
     heartbeat_interval: int

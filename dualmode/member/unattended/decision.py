@@ -31,6 +31,8 @@ class Found:
     """Create a new cluster, for the empty members whose processes are `runs`."""
 
     runs: frozenset[str]
+    #: Whether it may be founded only from a backup.
+    needs_backup: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,6 +244,12 @@ def _found(own: Report, survey: Survey) -> Found | Wait:
     for report in survey.reports:
         if (report.size, report.backups) != (own.size, own.backups):
             return Wait(f"{report.name} has a different --cluster-size or --restore-from: give all members the same")
+    needs_backup = any(report.forbids_empty for report in everyone)
+    if needs_backup and not own.backups:
+        return Wait(
+            "all members are empty, and --cluster-forbid-empty is set. Attach the members' volumes, or restore a "
+            "backup with --restore-from. For a first installation, remove --cluster-forbid-empty from all members"
+        )
     if names[0] != own.name:
         return Wait(f"all members are empty, and {names[0]} founds the cluster: see its log if this takes long")
-    return Found(frozenset(report.run for report in everyone))
+    return Found(frozenset(report.run for report in everyone), needs_backup)

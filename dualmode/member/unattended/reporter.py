@@ -53,6 +53,7 @@ def empty_report(settings: MemberSettings) -> Report:
         size=unattended.size if unattended else 0,
         token=cluster.token,
         backups=hashlib.sha256(location.encode(errors="replace")).hexdigest() if location else "",
+        forbids_empty=bool(unattended and unattended.forbids_empty),
     )
 
 

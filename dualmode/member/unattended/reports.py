@@ -60,6 +60,8 @@ class Report:
     removed: frozenset[int] = frozenset()
     #: By member ID, the highest committed index that each other member is known to have stored.
     reached: Mapping[int, int] = field(default_factory=dict)
+    #: The member's --cluster-forbid-empty.
+    forbids_empty: bool = False
 
     @property
     def has_usable_data(self) -> bool:
@@ -93,6 +95,7 @@ class Report:
             "members": [member.to_json() for member in self.members],
             "removed": sorted(self.removed),
             "reached": sorted(self.reached.items()),
+            "forbidsEmpty": self.forbids_empty,
         }
 
     @classmethod
@@ -117,6 +120,7 @@ class Report:
                 members=tuple(map(Member.from_json, fields["members"])),
                 removed=frozenset(map(int, fields["removed"])),
                 reached={int(member_id): int(index) for member_id, index in fields["reached"]},
+                forbids_empty=bool(fields.get("forbidsEmpty")),  # Earlier releases do not send it.
             )
         except (KeyError, TypeError, AttributeError, OverflowError) as error:
             raise ValueError(f"invalid report: {error!r}") from None

@@ -73,14 +73,20 @@ class Restorer:
                     path.unlink()
         shutil.rmtree(self._staging, ignore_errors=True)
 
-    async def stage(self, bootstrap: Bootstrap) -> bool:
+    async def stage(self, bootstrap: Bootstrap, needs_backup: bool = False) -> bool:
         """Restore the newest backup into the staging directory. Return False if the location has no backups.
 
-        Raises `DualmodeError` or `OSError` if the location is unreachable or its newest backup is unusable.
+        Raises `DualmodeError` or `OSError` if the location is unreachable, its newest backup is unusable, or it has
+        none although `needs_backup` is set.
         """
         try:
             backup = await trio.to_thread.run_sync(newest_backup, self._location, abandon_on_cancel=True)
-        except NoBackupsError:
+        except NoBackupsError as error:
+            if needs_backup:
+                raise NoBackupsError(
+                    f"{error}, and --cluster-forbid-empty is set. Correct --restore-from. For a first installation, "
+                    "remove --cluster-forbid-empty from all members"
+                ) from None
             _log.warning("there is no backup to restore, so this is a first installation", location=str(self._location))
             return False
         _log.info("restoring the newest backup", backup=str(backup), revision=backup.revision)

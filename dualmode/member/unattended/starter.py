@@ -276,7 +276,7 @@ class Starter:
             return False
         self.waiting.reason = "restoring the newest backup"
         try:
-            has_backup = await restorer.stage(bootstrap)
+            has_backup = await restorer.stage(bootstrap, decision.needs_backup)
         except (DualmodeError, OSError) as error:
             self._restore_at = trio.current_time() + self._restore_backoff.next_delay_seconds()
             self.waiting.note(f"cannot restore the newest backup, and will not start empty instead: {error}")

@@ -33,6 +33,18 @@ def test_the_lowest_numbered_empty_member_bootstraps_the_cluster() -> None:
     )
 
 
+@pytest.mark.parametrize("forbidding", range(3))
+def test_one_member_that_forbids_an_empty_cluster_makes_founding_depend_on_a_backup(forbidding: int) -> None:
+    def decision(**fields):
+        reports = [empty_report(number, forbids_empty=number == forbidding, **fields) for number in range(3)]
+        received = [Report.from_json(json.loads(json.dumps(report.to_json()))) for report in reports[1:]]
+        return decide(reports[0], Survey(tuple(received)))
+
+    assert "--cluster-forbid-empty is set" in decision().reason
+    assert decision(backups="digest") == Found(frozenset({"run0", "run1", "run2"}), needs_backup=True)
+    assert decide(empty_report(0, forbids_empty=True), Survey((LEADER,))) == Join(LEADER)
+
+
 @pytest.mark.parametrize("state", [State.EMPTY, State.DAMAGED, State.REMOVED])
 def test_a_member_without_usable_data_joins_the_latest_leader(state: State) -> None:
     """A survey has the other members' reports. LEADER is m1 in term 2, and m2 claims to lead in term 1."""

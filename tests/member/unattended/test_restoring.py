@@ -5,11 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import trio
 
+from dualmode.backups.errors import NoBackupsError
 from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.config.settings import MemberSettings
 from dualmode.errors import StartError
+from dualmode.member.replica.open_member import Bootstrap
 from dualmode.member.unattended.restoring import Restorer, revision_bump
 
 
@@ -30,6 +33,13 @@ def test_a_restore_location_that_names_a_single_backup_is_rejected(name: str, tm
             make_restorer(location, tmp_path / "data")
     (tmp_path / name).mkdir()
     make_restorer(str(tmp_path / name), tmp_path / "data")
+
+
+def test_a_location_without_backups_is_a_first_installation_unless_that_is_forbidden(tmp_path: Path) -> None:
+    restorer, bootstrap = make_restorer(str(tmp_path), tmp_path / "data"), Bootstrap("m1", {"m1": ()}, "token")
+    assert trio.run(restorer.stage, bootstrap, False) is False
+    with pytest.raises(NoBackupsError, match="has no backups, and --cluster-forbid-empty is set"):
+        trio.run(restorer.stage, bootstrap, True)
 
 
 def test_a_later_restore_bumps_the_revision_beyond_all_writes_since_an_earlier_one() -> None:
