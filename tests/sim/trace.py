@@ -16,7 +16,8 @@ class Violation(Exception):  # noqa: N818  # it is not an error of the program t
 class Trace:
     """The events of a run. Runs of one seed have equal digests. `echo` receives each line as it is recorded."""
 
-    def __init__(self, echo: Callable[[str], None] | None = None) -> None:
+    def __init__(self, echo: Callable[[str], None] | None = None, now: Callable[[], float] = trio.current_time) -> None:
+        self._now = now
         self._digest = hashlib.sha256()
         self._echo = echo
         #: The number of events of each kind.
@@ -26,7 +27,7 @@ class Trace:
     def note(self, kind: str, text: str = "") -> None:
         """Record an event at the current time."""
         self.counts[kind] += 1
-        line = f"{trio.current_time():10.4f} {kind} {text}"
+        line = f"{self._now():10.4f} {kind} {text}"
         self._digest.update(line.encode())
         self.last_lines.append(line)
         if self._echo is not None:
