@@ -94,6 +94,7 @@ class Serving:
         if peer_tls is not None:
             peer_server_tls = server_tls(peer_tls, data_dir / "fixtures" / "peer", peer_urls)
             self._peer_options = ServerOptions(tls=peer_server_tls, chunk_bytes=2 * limits.RECEIVE_BYTES)
+        self.certificates.follow(tls, self._peer_options.tls)
         self._metrics_listeners: list[Listener] = []
         self._peer_listeners: list[Listener] = []
         #: The client listeners, by kind of traffic.

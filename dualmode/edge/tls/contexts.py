@@ -98,6 +98,10 @@ class ServerTls:
         """Create the session for an accepted connection."""
         return TlsSession(self._context.current(now), server_side=True)
 
+    def loaded_files(self, now: float) -> dict[str, bytes]:
+        """Return the contents of the files that a new connection would use, by file name."""
+        return self._context.loaded_files(now)
+
     def check_validity(self, chain: PeerChain, now: float) -> None:
         """Raise PeerError if a certificate in a client's chain has expired or is on the revocation list."""
         if chain.expires_at < self._wall_clock():
@@ -161,6 +165,10 @@ class ClientTls:
     def context(self, now: float) -> ssl.SSLContext:
         """Return the current context, for libraries such as httpx that perform TLS themselves."""
         return self._context.current(now)
+
+    def loaded_files(self, now: float) -> dict[str, bytes]:
+        """Return the contents of the files that a new connection would use, by file name."""
+        return self._context.loaded_files(now)
 
     def session(self, now: float, host: str) -> TlsSession:
         """Create the session for a connection to `host`, which is the name to verify unless `server_name` is set."""

@@ -15,7 +15,7 @@ from dualmode.runtime.lazy_imports import import_in_thread, lazily
 if TYPE_CHECKING:
     from cryptography import x509
 
-    from dualmode.edge.tls import certificates, compatibility
+    from dualmode.edge.tls import ClientTls, ServerTls, certificates, compatibility
 else:  # slow to import, and not needed by a server without TLS
     certificates, compatibility = lazily("dualmode.edge.tls.certificates"), lazily("dualmode.edge.tls.compatibility")
 
@@ -29,7 +29,8 @@ _log = log.get("edge")
 class CertificateMonitor:
     """A monitor that warns of certificates that expire soon or that OpenSSL rejects.
 
-    Every check reads the files again, because they can be replaced while the server runs.
+    Files can be replaced while the server runs, and a replacement that cannot be loaded does not take effect. Expiry
+    therefore refers to the contents in use, and to the file on disk only if nothing has loaded it.
     """
 
     def __init__(
@@ -42,14 +43,23 @@ class CertificateMonitor:
         self._ca_files = [file for file in dict.fromkeys(ca_files) if file]
         self._files = [file for file in dict.fromkeys((*chain_files, *self._ca_files)) if file]
         self._now = now
+        self._users: list[ServerTls | ClientTls] = []
+
+    def follow(self, *users: ServerTls | ClientTls | None) -> None:
+        """Take the contents in use from these TLS configurations. None is ignored."""
+        self._users += [user for user in users if user is not None]
 
     def expiry_times(self) -> dict[str, datetime]:
         """Return when each readable file expires: a chain with its first certificate, a CA bundle with its last."""
-        return {
-            file: (max if file in self._ca_files else min)(one.not_valid_after_utc for one in found)
-            for file in self._files
-            if (found := _read(file))
-        }
+        loaded = [user.loaded_files(trio.current_time()) for user in self._users]
+        times = {}
+        for file in self._files:
+            in_use = {files[file] for files in loaded if file in files}
+            versions = [certificates.read_certificates(pem) for pem in in_use] or [_read(file)]
+            choose = max if file in self._ca_files else min
+            if found := [choose(one.not_valid_after_utc for one in version) for version in versions if version]:
+                times[file] = min(found)
+        return times
 
     def metric(self) -> dict[tuple[str, ...], float]:
         """Return the expiry time of each file in Unix seconds."""

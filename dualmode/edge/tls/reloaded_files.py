@@ -42,17 +42,25 @@ class ReloadedFiles(Generic[Value]):
 
     def current(self, now: float) -> Value:
         """Return the value to use at `now`, in monotonic seconds, reloading it if necessary."""
-        if now - self._checked_at >= TLS_RELOAD_SECONDS:
-            self._checked_at = now
-            self._check()
+        self._check_if_due(now)
         if self._value is None:
             self._value = self._load()
         return self._value
+
+    def loaded_files(self, now: float) -> dict[str, bytes]:
+        """Return the contents that the value for use at `now` was built from, by file name."""
+        self._check_if_due(now)
+        return dict(zip(self._files, self._contents, strict=True))
 
     def reload(self) -> None:
         """Check the files immediately, and report an error even if it was reported before."""
         self._error = ""
         self._check()
+
+    def _check_if_due(self, now: float) -> None:
+        if now - self._checked_at >= TLS_RELOAD_SECONDS:
+            self._checked_at = now
+            self._check()
 
     def _check(self) -> None:
         try:

@@ -49,6 +49,10 @@ class EndpointTls(ClientTls):
                 )
         return self._loaded
 
+    def loaded_files(self, now: float) -> dict[str, bytes]:
+        """Return the contents of the files that a new connection would use, or nothing before the first use."""
+        return {} if self._loaded is None else self._loaded.loaded_files(now)
+
     def context(self, now: float) -> ssl.SSLContext:
         """Return the current TLS context. Raises PeerError if a file is unusable."""
         try:

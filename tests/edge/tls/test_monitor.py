@@ -8,14 +8,17 @@ from typing import Any
 
 import pytest
 import trio
+import trustme
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from structlog.testing import capture_logs
 
+from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
 from dualmode.edge.tls.certificates import read_certificates
 from dualmode.edge.tls.monitor import CertificateMonitor
+from tests.edge.certificates import write_pair
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 
@@ -65,3 +68,24 @@ async def test_expiry_warnings_start_weeks_ahead_and_repeat_daily(tmp_path: Path
     assert warnings[0].startswith(f"the certificate in {chain} expires in 29 days; replace the file")
     assert warnings[-1].startswith(f"the certificate in {chain} has expired")
     assert len(warnings) == 32
+
+
+@pytest.mark.parametrize(
+    "load", [lambda *pair: ServerTls(TlsOptions(*pair), print), lambda *pair: ClientTls(ClientTlsOptions("", *pair))]
+)
+async def test_expiry_refers_to_the_certificate_in_use_until_a_renewal_loads(tmp_path, autojump_clock, load):
+    cert, key, ca = str(tmp_path / "cert.pem"), str(tmp_path / "key.pem"), trustme.CA()
+    renewed_until = NOW + timedelta(days=365)
+    write_pair(ca.issue_cert("m1", not_after=NOW), cert, key)
+    monitor = CertificateMonitor([cert], [])
+    monitor.follow(load(cert, key), None)
+
+    renewed = ca.issue_cert("m1", not_after=renewed_until)
+    write_pair(renewed, cert, str(tmp_path / "misplaced-key.pem"))
+    assert monitor.expiry_times() == {cert: NOW}
+    await trio.Path(cert).unlink()
+    await trio.sleep(2)
+    assert monitor.expiry_times() == {cert: NOW}
+    write_pair(renewed, cert, key)
+    await trio.sleep(2)
+    assert monitor.expiry_times() == {cert: renewed_until}
