@@ -219,6 +219,11 @@ class Session:
         return not (self.is_over or self._is_leaving or self.is_suspect) and self._resets_left > 0
 
     @property
+    def has_failed_handshake(self) -> bool:
+        """Whether the connection ended before its TLS handshake was complete."""
+        return self.is_over and self._tls is not None and not self._tls.is_established
+
+    @property
     def has_free_stream(self) -> bool:
         """Whether a new call would not have to wait for another to finish, as far as is known."""
         return not self._is_greeted or self._http.can_open_stream()

@@ -49,6 +49,8 @@ class SessionSocket:
             self._on_error(error)
         else:
             self._session.receive(data, monotonic())
+            if data and self._session.has_failed_handshake:
+                self.write()  # the TLS alert, from which the server logs the reason
 
     def _on_error(self, error: OSError) -> None:
         reraise_from_signal_handler(error)

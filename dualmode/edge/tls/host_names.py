@@ -17,6 +17,8 @@ _HOST_NAME: Final = re.compile(rf"{_LABEL}(\.{_LABEL})*", re.ASCII | re.IGNORECA
 #: OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH.
 _HOSTNAME_MISMATCH: Final = 62
 _ADDRESS_MISMATCH: Final = 64
+#: A fatal bad_certificate alert in a plaintext record (RFC 8446 section 6).
+_BAD_CERTIFICATE_ALERT: Final = b"\x15\x03\x03\x00\x02\x02\x2a"
 #: The number of a certificate's names that an error lists.
 _LISTED_NAMES: Final = 8
 
@@ -78,24 +80,40 @@ def check_host(certificate: Mapping[str, Any], host: str) -> None:
     raise error
 
 
-def _check_server(connection: ssl.SSLObject | ssl.SSLSocket, suffix: str = "") -> None:
-    if connection.context.verify_mode != ssl.CERT_NONE:
-        check_host(connection.getpeercert() or {}, (connection.server_hostname or "") + suffix)
-
-
 class _CheckedObject(ssl.SSLObject):
     #: The dialled name's trailing dot, if any, which `server_hostname` lacks.
     suffix = ""
+    outgoing: ssl.MemoryBIO
+    _sslobj: Any
 
     def do_handshake(self) -> None:
-        super().do_handshake()
-        _check_server(self, self.suffix)
+        if self.context.verify_mode == ssl.CERT_NONE:
+            super().do_handshake()
+            return
+        try:
+            super().do_handshake()
+        except ssl.SSLWantReadError:
+            # In TLS 1.2 the server finishes first, so it must be refused before the client's last messages leave.
+            if chain := self._sslobj.get_verified_chain():
+                self._check_server(chain[0].get_info())
+            raise
+        self._check_server(self.getpeercert() or {})
+
+    def _check_server(self, certificate: Mapping[str, Any]) -> None:
+        """Check the name. On a mismatch, replace the unsent messages with an alert, so that the server can log it."""
+        try:
+            check_host(certificate, (self.server_hostname or "") + self.suffix)
+        except ssl.SSLCertVerificationError:
+            self.outgoing.read()
+            self.outgoing.write(_BAD_CERTIFICATE_ALERT)
+            raise
 
 
 class _CheckedSocket(ssl.SSLSocket):
     def do_handshake(self, block: bool = False) -> None:
         super().do_handshake(block)
-        _check_server(self)
+        if self.context.verify_mode != ssl.CERT_NONE:
+            check_host(self.getpeercert() or {}, self.server_hostname or "")
 
 
 class ClientContext(ssl.SSLContext):
@@ -118,6 +136,6 @@ class ClientContext(ssl.SSLContext):
         """Create a connection. A trailing dot is left out of the server name, because Go's servers refuse it."""
         name = server_hostname.decode("ascii") if isinstance(server_hostname, bytes) else server_hostname
         connection = super().wrap_bio(incoming, outgoing, server_side, name and name.removesuffix("."), session)
-        if name and name.endswith("."):
-            cast(_CheckedObject, connection).suffix = "."
+        checked = cast(_CheckedObject, connection)
+        checked.outgoing, checked.suffix = outgoing, "." if name and name.endswith(".") else ""
         return connection

@@ -7,7 +7,7 @@ from contextlib import nullcontext
 import pytest
 import trustme
 
-from dualmode.edge.tls import ClientTls, ClientTlsOptions
+from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
 from dualmode.edge.tls.host_names import check_host
 from dualmode.edge.tls.peer_address import names_in_hosts_file
 from dualmode.edge.tls.session import TlsSession
@@ -115,6 +115,18 @@ def test_a_host_with_a_trailing_dot_is_verified_and_sent_in_sni_without_the_dot(
         client.receive(server.take_output())
     assert client.is_established is is_valid
     assert not is_valid or sent == ["m1.test"]
+
+
+@pytest.mark.parametrize("version", ["TLS1.2", "TLS1.3"])
+def test_a_server_with_the_wrong_name_receives_an_alert_and_no_client_certificate(certs, version):
+    server = ServerTls(TlsOptions(certs.cert, certs.key, certs.ca, max_version=version), print).session(0)
+    client = ClientTls(ClientTlsOptions(certs.ca, certs.client_cert, certs.client_key)).session(0, "other.test")
+    client.start()
+    server.receive(client.take_output())
+    with pytest.raises(PeerError, match="mismatch"):
+        client.receive(server.take_output())
+    with pytest.raises(PeerError, match="the peer rejected the certificate"):
+        server.receive(client.take_output())
 
 
 def test_every_matching_line_of_a_hosts_file_is_used():
