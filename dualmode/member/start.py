@@ -23,6 +23,7 @@ from dualmode.member.cluster.admission import JOIN_PATH, Admissions
 from dualmode.member.cluster.data_dir_tracker import DataDirTracker
 from dualmode.member.cluster.joining import ReplaceLost, check_is_new, check_own_urls, join
 from dualmode.member.cluster.opening import Opened, open_data
+from dualmode.member.cluster.peer_urls import warn_if_not_listening
 from dualmode.member.maintenance.scrub import Scrubber
 from dualmode.member.peering import Peering
 from dualmode.member.replica.free_space import segment_bytes
@@ -142,6 +143,7 @@ def _listening(settings: MemberSettings) -> Iterator[_Network]:
             lambda text: _log.warning(text),
             server_name,
         )
+        serving.certificates.follow(stream_tls, call_tls)
         client = PeerClient(call_tls, dialer=Dialer(settings.core.election_seconds, _source_address(cluster)))
         yield _Network(serving, flusher, client, stream_tls, call_tls)
     finally:
@@ -275,6 +277,9 @@ async def _serve_until_stopped(
         nursery.start_soon(close_when, peering.removed, peering.leave)
         nursery.start_soon(tracker.run)
         nursery.start_soon(serving.certificates.run)
+        if len(member.membership) > 1 and (own := member.membership.get(member.opened.member_id)):
+            cluster = settings.cluster
+            nursery.start_soon(warn_if_not_listening, own.peer_urls, cluster.advertise_peer_urls, cluster.peer_urls)
         if settings.serving.enforces_revocation:
             nursery.start_soon(WatchRevoker(member.watch_hub, member.access).run)
         await nursery.start(peering.run)

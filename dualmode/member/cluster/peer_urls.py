@@ -9,6 +9,7 @@ would otherwise show late: the member runs, but its peers connect to the wrong a
 
 from __future__ import annotations
 
+import ipaddress
 import re
 import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -18,6 +19,7 @@ import trio
 
 from dualmode import errors
 from dualmode.errors import StartError
+from dualmode.runtime import log
 from dualmode.urls import Url, parse_url
 
 #: A host character in a Go URL. Non-ASCII bytes may be percent-encoded, a percent sign must be, and nothing else may.
@@ -32,6 +34,8 @@ _OLD_SOCKET: Final = re.compile(rf"{_NAME}*:[0-9]*")
 
 #: Returns the TCP addresses of a host and port.
 Resolve = Callable[[str, int], Awaitable[set[tuple[str, int]]]]
+
+_log = log.get("member")
 
 
 def normalize(urls: Sequence[str], has_old_members: bool) -> list[str]:
@@ -89,6 +93,44 @@ async def resolve_host(host: str, port: int) -> set[tuple[str, int]]:
     """Return the TCP addresses of `host` and `port`; none if the name cannot be resolved."""
     try:
         found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except OSError:
+    except (OSError, UnicodeError):
         return set()
     return {(str(address[0]), int(address[1])) for *_, address in found}
+
+
+async def warn_if_not_listening(
+    registered: Sequence[str], advertised: Sequence[Url], listening: Sequence[Url], resolve: Resolve = resolve_host
+) -> None:
+    """Log a warning for each of a member's `registered` peer URLs that leads to none of its listeners.
+
+    A URL that the operator still advertises may be forwarded to a listener, unless all of those are on loopback.
+    Unix sockets and names that do not resolve are not checked.
+    """
+    bound = [
+        (url, host) for url in listening if not url.is_unix for host, _ in await resolve(url.host or "::", url.port)
+    ]
+    for text in registered:
+        try:
+            url = parse_url(text)
+        except ValueError:  # etcd admits URLs that it cannot listen on
+            continue
+        hosts = set() if url.is_unix else {host for host, _ in await resolve(url.host, url.port)}
+        is_served = any(
+            (own.scheme, own.port) == (url.scheme, url.port)
+            and (host in hosts or ipaddress.ip_address(host).is_unspecified)
+            for own, host in bound
+        )
+        may_be_forwarded = url in advertised and (
+            any(map(_is_loopback, hosts)) or not all(_is_loopback(host) for _, host in bound)
+        )
+        if hosts and not is_served and not may_be_forwarded:
+            _log.warning(
+                "this member does not listen on its registered peer URL, so its peers cannot reach it; "
+                "correct --listen-peer-urls, or register another URL with `member update`",
+                registered=text,
+                listen_peer_urls=",".join(map(str, listening)),
+            )
+
+
+def _is_loopback(address: str) -> bool:
+    return ipaddress.ip_address(address).is_loopback

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from structlog.testing import capture_logs
 
 from dualmode import errors
 from dualmode.errors import RpcError
-from dualmode.member.cluster.peer_urls import normalize
+from dualmode.member.cluster.peer_urls import normalize, warn_if_not_listening
+from dualmode.urls import parse_url
 
 
 @pytest.mark.parametrize(
@@ -60,3 +62,29 @@ def test_socket_urls_are_restricted_with_etcd_3_4_members(url: str, is_valid: bo
         assert (normalize([url], has_old_members=True) == [url]) == is_valid
     except RpcError:
         assert not is_valid
+
+
+@pytest.mark.parametrize(
+    ("registered", "is_advertised", "listening", "warns"),
+    [
+        ("https://10.0.0.1:2380", False, "https://10.0.0.1:2380", False),
+        ("https://m1:2380", False, "https://10.0.0.1:2380", False),
+        ("https://m1:2380", False, "https://0.0.0.0:2380", False),
+        ("https://m1:32380", True, "https://10.0.0.9:2380", False),  # behind NAT
+        ("http://127.0.0.1:32380", True, "http://localhost:2380", False),  # behind a local forwarder
+        ("https://unknown:2380", False, "http://localhost:2380", False),
+        ("unix://m1:2380", False, "unix://m1:2380", False),
+        ("http://m1:2380", False, "http://localhost:2380", True),
+        ("http://m1:2380", True, "http://localhost:2380", True),
+        ("https://m1:2380", False, "http://0.0.0.0:2380", True),
+        ("https://m1:2380", False, "https://10.0.0.1:2381", True),
+    ],
+)
+async def test_a_member_warns_if_its_registered_url_leads_to_no_listener(registered, is_advertised, listening, warns):
+    async def resolve(host, port):
+        return set() if host == "unknown" else {({"m1": "10.0.0.1", "localhost": "127.0.0.1"}.get(host, host), port)}
+
+    advertised = parse_url(registered if is_advertised else "http://localhost:2380")
+    with capture_logs() as lines:
+        await warn_if_not_listening([registered], [advertised], [parse_url(listening)], resolve)
+    assert [line["registered"] for line in lines] == [registered] * warns
