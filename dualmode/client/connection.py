@@ -1,7 +1,7 @@
 """A raw HTTP/2 client connection on trio, which delivers responses through callbacks.
 
 It deals in headers, bytes and trailers, and knows nothing of gRPC. The proxy forwards on it without a task per call,
-and `Channel` builds calls on it. Sending never blocks.
+and `calls.py` builds calls on it. Sending never blocks.
 
 A request may be sent again only if it provably has not reached the server: its bytes were still unsent when the
 connection failed, the server refused the stream (RFC 9113 section 8.7), or the server's GOAWAY names a lower last
@@ -151,6 +151,11 @@ class UpstreamConnection(FlusherMember):
         is_allowed = len(self._sinks) + self.cancelled_streams < self._stream_allowance
         return is_allowed and self.is_open and self._http.can_open_stream()
 
+    @property
+    def has_free_stream(self) -> bool:
+        """Whether the server would accept another stream, regardless of `allow_streams`."""
+        return self.is_open and self._http.can_open_stream()
+
     def allow_streams(self, count: int) -> None:
         """Limit the sum of open and cancelled streams to `count`."""
         self._stream_allowance = count
@@ -181,7 +186,7 @@ class UpstreamConnection(FlusherMember):
         return len(self._sinks)
 
     def open_stream(self, head: Fields, sink: ResponseSink, body: bytes = b"", end: bool = False) -> int:
-        """Send request headers, pseudo-headers first, and optionally a body. Requires `can_open_stream`."""
+        """Send request headers, pseudo-headers first, and optionally a body. Requires `has_free_stream`."""
         stream_id = self._http.open_stream(head, body, end)
         self._sinks[stream_id] = sink
         self._newest_stream = stream_id

@@ -13,6 +13,8 @@ RETAINED_BYTES: Final = MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES
 #: The delay between two failed connection rounds while calls are waiting, and the additional delay while none is.
 ROUND_PAUSE_SECONDS: Final = 0.1
 RETRY_SECONDS: Final = 1.0
+#: How often an endpoint is dialled while it leads to an unsuitable member, in case it is a load balancer.
+DIALS: Final = 4
 #: The interval between health checks.
 PROXY_HEALTH_SECONDS: Final = 2.0
 #: How long an endpoint may stay silent before its calls fail. An election takes a second or two, which clients should

@@ -140,7 +140,10 @@ async def _serve_until_stopped(
 ) -> None:
     """Create and start the components, and shut them down gracefully when `stopping` is set."""
     transports = HttpTransports(
-        EndpointTls(settings.upstream_tls), settings.dial_timeout_seconds, settings.write_timeout_seconds
+        EndpointTls(settings.upstream_tls),
+        settings.dial_timeout_seconds,
+        settings.write_timeout_seconds,
+        connector.rule,
     )
     async with transports, trio.open_nursery() as nursery:
         proxy_user = ProxyUser(EndpointCalls(upstreams), *(settings.own_user or ()))
@@ -148,6 +151,7 @@ async def _serve_until_stopped(
 
         nursery.start_soon(serving.polling.run)
         nursery.start_soon(upstreams.run)
+        nursery.start_soon(transports.run)
         nursery.start_soon(HealthChecker(upstreams, connector.probe_connection).run)
         if settings.refresh_seconds:
             nursery.start_soon(discovery.run, upstreams, proxy_user)

@@ -110,7 +110,7 @@ class FakeUpstreams:
     def with_capacity(self, full: Any) -> None:
         """Return None; there is no other connection."""
 
-    def for_client(self, first: Any, client: object, *, is_unfinished: bool) -> FakeUpstreams | None:
+    def for_client(self, first: Any, client: object, *, is_bulk: bool) -> FakeUpstreams | None:
         return self if self.can_open_stream else None
 
     def open_stream(self, head: Fields, sink: Any, body: bytes = b"", end: bool = False) -> int:

@@ -1,7 +1,8 @@
 """The only module of the proxy that opens connections to endpoints, so that `EndpointRule` applies to all of them.
 
 - `EndpointConnector` opens gRPC connections, probes them and checks the result against the rule.
-- `HttpTransports` carries plain HTTP, only to endpoints whose gRPC connection has passed and is still open.
+- `HttpTransports` carries plain HTTP, only to endpoints whose gRPC connection has passed and is still open. Each of its
+  connections is probed too, before it carries a request to the JSON gateway.
 - `open_bytes` serves TCP mode, which inspects no traffic and uses only configured addresses.
 """
 
@@ -15,10 +16,9 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Final, Protocol
 
-import httpx
 import trio
 
-from dualmode.client.allowed_addresses import DRAINING, EndpointInfo, EndpointRule
+from dualmode.client.allowed_addresses import DRAINING, OTHER_CLUSTER, EndpointInfo, EndpointRule
 from dualmode.client.connecting import connect
 from dualmode.client.connection import SharedRounds, UpstreamConnection
 from dualmode.config.settings import UpstreamTls
@@ -27,9 +27,11 @@ from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.httpx_clients import new_transport
 from dualmode.http.interface import HttpClientConnection
-from dualmode.proxy.endpoints.extra_connections import limit_cancellations
-from dualmode.proxy.endpoints.probing import is_draining, probe_endpoint
+from dualmode.proxy.endpoints.http_connection import HttpConnection
+from dualmode.proxy.endpoints.pool import limit_cancellations
+from dualmode.proxy.endpoints.probing import OtherClusterError, is_draining, probe_endpoint
 from dualmode.proxy.endpoints.tls import EndpointTls
+from dualmode.proxy.limits import DIALS, PROXY_HEALTH_SECONDS
 from dualmode.runtime import log
 from dualmode.urls import Url
 
@@ -110,7 +112,35 @@ class EndpointConnector:
         self.on_cluster: Callable[[], None] = lambda: None
 
     async def open(self, target: Url, start_task: Callable[..., Any]) -> Opened:
-        """Connect to `target` and probe it. Raises PeerError if it is unreachable or the rule refuses it."""
+        """Connect to `target` and probe it. Raises PeerError if it is unreachable or the rule refuses it.
+
+        A load balancer may choose a better member next time, so an unsuitable connection is replaced a few times.
+        OtherClusterError is raised only if none of them has reached this proxy's cluster.
+        """
+        unfit: Opened | None = None
+        try:
+            for dial in range(1, DIALS + 1):
+                try:
+                    opened = await self._open_once(target, start_task)
+                except PeerError as error:
+                    if isinstance(error, OtherClusterError) and dial < DIALS:
+                        continue
+                    if unfit is None or not unfit.connection.is_open:
+                        raise
+                    break
+                if unfit is not None:
+                    unfit.connection.close()
+                if not opened.info.problem or opened.info.is_silent:
+                    return opened
+                unfit = opened
+        except BaseException:
+            if unfit is not None:
+                unfit.connection.abort()
+            raise
+        assert unfit is not None, "the last dial has returned, raised or found an unhealthy member"
+        return unfit
+
+    async def _open_once(self, target: Url, start_task: Callable[..., Any]) -> Opened:
         timeout_seconds = self._dial_timeout_seconds
         connection = await connect(target, self.tls, self._make_http, self._flusher, start_task, timeout_seconds)
         connection.rounds = self.rounds
@@ -135,7 +165,7 @@ class EndpointConnector:
             if self._refused.get(target) != refusal:
                 self._refused[target] = refusal
                 _log.error("refusing to use an endpoint", endpoint=str(target), reason=refusal)
-            raise PeerError(f"{target}: {refusal}")
+            raise (OtherClusterError if refusal.startswith(OTHER_CLUSTER) else PeerError)(f"{target}: {refusal}")
         self._refused.pop(target, None)
         if self.rule.accept(info):
             self.on_cluster()
@@ -177,8 +207,16 @@ class HttpTransports:
     TLS contexts, because httpx changes the ALPN protocols of the context it is given.
     """
 
-    def __init__(self, tls: EndpointTls, dial_timeout_seconds: float, write_timeout_seconds: float) -> None:
+    def __init__(
+        self,
+        tls: EndpointTls,
+        dial_timeout_seconds: float,
+        write_timeout_seconds: float,
+        rule: EndpointRule | None = None,
+    ) -> None:
+        """Without `rule`, connections are not probed."""
         self._tls = tls
+        self._rule = rule
         #: None means no timeout.
         self.write_timeout_seconds = write_timeout_seconds or None
         #: httpx's request extensions: the timeouts for connecting and for writing one chunk of a body.
@@ -188,24 +226,33 @@ class HttpTransports:
             self.extensions["sni_hostname"] = tls.settings.server_name
         #: A placeholder for plaintext endpoints. It trusts no certificate.
         self._no_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._connections: dict[Url, ReloadingPool[_IdleTransports]] = {}
+        self._connections: dict[Url, ReloadingPool[_IdleConnections]] = {}
 
     @asynccontextmanager
-    async def to(self, target: Url) -> AsyncIterator[httpx.AsyncHTTPTransport]:
-        """Lend a transport to `target` for one request. Raises PeerError."""
+    async def to(self, target: Url) -> AsyncIterator[HttpConnection]:
+        """Lend a connection to `target` for one request. Raises PeerError."""
         context = self._tls.context(trio.current_time()) if target.is_tls else self._no_context
         kept = self._connections.get(target)
         if kept is None:
-            kept = self._connections[target] = ReloadingPool(partial(_IdleTransports, target))
+            kept = self._connections[target] = ReloadingPool(partial(_IdleConnections, target, self._rule))
         async with kept.for_call(context) as idle:
-            transport, is_reusable = idle.take(), False
+            connection, is_reusable = idle.take(), False
             try:
-                yield transport
+                yield connection
                 is_reusable = True
             finally:
-                if not (is_reusable and idle.keep(transport)):
+                if not (is_reusable and idle.keep(connection)):
                     with trio.move_on_after(PEER_CLOSE_SECONDS, shield=True):
-                        await transport.aclose()
+                        await connection.aclose()
+
+    async def run(self) -> None:
+        """Close the connections that stay idle, until cancelled."""
+        while True:
+            await trio.sleep(PROXY_HEALTH_SECONDS)
+            for kept in list(self._connections.values()):
+                if kept.context:
+                    async with kept.for_call(kept.context) as idle:
+                        await idle.close_unused()
 
     async def __aenter__(self) -> HttpTransports:
         return self
@@ -217,31 +264,39 @@ class HttpTransports:
             await kept.close()
 
 
-class _IdleTransports:
+class _IdleConnections:
     """The idle connections to one endpoint, each in its own transport.
 
     httpcore's pool counts busy connections toward its limit on idle ones, and visits all of them for every request.
     """
 
-    def __init__(self, target: Url, context: ssl.SSLContext) -> None:
+    def __init__(self, target: Url, rule: EndpointRule | None, context: ssl.SSLContext) -> None:
         self._target = target
+        self._rule = rule
         self._context = context
-        self._idle: list[httpx.AsyncHTTPTransport] = []
+        #: The connections with the time of their last use, least recent first.
+        self._idle: list[tuple[HttpConnection, float]] = []
 
-    def take(self) -> httpx.AsyncHTTPTransport:
-        """Remove and return the most recently used transport, or return a new one."""
+    def take(self) -> HttpConnection:
+        """Remove and return the most recently used connection, or return a new one."""
         if self._idle:
-            return self._idle.pop()
-        return new_transport(self._context, idle_connections=1, unix_path=self._target.path or None)
+            return self._idle.pop()[0]
+        transport = new_transport(self._context, idle_connections=1, unix_path=self._target.path or None)
+        return HttpConnection(transport, self._target, self._rule)
 
-    def keep(self, transport: httpx.AsyncHTTPTransport) -> bool:
-        """Keep `transport` for another request unless enough are idle, and return whether it was kept."""
+    def keep(self, connection: HttpConnection) -> bool:
+        """Keep `connection` for another request unless enough are idle, and return whether it was kept."""
         if len(self._idle) >= PROXY_IDLE_HTTP_CONNECTIONS:
             return False
-        self._idle.append(transport)
+        self._idle.append((connection, trio.current_time()))
         return True
+
+    async def close_unused(self) -> None:
+        """Close the connections that have been idle for the interval of the health checks."""
+        while self._idle and trio.current_time() - self._idle[0][1] >= PROXY_HEALTH_SECONDS:
+            await self._idle.pop(0)[0].aclose()
 
     async def aclose(self) -> None:
         """Close the idle connections."""
         while self._idle:
-            await self._idle.pop().aclose()
+            await self._idle.pop()[0].aclose()

@@ -23,8 +23,9 @@ from dualmode.client.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.connecting import Opened
-from dualmode.proxy.endpoints.extra_connections import ExtraConnections
 from dualmode.proxy.endpoints.load_balancing import LoadBalancer
+from dualmode.proxy.endpoints.pool import ConnectionPool
+from dualmode.proxy.endpoints.probing import OtherClusterError
 from dualmode.proxy.endpoints.silences import Silences
 from dualmode.proxy.limits import RETRY_SECONDS, ROUND_PAUSE_SECONDS
 from dualmode.proxy.observability.containment import contained
@@ -110,7 +111,7 @@ class Upstreams:
         self._current: UpstreamConnection | None = None
         #: The connection that replaces the current one during a failover.
         self._next: UpstreamConnection | None = None
-        self._more = ExtraConnections(self._connect_again)
+        self.pool = ConnectionPool(self._connect_again)
         self.silences = Silences(self._connect, self.connections)
         self._waiting: list[WhenReady] = []
         self._wanted = WakeUp()
@@ -120,6 +121,8 @@ class Upstreams:
         self.on_all_failed: Callable[[], bool] = lambda: False
         #: Incremented at each such switch. Revisions and leases from an earlier generation are meaningless.
         self.cluster_generation = 0
+        #: Set at the next switch, and then replaced.
+        self.switched = trio.Event()
         #: Why the current endpoint cannot serve requests although it is connected; empty if it can.
         self.degradation = ""
         #: Counters for the metrics.
@@ -146,20 +149,19 @@ class Upstreams:
     def set_targets(self, targets: Sequence[Url]) -> None:
         """Replace the endpoints, keeping the order of those that remain.
 
-        If the current endpoint is removed, it gets no new calls, but those in flight may finish.
+        An endpoint that is removed gets no new calls, but those in flight may finish.
         """
-        current = self._current
         self._order.replace(targets)
-        if current is not None and current.is_open:
-            if current.target in targets:
-                self._order.put_first(current.target)
-            else:
-                current.close()
+        for connection in self.pool.connections():
+            if connection.target not in targets:
+                connection.close()
+        if self.ready is not None:
+            self._order.put_first(self.ready.target)
         self._wanted.set()
         self._update_balancer()
 
     def connections(self) -> list[UpstreamConnection]:
-        """Return all connections that may receive calls, the current one first."""
+        """Return the selected connection of each endpoint in use, the current one first."""
         ready = self.ready
         used = [] if ready is None else [ready]
         return used if self.balancer is None else [*used, *self.balancer.connections()]
@@ -187,17 +189,15 @@ class Upstreams:
 
     def with_capacity(self, full: UpstreamConnection) -> UpstreamConnection | None:
         """Return another connection to the endpoint of `full` that has capacity, or None (see `when_capacity`)."""
-        return self._more.with_capacity(full)
+        return self.pool.with_capacity(full)
 
-    def for_client(
-        self, first: UpstreamConnection, client: object, *, is_unfinished: bool
-    ) -> UpstreamConnection | None:
-        """Return a connection to the endpoint of `first` that no other client has reserved (see `when_capacity`)."""
-        return self._more.for_client(first, client, is_unfinished=is_unfinished)
+    def for_client(self, selected: UpstreamConnection, client: object, *, is_bulk: bool) -> UpstreamConnection | None:
+        """Return a connection to the same endpoint that no other client has reserved (see `when_capacity`)."""
+        return self.pool.for_client(selected, client, is_bulk=is_bulk)
 
     def when_capacity(self, full: UpstreamConnection, call: Callable[[], None]) -> None:
         """Call `call` once, when the endpoint of `full` may have capacity again or the connection has closed."""
-        self._more.when_capacity(full, call)
+        self.pool.when_capacity(full, call)
 
     def when_ready(self, call: WhenReady) -> None:
         """Call `call` once at the end of the next round, with the connection or with None if the round failed."""
@@ -214,7 +214,7 @@ class Upstreams:
                 self.degradation = ""
                 self._current = following if following is not None and following.is_open else await self._round()
                 if self._current is None and self.on_all_failed():
-                    self.cluster_generation += 1
+                    self._leave_cluster()
                     self._current = await self._round()
                 self._update_balancer()
                 self._notify()
@@ -228,14 +228,21 @@ class Upstreams:
                 with trio.move_on_after(RETRY_SECONDS):
                     await self._wanted.wait()
 
+    def _leave_cluster(self) -> None:
+        """Fail every call in flight. A write that the previous cluster acknowledged from now on would be lost."""
+        self.cluster_generation += 1
+        self.pool.abort_all("the proxy has switched to another cluster")
+        self.switched.set()
+        self.switched = trio.Event()
+
     async def fail_over(self, left: UpstreamConnection, problem: str, *, is_silent: bool) -> None:
         """Replace the current connection `left` with one to a healthy endpoint, if there is any.
 
-        Calls on an unresponsive connection are aborted; otherwise they may finish. An unresponsive endpoint is also
-        dialled again, in case its name now resolves to another address.
+        Calls on an unresponsive connection are aborted; otherwise they may finish. The same endpoint is dialled last,
+        because its name may now resolve to another address, or a load balancer may choose another member.
         """
         others = [target for target in self._order.to_try(trio.current_time()) if target != left.target]
-        for target in [*others, left.target] if is_silent else others:
+        for target in (*others, left.target):
             try:
                 opened = await self._connect(target)
             except PeerError as error:
@@ -248,6 +255,7 @@ class Upstreams:
             self._order.note(left.target, problem)
             self._next = opened.connection
             self.leave(left, is_silent=is_silent)
+            self.pool.leave(left.target, is_silent=is_silent, keep=opened.connection)
             return
 
     async def probe(self, target: Url) -> EndpointInfo:
@@ -265,7 +273,6 @@ class Upstreams:
             connection.abort(reason)
         else:
             connection.close()
-        self._more.leave(connection.target, is_silent=is_silent)
 
     def _lose(self, connection: UpstreamConnection) -> None:
         self.lost += 1
@@ -286,14 +293,25 @@ class Upstreams:
 
     async def _connect(self, target: Url) -> Opened:
         assert self._nursery is not None, "run() has started"
+        generation = self.cluster_generation
         try:
             opened = await self._open(target, self._nursery.start_soon)
         except PeerError as error:
             self._order.failed(target, str(error), trio.current_time())
+            if isinstance(error, OtherClusterError) and generation == self.cluster_generation:
+                self.pool.leave(target)  # its older connections lead to a cluster that it no longer stands for
             raise
+        if generation != self.cluster_generation:
+            opened.connection.abort()
+            raise PeerError(f"{target}: the proxy switched to another cluster while it was connecting")
         self._order.note(target, opened.info.problem)
-        self._nursery.start_soon(self.silences.supervise, opened.connection)
+        self.pool.admit(opened.connection, opened.info.problem)
+        self._nursery.start_soon(self._supervise, opened.connection)
         return opened
+
+    async def _supervise(self, connection: UpstreamConnection) -> None:
+        await self.silences.supervise(connection)
+        self.pool.forget(connection)
 
     def _connect_again(self, target: Url, then: Callable[[UpstreamConnection | None], None]) -> None:
         assert self._nursery is not None, "run() has started"

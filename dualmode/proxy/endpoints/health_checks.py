@@ -1,10 +1,10 @@
-"""Periodic health checks of the connected endpoints.
+"""Periodic health checks of every connection in the pool.
 
-A frozen or partitioned member keeps its connection open, so only a probe reveals it. The proxy leaves an endpoint that
-is unresponsive, leaderless, draining or a learner if a healthy one exists. It immediately leaves one that belongs to
-another cluster or leads back to this proxy.
+A frozen or partitioned member keeps its connection open, and a load balancer may drop one silently, so only a probe on
+the connection itself reveals that. The proxy leaves a connection whose member is unresponsive, leaderless, draining or
+a learner if a healthy one exists. It immediately leaves one that leads to another cluster or back to this proxy.
 
-If there is no other endpoint, a short silence is tolerated. A long one closes the connection and fails its calls, so
+If there is no healthy one, a short silence is tolerated. A long one closes the connection and fails its calls, so
 that no request hangs. A connection that is still delivering data is slow rather than silent, so its calls may finish.
 """
 
@@ -41,7 +41,7 @@ def health(upstreams: Upstreams) -> HttpResponse:
 
 
 class HealthChecker:
-    """Probes the connected endpoints and triggers failover."""
+    """Probes the pool's connections, retires idle ones and triggers failover."""
 
     def __init__(self, upstreams: Upstreams, probe_connection: Probe) -> None:
         self._upstreams = upstreams
@@ -51,33 +51,38 @@ class HealthChecker:
         """Check all connections periodically until cancelled."""
         while True:
             await trio.sleep(PROXY_HEALTH_SECONDS)
+            pool = self._upstreams.pool
+            pool.close_idle(self._upstreams.connections())
             async with trio.open_nursery() as nursery:
-                for connection in self._upstreams.connections():
+                for connection in pool.connections():
                     nursery.start_soon(self._check, connection)
 
     async def _check(self, connection: UpstreamConnection) -> None:
-        upstreams = self._upstreams
-        # A connection without a free stream is probed through another connection to the same endpoint.
-        probed = connection if connection.can_open_stream else upstreams.with_capacity(connection)
-        received_at = connection.received_at
+        upstreams, began = self._upstreams, trio.current_time()
+        # At a member's own limit on streams, only another connection can tell whether the endpoint is alive.
+        is_direct = connection.has_free_stream
         try:
-            info = await (upstreams.probe(connection.target) if probed is None else self._probe_connection(probed))
+            info = await (self._probe_connection(connection) if is_direct else upstreams.probe(connection.target))
         except PeerError:
             upstreams.leave(connection, is_silent=True)
             return
+        if not connection.is_open:
+            return
         is_recent = trio.current_time() - connection.received_at < _RECENT_SECONDS
-        if connection.is_open and connection.received_at > received_at and is_recent:
-            info = info._replace(is_silent=False)
-        problem = info.problem
-        if upstreams.balancer is not None:
-            upstreams.balancer.record_health(connection, problem, info.is_leader)
-            if info.is_silent and connection is not upstreams.ready:
-                upstreams.leave(connection, is_silent=True)
-        if connection is upstreams.ready:
-            upstreams.degradation = problem
-            if problem:
-                await upstreams.fail_over(connection, problem, is_silent=info.is_silent)
-        if info.is_silent and probed is not None and connection is upstreams.ready:
-            silence_seconds = trio.current_time() - probed.received_at
-            if silence_seconds >= SILENCE_SECONDS:
-                upstreams.leave(connection, is_silent=True, reason=f"it has not responded for {silence_seconds:.0f} s")
+        is_silent = info.is_silent and not (connection.received_at > began and is_recent)
+        upstreams.pool.record_health(connection, info.problem)
+        is_selected = connection in upstreams.connections()
+        if is_selected and upstreams.balancer is not None:
+            upstreams.balancer.record_health(connection, info.problem, info.is_leader)
+        current = upstreams.ready
+        if connection is current:
+            upstreams.degradation = info.problem
+            if info.problem:
+                await upstreams.fail_over(connection, info.problem, is_silent=is_silent)
+        elif info.problem and (is_silent or not is_selected):
+            has_replacement = current is not None and not upstreams.degradation and current.received_at >= began
+            if has_replacement:
+                upstreams.leave(connection, is_silent=is_silent, reason=info.problem)
+        silence_seconds = trio.current_time() - connection.received_at
+        if is_silent and is_direct and connection.is_open and silence_seconds >= SILENCE_SECONDS:
+            upstreams.leave(connection, is_silent=True, reason=f"it has not responded for {silence_seconds:.0f} s")

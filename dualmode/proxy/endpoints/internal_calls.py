@@ -36,7 +36,7 @@ async def ready_connection(upstreams: Upstreams, path: bytes = b"", client: obje
         if client is None:
             other = upstreams.with_capacity(connection)
         else:
-            other = upstreams.for_client(connection, client, is_unfinished=False)
+            other = upstreams.for_client(connection, client, is_bulk=False)
         if other is not None:
             return other
         capacity = trio.Event()

@@ -10,6 +10,7 @@ that finds its own mark in a request refuses it as a loop (see `guards/loop_guar
 
 from __future__ import annotations
 
+import json
 from contextlib import suppress
 from typing import Final
 
@@ -21,7 +22,7 @@ from dualmode.client.allowed_addresses import A_LEARNER, NO_LEADER, EndpointInfo
 from dualmode.client.calls import ClientStream, UnaryCall
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
-from dualmode.errors import Code
+from dualmode.errors import Code, PeerError
 from dualmode.http.interface import Fields, Pairs
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
 from dualmode.urls import Url
@@ -40,6 +41,10 @@ _SILENCE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL)
 _CREATE: Final = etcdserverpb.WatchRequest(
     create_request=etcdserverpb.WatchCreateRequest(key=b"\0")
 ).SerializeToString()
+
+
+class OtherClusterError(PeerError):
+    """An endpoint leads to another cluster than the one that the proxy serves."""
 
 
 def marks(fields: Pairs) -> set[bytes]:
@@ -68,6 +73,16 @@ async def probe_endpoint(connection: UpstreamConnection, mark: bytes) -> Endpoin
     problem = A_LEARNER if status.isLearner else "" if status.leader else NO_LEADER
     is_leader = bool(status.leader) and status.leader == status.header.member_id
     return EndpointInfo(status.header.cluster_id, problem, False, is_leader, bool(marks(call.fields)))
+
+
+def info_from_json(body: bytes) -> EndpointInfo:
+    """Return what a response to the JSON gateway's Status reveals, which is nothing if it is an error."""
+    try:
+        status = json.loads(body)
+        problem = A_LEARNER if status.get("isLearner") else "" if int(status.get("leader", 0)) else NO_LEADER
+        return EndpointInfo(int(status["header"]["cluster_id"]), problem)
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return EndpointInfo()
 
 
 async def is_draining(connection: UpstreamConnection) -> bool:

@@ -134,7 +134,7 @@ class StreamedCall:
         self._awaits_request = is_unfinished and self._request.is_empty and self.head.path in _KNOWN_PATHS
         if self._awaits_request:
             return
-        connection = self._upstreams.for_client(chosen, self.link.peer, is_unfinished=is_unfinished)
+        connection = self._upstreams.for_client(chosen, self.link.peer, is_bulk=is_unfinished)
         if connection is None:
             self._upstreams.when_capacity(chosen, self._resume)
             return
@@ -143,7 +143,7 @@ class StreamedCall:
             self._reserve(connection)
 
     def _reserve(self, connection: UpstreamConnection) -> None:
-        """Keep other clients' new calls off `connection` until this call ends (see `extra_connections.py`)."""
+        """Keep other clients' new calls off `connection` until this call ends (see `pool.py`)."""
         if self._reserved is None and not self._is_finished and connection.reserve(self.link.peer):
             self._reserved = connection
 

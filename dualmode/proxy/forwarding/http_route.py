@@ -25,8 +25,9 @@ from dualmode.http.routing import BodylessRoute, Link, Sink
 from dualmode.proxy.endpoints.connecting import HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.health_checks import health
+from dualmode.proxy.endpoints.http_connection import HttpConnection
 from dualmode.proxy.endpoints.internal_calls import ready_connection
-from dualmode.proxy.endpoints.probing import probe_endpoint
+from dualmode.proxy.endpoints.probing import OtherClusterError, probe_endpoint
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.http_exchange import SWITCHED, Exchange
 from dualmode.proxy.forwarding.retry_rule import may_send_again
@@ -41,6 +42,8 @@ PROXY_LOSS_SECONDS: Final = 1.0
 #: The requests in flight per client connection. Each takes a socket, and HTTP/2 allows a client thousands of them.
 PROXY_HTTP_REQUESTS: Final = 512
 _TOO_MANY: Final = f"dualmode: {PROXY_HTTP_REQUESTS} HTTP requests are in flight on this connection; open another one"
+
+_SWITCHED_CLUSTER: Final = "the proxy has switched to another cluster"
 
 #: Sent in place of this proxy's ID by probes that are not looking for loops.
 _PROBE_MARK: Final = b"probe"
@@ -111,6 +114,8 @@ class HttpForwardRoute(BodylessRoute):
                 await self._attempt(exchange, connection)
             except _NOT_CONNECTED as error:
                 problems.append(f"{connection.target}: {reason_of(error)}")
+                if isinstance(error, OtherClusterError):
+                    self._upstreams.pool.leave(connection.target)
             except (httpx.TransportError, httpx.StreamError) as error:
                 problems.append(f"{connection.target}: {reason_of(error)}")
                 may_have_left = True
@@ -146,11 +151,21 @@ class HttpForwardRoute(BodylessRoute):
             problem = httpx.ReadError(f"the endpoint was lost: {reason}")
             scope.cancel()
 
+        async def abort_on_switch(scope: trio.CancelScope) -> None:
+            nonlocal problem
+            await switched.wait()
+            problem = httpx.ReadError(_SWITCHED_CLUSTER)
+            scope.cancel()
+
+        switched = self._upstreams.switched
         async with trio.open_nursery() as nursery:
             nursery.start_soon(abort_on_loss, nursery.cancel_scope)
+            nursery.start_soon(abort_on_switch, nursery.cancel_scope)
             try:
                 async with self._transports.to(connection.target) as transport:
                     response = await self._send(exchange, connection.target, transport)
+                    if switched.is_set():
+                        raise httpx.ReadError(_SWITCHED_CLUSTER)
                     if response.status_code == HTTPStatus.NOT_FOUND and exchange.is_health_check:
                         await response.aclose()
                         exchange.respond(health(self._upstreams))
@@ -164,7 +179,7 @@ class HttpForwardRoute(BodylessRoute):
         if problem is not None:
             raise problem
 
-    async def _send(self, exchange: Exchange, target: Url, transport: httpx.AsyncHTTPTransport) -> httpx.Response:
+    async def _send(self, exchange: Exchange, target: Url, transport: HttpConnection) -> httpx.Response:
         exchange.endpoint = target
         head = exchange.head
         fields = headers.http_request(head, exchange.link.peer)
@@ -181,4 +196,4 @@ class HttpForwardRoute(BodylessRoute):
             extensions=self._transports.extensions | {"target": head.path},
         )
         request.method = head.method.decode("ascii")  # httpx would turn `post` into POST, which the guards did not see
-        return await transport.handle_async_request(request)
+        return await transport.send(request)

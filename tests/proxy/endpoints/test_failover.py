@@ -27,6 +27,7 @@ class FakeConnection:
 
     reason = "lost"
     reserved_for = None
+    open_streams = 0
 
     def __init__(self, target: Url) -> None:
         self.target = target
@@ -39,6 +40,10 @@ class FakeConnection:
     @property
     def is_open(self) -> bool:
         return not self.leaving.is_set()
+
+    @property
+    def has_free_stream(self) -> bool:
+        return self.can_open_stream
 
     def close(self) -> None:
         self.leaving.set()
@@ -120,6 +125,7 @@ async def test_a_recently_failed_endpoint_is_tried_last(
 ) -> None:
     """Endpoint b refuses a connection at time 0, and then counts as recently failed for 5 s."""
     async with running(b=REFUSED, c="it has no leader") as cluster:
+        cluster.problems["a"] = "it has no leader"
         await cluster.check_health(EndpointInfo(1, "it has no leader"))  # the proxy finds no alternative
         assert cluster.active.target == A
         cluster.problems = {}
@@ -191,7 +197,7 @@ async def test_a_silent_endpoint_is_redialled_if_no_other_is_available() -> None
         assert (cluster.active.target, cluster.active is previous) == (A, False)
 
 
-async def test_a_member_at_its_stream_limit_gets_another_connection() -> None:
+async def test_a_member_at_its_stream_limit_gets_another_connection(autojump_clock: MockClock) -> None:
     """Calls that wait for a free stream (`when_capacity`) share one extra connection to the same endpoint.
 
     It is aborted together with the first connection when the endpoint stops responding.
@@ -206,7 +212,8 @@ async def test_a_member_at_its_stream_limit_gets_another_connection() -> None:
         assert notified == ["0", "1", "2"]
         assert [connection.target for connection in cluster.connections] == [A, A]
         assert cluster.upstreams.with_capacity(full) is cluster.connections[1]
-        cluster.upstreams.leave(full, is_silent=True)
+        await trio.sleep(3)
+        await cluster.upstreams.fail_over(full, "no response", is_silent=True)
         assert cluster.connections[1].is_aborted
 
 

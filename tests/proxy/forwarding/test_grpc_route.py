@@ -17,7 +17,7 @@ from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.http.native import ClientConnection, Http2Options, ServerConnection
 from dualmode.http.options import HTTP2_STREAM_WINDOW_BYTES
 from dualmode.http.routing import Link, Sink
-from dualmode.proxy.endpoints import extra_connections
+from dualmode.proxy.endpoints import pool
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.retry_rule import ATTEMPTS
@@ -346,7 +346,7 @@ async def test_unfinished_requests_do_not_use_up_the_members_limit_for_other_cli
 
 async def test_clients_share_reserved_connections_beyond_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each client with unfinished requests gets its own upstream connection, until 2 such connections exist."""
-    monkeypatch.setattr(extra_connections, "PROXY_RESERVED_CONNECTIONS", 2)
+    monkeypatch.setattr(pool, "PROXY_RESERVED_CONNECTIONS", 2)
     member = Member(b"m")
     async with shared_proxy(member, Http2Options()) as (_, address, upstreams):
         peers = [await start_uploads(address, 2) for _ in range(4)]

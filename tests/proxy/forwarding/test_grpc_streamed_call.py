@@ -60,7 +60,7 @@ class FakeMember:
 
     after_read = at_flush
 
-    def for_client(self, first: FakeMember, client: object, *, is_unfinished: bool) -> FakeMember | None:
+    def for_client(self, first: FakeMember, client: object, *, is_bulk: bool) -> FakeMember | None:
         return self if self.can_open_stream else None
 
     def reserve(self, client: object) -> bool:

@@ -1,0 +1,99 @@
+"""An HTTP/1.1 connection to an endpoint, which is probed like a gRPC connection.
+
+Behind a load balancer, the endpoint's gRPC connection says nothing about where this one leads.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Any, Final
+
+import httpx
+import trio
+
+from dualmode.client.allowed_addresses import EndpointInfo, EndpointRule
+from dualmode.errors import PeerError
+from dualmode.proxy.endpoints.probing import OtherClusterError, info_from_json
+from dualmode.proxy.limits import DIALS, PROXY_HEALTH_SECONDS, SILENCE_SECONDS
+from dualmode.urls import Url
+
+_STATUS: Final = b"/v3/maintenance/status"
+#: The headers of a client's request that its probe repeats. With authentication, Status may need a token.
+_PROBE_HEADERS: Final = (b"host", b"authorization", b"grpc-metadata-token")
+#: The events with which httpcore announces that it is opening a socket.
+_CONNECTING: Final = ("connection.connect_tcp.started", "connection.connect_unix_socket.started")
+
+
+class _UnprobedError(Exception):
+    """The probed socket has closed, and the request was about to go to a new one."""
+
+
+class HttpConnection:
+    """A transport with at most one socket, which it reopens as needed. Without `rule`, it is not probed."""
+
+    def __init__(self, transport: httpx.AsyncHTTPTransport, target: Url, rule: EndpointRule | None) -> None:
+        self._transport = transport
+        self._target = target
+        self._rule = rule
+        #: The cluster that the proxy served when the socket was last used.
+        self._cluster_id = 0
+        self._probed_at = -math.inf
+        self._needs_probe = False
+
+    async def send(self, request: httpx.Request) -> httpx.Response:
+        """Send `request` and return the response, whose body is unread.
+
+        Raises httpx's errors, or PeerError if the request was not sent because the probe failed.
+        """
+        rule = self._rule
+        if rule is None:
+            return await self._transport.handle_async_request(request)
+        if rule.cluster_id != self._cluster_id:
+            self._cluster_id, self._probed_at = rule.cluster_id, -math.inf
+            await self.aclose()
+        request.extensions = {**request.extensions, "trace": self._on_event}
+        self._needs_probe = request.method != "GET"
+        if not self._needs_probe or trio.current_time() - self._probed_at < PROXY_HEALTH_SECONDS:
+            try:
+                return await self._transport.handle_async_request(request)
+            except _UnprobedError:
+                pass
+        self._needs_probe = False  # an intermediary may close the socket after every request
+        await self._find_member(rule, request)
+        return await self._transport.handle_async_request(request)
+
+    async def _on_event(self, name: str, details: dict[str, Any]) -> None:
+        if name in _CONNECTING:
+            self._probed_at = -math.inf
+            if self._needs_probe:
+                raise _UnprobedError
+
+    async def _find_member(self, rule: EndpointRule, request: httpx.Request) -> None:
+        """Reconnect a few times until the socket leads to a healthy member, or at least to the right cluster."""
+        has_reached_cluster = False
+        for dial in range(1, DIALS + 1):
+            info = await self._probe(request)
+            refusal = rule.refuses(self._target, info) if info.cluster_id else ""
+            if not refusal and (not info.problem or dial == DIALS):
+                self._probed_at = trio.current_time()
+                return
+            has_reached_cluster |= not refusal
+            await self.aclose()
+        raise (PeerError if has_reached_cluster else OtherClusterError)(refusal)
+
+    async def _probe(self, request: httpx.Request) -> EndpointInfo:
+        headers = [(name, value) for name, value in request.headers.raw if name.lower() in _PROBE_HEADERS]
+        extensions = {**request.extensions, "target": _STATUS}
+        probe = httpx.Request("POST", request.url, headers=headers, content=b"{}", extensions=extensions)
+        try:
+            with trio.fail_after(SILENCE_SECONDS):
+                response = await self._transport.handle_async_request(probe)
+                return info_from_json(await response.aread())
+        except trio.TooSlowError:
+            raise PeerError(f"no response within {SILENCE_SECONDS:g} s") from None
+        except httpx.HTTPError as error:
+            raise PeerError(str(error) or type(error).__name__) from error
+
+    async def aclose(self) -> None:
+        """Close the socket. The next request opens another."""
+        await self._transport.aclose()
