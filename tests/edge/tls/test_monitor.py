@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from structlog.testing import capture_logs
 
+import dualmode.edge.tls.compatibility  # noqa: F401  # The test clock would jump while a thread imports it.
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
 from dualmode.edge.tls.certificates import read_certificates
 from dualmode.edge.tls.monitor import CertificateMonitor
