@@ -21,6 +21,8 @@ from pathlib import Path
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 OPTIMISATION = "2"
 #: The library's functions are called only from within it, and Python's need no lazy binding.
@@ -30,7 +32,7 @@ UNITS_FOR_EACH_CORE = 4
 GLIBC = "2.17"
 PLATFORM = "manylinux_2_17_{machine}.manylinux2014_{machine}"
 MACHINES = ("x86_64", "aarch64")
-TOOLS = ["mypy[mypyc]>=1.14", "setuptools", "types-protobuf>=5.29", "types-psutil>=6.0", "types-PyYAML>=6.0"]
+TOOLS = ("mypy[mypyc]", "setuptools", "types-protobuf", "types-psutil", "types-PyYAML")
 
 
 class CompiledHotPath(BuildHookInterface):
@@ -43,9 +45,17 @@ class CompiledHotPath(BuildHookInterface):
         return asked if self.target_name == "wheel" and asked != "0" else ""
 
     def dependencies(self) -> list[str]:
-        """Return the build requirements, which include dualmode's dependencies because mypyc reads their types."""
+        """Return the build requirements.
+
+        mypyc checks types, so it needs everything that dualmode can import, and a new release of any of those packages
+        could fail the build. The build therefore uses the locked versions. The installed dependencies are unaffected.
+        """
+        if not self.wanted:
+            return []
+        project = self.metadata.core
+        optional = [one for extra, group in project.optional_dependencies.items() if extra != "dev" for one in group]
         zig = ["ziglang>=0.13"] if self.wanted in MACHINES else []
-        return [*TOOLS, *zig, *self.metadata.core.dependencies] if self.wanted else []
+        return [*locked(Path(self.root), [*TOOLS, *project.dependencies, *optional]), *zig]
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Compile the modules and add them to the wheel."""
@@ -84,6 +94,17 @@ class Portable(Toolchain):
         self.linker = [*zig, "-shared", "-s"]
         python = f"cp{sys.version_info.major}{sys.version_info.minor}"
         self.tag = f"{python}-{python}-{PLATFORM.format(machine=machine)}"
+
+
+def locked(root: Path, requirements: Iterable[str]) -> list[str]:
+    """Return `requirements`, each restricted to its version in requirements/locked.txt."""
+    lines = (root / "requirements" / "locked.txt").read_text(encoding="utf-8").splitlines()
+    pins = [Requirement(line) for line in lines if line and not line.startswith("#")]
+    versions = {canonicalize_name(pin.name): pin.specifier for pin in pins}
+    parsed = [Requirement(text) for text in requirements]
+    for requirement in parsed:
+        requirement.specifier &= versions[canonicalize_name(requirement.name)]
+    return [str(requirement) for requirement in parsed]
 
 
 def modules(root: Path, config: dict[str, Any]) -> list[str]:

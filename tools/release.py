@@ -19,7 +19,7 @@ import subprocess
 import sys
 import tempfile
 import venv
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import dualmode
@@ -31,17 +31,13 @@ DIST = ROOT / "dist"
 SUPPORTED = range(11, 15)
 #: The values of `DUALMODE_COMPILED` for portable wheels; see hatch_build.py.
 MACHINES = ("x86_64", "aarch64")
-BUILD = (
-    *("hatchling>=1.27", "mypy[mypyc]>=1.14", "setuptools>=70", "types-protobuf>=5.29", "types-PyYAML>=6.0"),
-    "types-psutil>=6.0",
-    "ziglang>=0.13",
-)
 CLIENT = ROOT / "packages" / "client"
 
 
 def interpreters() -> dict[int, str]:
-    """Return the installed interpreters by minor version."""
-    return {int(name.partition(".")[2]): path for name, path in pythons() if name[-1].isdigit()}
+    """Return the supported interpreters that are installed, by minor version."""
+    installed = dict(pythons())
+    return {minor: installed[f"3.{minor}"] for minor in SUPPORTED if f"3.{minor}" in installed}
 
 
 def environment(python: str, directory: Path) -> str:
@@ -53,39 +49,41 @@ def environment(python: str, directory: Path) -> str:
     return str(directory / "bin" / "python")
 
 
-def run(*command: str, **variables: str) -> None:
-    """Run a command outside the checkout, so that nothing is imported from it."""
+def run(*command: str, directory: Path | None = None, **variables: str) -> None:
+    """Run a command, by default outside the checkout, so that nothing is imported from it."""
     clean = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-    subprocess.run(command, check=True, cwd=tempfile.gettempdir(), env={**clean, **variables})
+    subprocess.run(command, check=True, cwd=directory or tempfile.gettempdir(), env={**clean, **variables})
 
 
-def build(python: str, target: str, directory: Path, project: Path = ROOT, **variables: str) -> Path:
-    """Build one package from a copy of the checkout and return its file."""
-    source = directory / "source"
-    ignored = shutil.ignore_patterns(".git", ".venv", "dist", "build", "__pycache__", ".*_cache", "*.etcd")
-    shutil.copytree(ROOT, source, ignore=ignored)
+def build(*command: str, directory: Path | None = None, **variables: str) -> Path:
+    """Run a command that adds one package to `DIST`, and return that file."""
     before = set(DIST.iterdir())
-    clean = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-    command = [python, "-m", "hatchling", "build", "--target", target, "--directory", str(DIST)]
-    subprocess.run(command, check=True, cwd=source / project.relative_to(ROOT), env={**clean, **variables})
+    run(*command, directory=directory, **variables)
     (made,) = set(DIST.iterdir()) - before
     return made
 
 
-def packages(found: dict[int, str], compiles: bool) -> Iterator[tuple[Path, list[str]]]:
-    """Build each package and yield its file with the interpreters that can run it."""
-    for target in ("sdist", "wheel"):
-        with tempfile.TemporaryDirectory() as directory:
-            yield build(sys.executable, target, Path(directory)), list(found.values())
+def build_wheel(python: str, source: Path, compiled: str = "0") -> Path:
+    """Build a wheel for `python` in an isolated environment, as `pip install` does."""
     with tempfile.TemporaryDirectory() as directory:
-        yield build(sys.executable, "wheel", Path(directory), CLIENT), list(found.values())
-    for python in found.values() if compiles else ():
-        with tempfile.TemporaryDirectory() as directory:
-            builder = environment(python, Path(directory, "builder"))
-            run(builder, "-m", "pip", "install", "--quiet", *BUILD, str(ROOT))
-            for machine in MACHINES:
-                made = build(builder, "wheel", Path(directory, machine), DUALMODE_COMPILED=machine)
-                yield made, [python] if machine == platform.machine() else []
+        builder = environment(python, Path(directory))
+        options = ("--quiet", "--disable-pip-version-check", "--no-deps", f"--wheel-dir={DIST}")
+        return build(builder, "-m", "pip", "wheel", *options, str(source), DUALMODE_COMPILED=compiled)
+
+
+def packages(found: dict[int, str], machines: Sequence[str]) -> Iterator[tuple[Path, list[str]]]:
+    """Build each package and yield its file with the interpreters that can run it.
+
+    The wheels are built from the source distribution, which shows that it is complete.
+    """
+    everywhere = list(found.values())
+    source = build(sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", str(DIST), directory=ROOT)
+    yield source, everywhere
+    yield build_wheel(sys.executable, source), everywhere
+    yield build_wheel(sys.executable, CLIENT), everywhere
+    for python in everywhere:
+        for machine in machines:
+            yield build_wheel(python, source, machine), [python] if machine == platform.machine() else []
 
 
 def try_out(package: Path, python: str, directory: Path) -> None:
@@ -97,7 +95,8 @@ def try_out(package: Path, python: str, directory: Path) -> None:
     if package.name.startswith("dualmode_client"):
         run(empty, "-c", "import dualmode; dualmode.Client('127.0.0.1:1').close(); dualmode.AsyncClient()")
         return
-    run(str(Path(empty).with_name("dualmode")), "version")
+    build_kind = "compiled" if "manylinux" in package.name else "plain"
+    run("sh", "-c", '"$0" --version | grep "$1"', str(Path(empty).with_name("dualmode")), build_kind)
     run(empty, "-c", RUNNER, str(directory), *map(str, programs))
     run(*pip, "pytest")
     run(empty, "-m", "pytest", "-q", "-p", "no:cacheprovider", *map(str, tests))
@@ -105,15 +104,13 @@ def try_out(package: Path, python: str, directory: Path) -> None:
 
 def missing(version: str, minors: Iterable[int]) -> list[str]:
     """Return what is still missing before this version can be published."""
-    found = [f"Python 3.{minor} is not installed here" for minor in SUPPORTED if minor not in minors]
+    found = [f"Python 3.{minor} was not used" for minor in SUPPORTED if minor not in minors]
     if not re.search(rf"^## {re.escape(version)}\b", (ROOT / "CHANGELOG.md").read_text(encoding="utf-8"), re.MULTILINE):
         found.append(f"CHANGELOG.md has no section {version}")
     if _git("status", "--porcelain"):
         found.append("there are changes that are not committed")
     if not os.environ.get("DUALMODE_REPOSITORY"):
-        found.append(
-            "DUALMODE_REPOSITORY says where the repository is: the links of the README lead nowhere without it"
-        )
+        found.append("DUALMODE_REPOSITORY is not set, so the README's links are broken on a package index")
     if f"v{version}" not in _git("tag", "--points-at", "HEAD").split():
         found.append(f"the commit has no tag v{version}")
     return found
@@ -127,11 +124,14 @@ def main() -> int:
     """Build and try all packages, and return the exit code."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--plain", action="store_true", help="without the compiled wheels")
+    parser.add_argument("--machine", choices=MACHINES, help="compile only for this architecture")
+    parser.add_argument("--this-python", action="store_true", help="ignore the other installed interpreters")
     arguments = parser.parse_args()
     shutil.rmtree(DIST, ignore_errors=True)
     DIST.mkdir()
-    found = interpreters()
-    for package, suitable in packages(found, not arguments.plain):
+    found = {sys.version_info.minor: sys.executable} if arguments.this_python else interpreters()
+    machines = () if arguments.plain else [arguments.machine] if arguments.machine else MACHINES
+    for package, suitable in packages(found, machines):
         if not suitable:
             print(f"{package.name}: built; nothing here can run it", flush=True)
         for python in suitable:
