@@ -10,6 +10,9 @@ permissions:
   contents: read
 
 jobs:
+  tests:
+    uses: ./.github/workflows/ci.yml
+
   packages:
     runs-on: ubuntu-latest
     timeout-minutes: 180
@@ -55,7 +58,7 @@ jobs:
           VERSION: ${{ matrix.python }}
 
   publish:
-    needs: arm64
+    needs: [tests, arm64]
     if: startsWith(github.ref, 'refs/tags/')
     runs-on: ubuntu-latest
     environment: pypi
