@@ -1,7 +1,10 @@
-# On a fresh machine with Python 3.11+ and make:
+# On a fresh machine with Python 3.11 to 3.14 and make:
 #   make member   sets up and runs one member on 127.0.0.1:2379, with its data in default.etcd
 #   make test     sets up and runs the fast tests
-PYTHON ?= python3
+# PYTHON=path selects an interpreter. The default is the first supported one on the PATH.
+IS_SUPPORTED := import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14) or "t" in sys.abiflags)
+INTERPRETER = $(or $(PYTHON),$(shell for name in python3 python3.14 python3.13 python3.12 python3.11; do \
+  $$name -c '$(IS_SUPPORTED)' 2>/dev/null && echo $$name && break; done))
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready-run
@@ -9,7 +12,7 @@ READY_DEV := $(VENV)/.ready-dev
 READY_COMPILED := build/.ready-compiled
 READY_LOWEST := build/.ready-lowest
 # Two more workers than cores, because many tests wait for elections, leases and processes.
-JOBS ?= $(shell expr $$($(PYTHON) -c 'import os; print(os.cpu_count())') + 2)
+JOBS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
 # CAN_COMPILE is non-empty if a C compiler and Python's headers are installed.
 INCLUDE = $(shell $(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("include"))')
 CAN_COMPILE = $(and $(shell command -v cc),$(wildcard $(INCLUDE)/Python.h))
@@ -19,13 +22,13 @@ PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
 NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
-.PHONY: member cluster proxy wheel release can-compile compile-if-possible test test-slow test-all test-compiled test-released test-lowest lint guard sim judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
+.PHONY: member cluster proxy wheel image release can-compile compile-if-possible test test-slow test-all test-compiled test-image test-python test-released test-lowest lint lint-workflows guard sim judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
 
 $(VENV)/bin/python:
-	$(PYTHON) -m venv $(VENV)
+	$(or $(INTERPRETER),$(error No supported Python is on the PATH. Install Python 3.11 to 3.14, or pass PYTHON=path)) -m venv $(VENV)
 
 $(READY): pyproject.toml requirements/locked.txt | $(VENV)/bin/python
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c requirements/locked.txt -e .
@@ -55,9 +58,9 @@ test-slow: $(READY_DEV) ## run the tests that `make test` leaves out
 test-all: $(READY_DEV) ## run every test
 	$(BIN)/python $(PYTEST) $(ARGS)
 
-$(READY_COMPILED): $(READY_DEV) pyproject.toml hatch_build.py $(shell find dualmode -name '*.py')
+$(READY_COMPILED): $(READY) pyproject.toml hatch_build.py $(shell find dualmode -name '*.py')
 	rm -rf build/wheel build/compiled
-	DUALMODE_COMPILED=1 $(BIN)/python -m hatchling build --target wheel --directory build/wheel
+	DUALMODE_COMPILED=1 $(BIN)/python -m pip wheel --disable-pip-version-check --no-deps --wheel-dir build/wheel .
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target build/compiled build/wheel/*.whl
 	touch $@
 
@@ -67,9 +70,31 @@ wheel: $(READY_COMPILED) ## build a wheel with the compiled hot path in build/wh
 can-compile: $(READY_DEV)
 	@echo $(CAN_COMPILE)
 
-test-compiled: $(READY_COMPILED) ## run every test against the compiled build
-	rm -rf $(addprefix build/compiled/,tests benchmarks tools) && cp -r tests benchmarks tools docs conf certs examples packages README.md CHANGELOG.md CONTRIBUTING.md LICENSE Makefile pyproject.toml build/compiled
-	cd build/compiled && PYTHONPATH=$$PWD ../../$(BIN)/python $(PYTEST) $(ARGS)
+# Runs tests beside the installed package in the directory $(1), so that they import it and not the checkout.
+define test-installed
+rm -rf $(addprefix $(1)/,tests benchmarks tools)
+cp -r tests benchmarks tools docs conf certs examples packages requirements *.md LICENSE NOTICE Makefile pyproject.toml $(1)
+cd $(1) && PYTHONPATH=$$PWD $(abspath $(BIN))/python $(PYTEST) $(2)
+endef
+
+test-compiled: $(READY_DEV) $(READY_COMPILED) ## run every test against the compiled build
+	$(call test-installed,build/compiled,$(ARGS))
+
+image: $(READY) ## build the container image and unpack it in build/image (needs root and buildah; ARGS=--stand-ins needs no registry)
+	$(BIN)/python -m tools.image $(ARGS)
+
+# The image's compiled modules are tested outside it too, which needs the same version of Python.
+IMAGE_PACKAGES = build/image/root/opt/dualmode/lib/python3.13/site-packages
+IMAGE_TESTS := tests/kubernetes/test_pods.py tests/installation/test_image.py
+test-image: $(READY_DEV) ## test the result of `make image` (VENV=build/venv-3.13 PYTHON=python3.13; ARGS adds tests of its compiled modules)
+	@$(BIN)/python -c 'import sys; sys.exit(sys.version_info[:2] != (3, 13) and "pass VENV=build/venv-3.13 PYTHON=python3.13")'
+	rm -rf build/image/compiled && mkdir build/image/compiled
+	cp -r $(IMAGE_PACKAGES)/dualmode $(IMAGE_PACKAGES)/*__mypyc*.so build/image/compiled
+	$(call test-installed,build/image/compiled,$(IMAGE_TESTS) $(ARGS))
+test-image: export TEST_IMAGE = $(CURDIR)/build/image
+
+test-python: $(READY_DEV) ## run the end-to-end and client tests on another Python (VENV=build/venv-3.14 PYTHON=python3.14)
+	$(BIN)/python $(PYTEST) tests/test_end_to_end.py tests/edge/tls tests/client/public $(ARGS)
 
 test-released: $(READY_DEV) ## run the public tests and examples of each release against this checkout (needs the git history)
 	$(BIN)/python -m tools.released_tests -q -n $(JOBS) --dist worksteal $(ARGS)
@@ -96,6 +121,10 @@ lint: $(READY_DEV) ## run ruff, mypy --strict and import-linter
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
+
+lint-workflows: ## check the GitHub workflows and .ci/run (needs actionlint and shellcheck)
+	actionlint .github/workflows/*.yml
+	shellcheck .ci/run
 
 sim: $(READY_DEV) ## simulate clusters with injected faults, for SEEDS=100 seeds starting at FIRST=0
 	$(BIN)/python -m tests.sim --seeds $(SEEDS) --first $(FIRST) $(ARGS)

@@ -15,12 +15,23 @@ from tests.interop.processes import environment
 UNSHARE = ("unshare", "--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 
 
-def run_in_namespaces(module: str, *arguments: str, directory: Path, timeout_seconds: float) -> str:
-    """Run `module` in `directory` and return its output. Skips the test if this machine has no namespaces."""
-    if not (shutil.which("unshare") and shutil.which("ip")) or subprocess.run([*UNSHARE, "true"]).returncode:
+def unshare_command(needs_root: bool = False) -> list[str]:
+    """Return the command that creates the namespaces. Skips the test if this machine has none.
+
+    With `needs_root` there is no user namespace, so that processes can change to other users.
+    """
+    command = [word for word in UNSHARE if not (needs_root and word == "--map-root-user")]
+    if not (shutil.which("unshare") and shutil.which("ip")) or subprocess.run([*command, "true"]).returncode:
         pytest.skip("needs `ip`, and permission to create namespaces with `unshare`")
+    return command
+
+
+def run_in_namespaces(
+    module: str, *arguments: str, directory: Path, timeout_seconds: float, needs_root: bool = False
+) -> str:
+    """Run `module` in `directory` under `unshare_command`, and return its output."""
     result = subprocess.run(
-        [*UNSHARE, sys.executable, "-m", module, *arguments],
+        [*unshare_command(needs_root), sys.executable, "-m", module, *arguments],
         cwd=directory,
         env=environment() | {"PYTHONPATH": str(Path(__file__).parents[2])},
         capture_output=True,

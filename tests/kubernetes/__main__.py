@@ -3,6 +3,9 @@
 Clients write and hold leases throughout, over mutual TLS with authentication enabled. Run it in an empty directory:
 
     unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc python -m tests.kubernetes
+
+To run the pods in the image from `make image`, be root, omit --map-root-user, and set TEST_IMAGE to the absolute path
+of build/image.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ from pyrage import x25519
 
 import dualmode
 from tests.backups.s3_server import S3Server
+from tests.installation.image import image_under_test
 from tests.interop.ledger import Ledger
 from tests.interop.servers import DUALMODE
 from tests.kubernetes.chart import RELEASE
@@ -211,7 +215,7 @@ class Scenarios:
 
 def install(directory: Path) -> Release:
     """Create the network, an S3 server and the Secrets, and install the chart as the manual does."""
-    node = Node(directory, PodNetwork(directory))
+    node = Node(directory, PodNetwork(directory), image_under_test())
     hosts = f"*.{PEERS},{PEERS},{RELEASE}.{DOMAIN},{RELEASE}-proxy.{DOMAIN}"
     subprocess.run([*DUALMODE, "certs", "create", "--hosts", hosts], check=True, capture_output=True)
     node.secrets["etcd-tls"] = {file.name: file.read_bytes() for file in Path("certs").glob("*.pem")}

@@ -1,7 +1,7 @@
 """Pods of the rendered chart as local processes, with its exact commands, variables, mounts and probes.
 
-A pod has its own address, a read-only root file system and no capabilities. It keeps the caller's user ID and runs this
-checkout instead of an image.
+A pod has its own address, a read-only root file system and no capabilities. If its node has an image, it runs in that
+image as the chart's user. Otherwise it runs this checkout as the caller.
 """
 
 from __future__ import annotations
@@ -12,12 +12,15 @@ import re
 import shlex
 import shutil
 import signal
+import stat
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tests.installation.image import Image
 from tests.kubernetes.chart import Manifest
 from tests.kubernetes.network import PodNetwork
 
@@ -28,10 +31,11 @@ _ANNOTATION = re.compile(r"metadata\.annotations\['(.*)'\]")
 
 @dataclass
 class Node:
-    """What the pods share: the network, the Secrets, and a directory for volumes and logs."""
+    """What the pods share: the network, the image, the Secrets, and a directory for volumes and logs."""
 
     directory: Path
     network: PodNetwork
+    image: Image | None
     secrets: dict[str, dict[str, bytes]] = field(default_factory=dict)
 
     def volume_of(self, pod_name: str) -> Path:
@@ -52,6 +56,9 @@ class Pod:
         self.annotations: dict[str, str] = {}
         self._namespace, self.address = node.network.attach()
         self._mounts = {mount["mountPath"]: self._volume(mount["name"]) for mount in self._container["volumeMounts"]}
+        self._security = template["spec"]["securityContext"]
+        if node.image is not None:
+            self._grant_volumes()
         #: The probes whose failure has killed the container.
         self.failed_probes: list[str] = []
         self._kill_at: float | None = None
@@ -99,8 +106,18 @@ class Pod:
                 (directory / item["path"]).chmod(volume["projected"]["defaultMode"])
         return directory
 
+    def _grant_volumes(self) -> None:
+        """Give `fsGroup` access to each volume whose root has another group, as the kubelet does."""
+        for directory in self._mounts.values():
+            if directory.stat().st_gid != self._security["fsGroup"]:
+                subprocess.run(["chgrp", "-R", str(self._security["fsGroup"]), directory], check=True)
+                subprocess.run(["chmod", "-R", "g+rwX", directory], check=True)
+                directory.chmod(directory.stat().st_mode | stat.S_ISGID)
+
     def _variables(self) -> dict[str, str]:
         variables = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "PYTHONDONTWRITEBYTECODE": "1"}
+        if self._node.image is not None:
+            variables = dict(self._node.image.variables)
         for source in self._container.get("envFrom", ()):
             variables |= {key: value.decode() for key, value in self._node.secrets[source["secretRef"]["name"]].items()}
         for variable in self._container.get("env", ()):
@@ -115,13 +132,21 @@ class Pod:
 
     def command(self, *words: str) -> tuple[list[str], dict[str, str]]:
         """Return the command line and the environment that run `words` inside the pod, as `kubectl exec` does."""
+        read_only = [mount["mountPath"] for mount in self._container["volumeMounts"] if mount.get("readOnly")]
+        if self._node.image is None:
+            script = self._checkout_script(words, read_only)
+        else:
+            user = self._security["runAsUser"], self._security["runAsGroup"]
+            script = self._node.image.script(words, user, self._mounts, read_only)
+        return ["ip", "netns", "exec", self._namespace, "sh", "-ec", script], self._variables()
+
+    def _checkout_script(self, words: Sequence[str], read_only: Sequence[str]) -> str:
         steps = ["mount -t tmpfs none /var/lib", "mount -t tmpfs none /run"]
         for path, source in self._mounts.items():
             steps += [f"mkdir -p {path}", f"mount --bind {source} {path}"]
-        read_only = [mount["mountPath"] for mount in self._container["volumeMounts"] if mount.get("readOnly")]
         steps += [f"mount -o remount,bind,ro {path}" for path in (*read_only, "/var/lib", "/run", "/")]
         steps += ["cd /", f"exec setpriv --no-new-privs --bounding-set=-all {shlex.join(words)}"]
-        return ["ip", "netns", "exec", self._namespace, "sh", "-ec", "\n".join(steps)], self._variables()
+        return "\n".join(steps)
 
     def _start(self) -> None:
         variables = self._variables()

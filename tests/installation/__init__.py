@@ -1,0 +1,1 @@
+"""The ways to install dualmode that the manual describes: pip, make and the container image."""

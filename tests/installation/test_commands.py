@@ -1,0 +1,111 @@
+"""The manual's install commands work as written in a fresh clone, and their result works outside it."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from dualmode.embed.member import wait_until
+from tests.interop.processes import environment, free_port, is_http_ok
+
+ROOT = Path(__file__).parents[2]
+TIMEOUT_SECONDS = 600
+USE_A_MEMBER = """
+import dualmode, subprocess
+with dualmode.Member() as member:
+    subprocess.run(["dualmode", "link-etcd", "--shadow"], check=True)
+    subprocess.run(["etcdctl", "--endpoints", member.url, "put", "hello", "world"], check=True)
+    assert member.client().get("hello").text == "world"
+"""
+#: A program that uses what each command has installed. Commands in one group run in the same environment.
+GROUPS = {
+    "checkout": {
+        "pip install .": USE_A_MEMBER,
+        "pip install '.[backup]'": "import pyrage",
+        "pip install '.[object-storage]'": "import obstore",
+    },
+    "git": {"pip install git+REPOSITORY_URL": USE_A_MEMBER},
+    "client": {"pip install ./packages/client": "import dualmode; dualmode.Client('127.0.0.1:1').close()"},
+}
+#: The commands that `make image` and `make release` run instead.
+TESTED_ELSEWHERE = {"DUALMODE_COMPILED=1 pip install .", "pip install dist/PACKAGE"}
+
+
+def test_each_install_command_of_the_manual_has_a_test():
+    text = "\n".join(page.read_text() for page in (ROOT / "README.md", *(ROOT / "docs").glob("*.md")))
+    commands = set(re.findall(r"(?:^    |`)((?:\w+=\w+ )?pip install [^\s`]+)", text, re.MULTILINE))
+    assert commands == {command for group in GROUPS.values() for command in group} | TESTED_ELSEWHERE
+
+
+@pytest.fixture
+def clone(tmp_path):
+    """A git repository with the current state of the files that packages are built from."""
+    directory = tmp_path / "clone"
+    for name in ("dualmode", "packages", "requirements"):
+        shutil.copytree(ROOT / name, directory / name, ignore=shutil.ignore_patterns("__pycache__"))
+    for file in (file for file in ROOT.iterdir() if file.is_file() and file.name != ".git"):
+        shutil.copy(file, directory)
+    commit = "git init -q && git add . && git -c user.name=test -c user.email=test@example.org commit -qm test"
+    subprocess.run(commit, shell=True, cwd=directory, env=new_users_environment(), check=True)
+    return directory
+
+
+def new_users_environment():
+    inherited = ("PYTHONPATH", "MAKE", "MFLAGS", "GIT_DIR", "GIT_INDEX_FILE", "VENV", "ARGS")
+    variables = {name: value for name, value in environment().items() if not name.startswith(inherited)}
+    return variables | {"PIP_COMPILE": "false"}  # Bytecode for every module would double the time.
+
+
+@pytest.mark.slow
+@pytest.mark.plain
+@pytest.mark.parametrize("group", GROUPS)
+def test_pip_installs_a_working_package(group, clone, tmp_path):
+    subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
+    variables = new_users_environment() | {"PATH": f"{tmp_path}/venv/bin:{os.environ['PATH']}"}
+    options = {"env": variables, "check": True, "timeout": TIMEOUT_SECONDS}
+    for command, program in GROUPS[group].items():
+        subprocess.run(command.replace("REPOSITORY_URL", clone.as_uri()), shell=True, cwd=clone, **options)
+        away = clone.rename(tmp_path / "away")
+        subprocess.run(["python", "-c", program], cwd=tmp_path, **options)
+        away.rename(clone)
+
+
+def fake_pythons(directory, **targets):
+    """Return an environment whose PATH starts with each name of Python, failing unless `targets` has a program."""
+    directory.mkdir()
+    for name in ("python3", *(f"python3.{minor}" for minor in range(11, 15))):
+        (directory / name).write_text(f'#!/bin/sh\nexec {targets.get(name, "false")} "$@"\n')
+        (directory / name).chmod(0o755)
+    return new_users_environment() | {"PATH": f"{directory}:{os.environ['PATH']}", "PYTHON": ""}
+
+
+@pytest.mark.slow
+@pytest.mark.plain
+def test_make_member_finds_a_supported_python_and_serves(clone, tmp_path):
+    variables = fake_pythons(tmp_path / "bin", **{"python3.12": sys.executable})
+    port = free_port()
+    urls = f"--listen-client-urls=http://127.0.0.1:{port} --advertise-client-urls=http://127.0.0.1:{port}"
+    command = ["make", "member", f"ARGS={urls} --listen-peer-urls=http://127.0.0.1:{free_port()}"]
+    with subprocess.Popen(command, cwd=clone, env=variables, start_new_session=True) as make:
+        try:
+            wait_until(lambda: make.poll() or is_http_ok("127.0.0.1", port, "/health"), TIMEOUT_SECONDS, "it serves")
+            assert make.poll() is None
+        finally:
+            if make.poll() is None:
+                os.killpg(make.pid, signal.SIGINT)
+    assert (clone / "default.etcd").is_dir()
+
+
+@pytest.mark.parametrize("target", ["member", "test"])
+def test_make_says_what_to_install_if_no_python_is_supported(target, tmp_path):
+    variables = fake_pythons(tmp_path / "bin")
+    command = ["make", target, f"VENV={tmp_path}/venv"]
+    result = subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True)
+    assert result.returncode != 0
+    [line] = (result.stdout + result.stderr).splitlines()
+    assert "Install Python 3.11 to 3.14" in line
