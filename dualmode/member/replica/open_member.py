@@ -28,6 +28,7 @@ from dualmode.runtime import log
 from dualmode.storage.backend import Backend
 from dualmode.storage.directory_lock import DirectoryLock
 from dualmode.storage.mvcc.store import Store
+from dualmode.storage.mvcc.unpublished import remove_rows_above
 from dualmode.storage.wal import WriteAheadLog
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
 from dualmode.storage.wal.files import list_segments, staging_directory
@@ -148,6 +149,8 @@ def _open(
         backend = Backend.open(directory)
         on_failure.callback(backend.close)
         store = Store(backend)
+        if removed := remove_rows_above(backend, store.revision):
+            _log.info("removed the records of an entry that was interrupted while it was applied", records=removed)
         applied = LogSnapshot(store.applied_index, store.applied_term, Membership(store).conf_state())
         if forced_peer_urls is not None and not is_new:
             recovered = continue_after_store(wal, recovered, store, applied)
