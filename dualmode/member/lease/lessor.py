@@ -234,6 +234,11 @@ class Lessor:
         self.renewed += 1
         return lease.ttl_seconds
 
+    def is_renewable(self, lease_id: int, now: float) -> bool:
+        """Return whether the lease exists, has not expired and has no checkpoint to clear. Only for the primary."""
+        lease = self._leases.get(lease_id)
+        return lease is not None and not lease.has_checkpoint and now < self.expiry(lease)
+
     def extend(self, lease_id: int, now: float) -> None:
         """Keep a lease from expiring while its renewal waits for a quorum."""
         lease = self._leases.get(lease_id)

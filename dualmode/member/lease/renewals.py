@@ -4,6 +4,9 @@ A follower must ask the leader, and a leader must sometimes confirm its leadersh
 of all streams are queued here and renewed in batches by a few tasks. A batch holds whatever has accumulated when a task
 becomes free, so batching adds no delay. Renewing is idempotent, so a failed batch is retried until its requests time
 out, and clients do not notice a leader change.
+
+Retries form batches of their own and take turns with new keep-alives. The leader waits for its disk only for a batch in
+which no lease can be renewed without it, so a lease that it does not know yet delays no other.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from dualmode.errors import RpcError
 from dualmode.member.lease.keep_alive_responses import KeepAliveResponse
 from dualmode.peer.renewal_batches import MAX_LEASES, RETRY
 from dualmode.rpc.calls import ServerStream
-from dualmode.runtime.waking import Signal
+from dualmode.runtime.waking import Signal, WakeUp
 
 #: Batches in flight. One would not be enough, because an etcd leader delays its response for an expired lease until
 #: that lease is revoked.
@@ -64,6 +67,12 @@ class RenewalQueue:
         self.capacity = max_renewals
         self._renew = renew
         self._waiting: deque[Renewal] = deque()
+        #: Renewals that are pausing before their next attempt, and those whose pause is over.
+        self._failed: list[Renewal] = []
+        self._has_failed = WakeUp()
+        self._retries: deque[Renewal] = deque()
+        #: Whether the last batch consisted of retries.
+        self._was_retry = False
         self._idle_tasks = trio.lowlevel.ParkingLot()
         self._finished = Signal()
 
@@ -84,22 +93,33 @@ class RenewalQueue:
         async with trio.open_nursery() as nursery:
             for _ in range(CONCURRENT_BATCHES):
                 nursery.start_soon(self._work)
+            nursery.start_soon(self._schedule_retries)
 
     async def _work(self) -> None:
-        waiting = self._waiting
         while True:
-            while not waiting:
+            while not self._waiting and not self._retries:
                 await self._idle_tasks.park()
-            batch = [waiting.popleft() for _ in range(min(len(waiting), MAX_LEASES))]
-            if waiting:
+            is_retry = bool(self._retries) and not (self._was_retry and self._waiting)
+            self._was_retry = is_retry
+            queue = self._retries if is_retry else self._waiting
+            batch = [queue.popleft() for _ in range(min(len(queue), MAX_LEASES))]
+            if self._waiting or self._retries:
                 self._idle_tasks.unpark()
             await self._attempt(batch)
             unfinished = self._finish(batch)
             if unfinished:
-                await trio.sleep(limits.LEADER_RETRY_SECONDS)
-                waiting.extend(unfinished)  # at the end, so that expired leases cannot starve live ones
-            elif waiting:
+                self._failed += unfinished
+                self._has_failed.set()
+            if self._waiting or self._retries:
                 await trio.lowlevel.checkpoint()  # a leader renews without yielding
+
+    async def _schedule_retries(self) -> None:
+        while True:
+            await self._has_failed.wait()
+            failed, self._failed = self._failed, []
+            await trio.sleep(limits.LEADER_RETRY_SECONDS)
+            self._retries.extend(failed)
+            self._idle_tasks.unpark()
 
     async def _attempt(self, batch: list[Renewal]) -> None:
         with trio.move_on_at(min([renewal.deadline for renewal in batch])):

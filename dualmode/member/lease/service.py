@@ -17,7 +17,13 @@ from dualmode.errors import RpcError, copy_of
 from dualmode.member.lease.interface import Guard, Leader, NoGuard, ProposeFor
 from dualmode.member.lease.keep_alive_responses import KeepAliveResponses
 from dualmode.member.lease.lessor import Lease, Lessor
-from dualmode.member.lease.renewals import MEMBER_RENEWALS, STREAM_RENEWALS, RenewalQueue, StreamRenewals
+from dualmode.member.lease.renewals import (
+    CONCURRENT_BATCHES,
+    MEMBER_RENEWALS,
+    STREAM_RENEWALS,
+    RenewalQueue,
+    StreamRenewals,
+)
 from dualmode.member.replica.leader_streams import LeaderStreams
 from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
@@ -29,6 +35,8 @@ from dualmode.rpc.reserve import Reserve
 #: How long the leader waits for a quorum before it asks for a retry (etcd: 1 s). It waits for pending entries until the
 #: request times out, because a slow disk would be just as far behind at the next attempt.
 LEADER_WAIT_SECONDS: Final = 1.0
+#: Batches of renewals that may wait for the leader's disk. Every member has more in flight, so the rest stay free.
+BATCHES_WAITING_FOR_LOG: Final = CONCURRENT_BATCHES // 2
 #: TTL queries in flight to the leader, each on its own connection.
 CONCURRENT_TTL_QUERIES: Final = 8
 #: TTL queries that may wait for the leader. Further ones need a place in the `Reserve`.
@@ -81,6 +89,7 @@ class LeaseService:
         self._responses = KeepAliveResponses()
         self._renewals = RenewalQueue(self._renew, request_timeout_seconds, max_member_renewals)
         self._max_stream_renewals = max_stream_renewals
+        self._batches_waiting_for_log = 0
         self._ttl_slots = trio.Semaphore(CONCURRENT_TTL_QUERIES)
         self._ttl_capacity = max_ttl_queries
         self._ttl_reserve = Reserve(max_ttl_queries)
@@ -192,31 +201,41 @@ class LeaseService:
         """Renew leases for clients or followers and return a result for each (see `peer.renewal_batches`).
 
         An expired lease gets RETRY until it has been revoked, because a leader change before then would keep it alive.
-        Raises NOT_LEADER.
+        So does a lease that depends on the log, because it is unknown or has a checkpoint, if waiting for the disk
+        would delay the renewal of another lease. Raises NOT_LEADER.
         """
-        lessor = self._lessor
+        lessor, leader = self._lessor, self._leader
         self._check_primary()
         now = self._now()
-        is_confirmed = self._leader.is_confirmed
+        is_confirmed = leader.is_confirmed
         results = [lessor.renew(lease_id, now) if is_confirmed else 0 for lease_id in lease_ids]
         remaining = [lease_id for position, lease_id in enumerate(lease_ids) if not results[position]]
         if not remaining:
             return results
         for lease_id in remaining:
             lessor.extend(lease_id, now)  # it must not expire during the wait
-        is_current = False
+        has_renewable = any(lessor.is_renewable(lease_id, now) for lease_id in lease_ids)
+        waits_for_log = not has_renewable and self._batches_waiting_for_log < BATCHES_WAITING_FOR_LOG
         # An unknown lease may not be applied here yet, or a new leader may have granted it.
         has_unknown = not all(map(lessor.has, remaining))
-        with trio.move_on_after(self._request_timeout_seconds if has_unknown else LEADER_WAIT_SECONDS):
+        is_current, knows_all = False, not has_unknown
+        self._batches_waiting_for_log += int(waits_for_log)
+        wait_seconds = self._request_timeout_seconds if has_unknown and waits_for_log else LEADER_WAIT_SECONDS
+        with trio.move_on_after(wait_seconds):
             try:
-                if has_unknown:
-                    await self._leader.confirm()
-                elif not is_confirmed:
-                    await self._leader.confirm_term()
+                if has_unknown and waits_for_log:
+                    await leader.confirm()
+                    knows_all = True
+                elif not is_confirmed or (has_unknown and leader.is_caught_up):
+                    await leader.confirm_term()
+                    knows_all = knows_all or leader.is_caught_up
                 is_current = True
-                await self._clear_checkpoints(remaining)
+                if waits_for_log:
+                    await self._clear_checkpoints(remaining)
             except RpcError:
                 pass  # the affected leases get RETRY
+            finally:
+                self._batches_waiting_for_log -= int(waits_for_log)
         self._check_primary()
         now = self._now()
         for position, lease_id in enumerate(lease_ids):
@@ -224,8 +243,10 @@ class LeaseService:
                 lessor.extend(lease_id, now)  # its client counts the TTL from this response
             elif not is_current:
                 results[position] = RETRY
+            elif lessor.has(lease_id):
+                results[position] = lessor.renew(lease_id, now) or RETRY
             else:
-                results[position] = (lessor.renew(lease_id, now) or RETRY) if lessor.has(lease_id) else NOT_FOUND
+                results[position] = NOT_FOUND if knows_all else RETRY
         return results
 
     def _check_primary(self) -> None:

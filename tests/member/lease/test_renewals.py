@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from functools import partial
 from typing import Any
 
 import pytest
@@ -176,6 +177,44 @@ async def test_a_leader_that_is_slow_to_apply_keeps_leases_alive(autojump_clock:
     for _ in range(10):
         assert await leases.service.renew_as_leader([9]) == [RETRY]
     assert lease.expiry > trio.current_time()
+
+
+def leader_with_a_slow_disk(is_confirmed: bool) -> tuple[LeaseHarness, LeaseHarness]:
+    """Return a leader that knows lease 1 and applies nothing, and a follower that forwards to it."""
+    leader, follower = LeaseHarness(), LeaseHarness(is_primary=False)
+    leader.lessor.grant(1, 60, 0.0)
+    leader.leader.is_caught_up, leader.leader.is_confirmed = False, is_confirmed
+    leader.leader.confirm, leader.leader.confirm_term = trio.sleep_forever, trio.lowlevel.checkpoint
+    follower.leader.keep_alive = leader.service.renew_as_leader
+    return leader, follower
+
+
+@pytest.mark.parametrize("is_confirmed", [True, False])
+@pytest.mark.parametrize("is_forwarded", [True, False])
+async def test_leases_that_the_leader_does_not_know_yet_delay_no_other_renewal(
+    autojump_clock: Any, is_confirmed: bool, is_forwarded: bool
+) -> None:
+    """A new session opens every 0.1 s, each together with a keep-alive of the known lease."""
+    leader, follower = leader_with_a_slow_disk(is_confirmed)
+    service = (follower if is_forwarded else leader).service
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(service.run)
+        for lease_id in range(2, 2 + 4 * CONCURRENT_BATCHES):
+            known, began = FakeStream(1), trio.current_time()
+            nursery.start_soon(service.keep_alive, FakeStream(lease_id))
+            await service.keep_alive(known)
+            assert (received_ttls(known), trio.current_time()) == ([(1, 60)], began)
+            await trio.sleep(0.1)
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_missing_lease_is_reported_although_the_leader_is_always_behind(autojump_clock: Any) -> None:
+    """The leader applies every entry 2 s late. The first attempt shares its batch with a known lease."""
+    leader, follower = leader_with_a_slow_disk(is_confirmed=True)
+    leader.leader.confirm = partial(trio.sleep, 2)
+    stream = FakeStream(1, 2)
+    await follower.serve(stream)
+    assert received_ttls(stream) == [(1, 60), (2, NOT_FOUND)]
 
 
 async def test_waiting_ttl_queries_are_limited_without_locking_out_other_clients(autojump_clock: Any) -> None:
