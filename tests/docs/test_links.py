@@ -38,6 +38,17 @@ def test_referenced_source_files_exist(page: Path) -> None:
     assert not [name for name in named if not any((ROOT / base / name).exists() for base in BASES)]
 
 
+def test_the_readmes_ratios_come_from_the_benchmarks_of_the_version_that_it_names() -> None:
+    readme, benchmarks = ((ROOT / name).read_text(encoding="utf-8") for name in ("README.md", "docs/benchmarks.md"))
+    [version] = re.findall(r"ratios of (dualmode \S+)", readme)
+    tables = "".join(table for table in re.findall(r"(?s): begin -->.*?: end -->", benchmarks) if version in table)
+    rows = [[cell.strip(" *") for cell in line.split("|")[1:-1]] for line in tables.splitlines() if line[:1] == "|"]
+    measured = {(row[-2 if len(row) == 3 else -3], row[-1]) for row in rows}
+    quoted = set(re.findall(r"\| ([\d.]+) \| ([\d.]+) \|$", readme, re.MULTILINE))
+    assert quoted
+    assert quoted <= measured
+
+
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_referenced_tests_exist(page: Path) -> None:
     named = re.findall(r"`(tests/[\w/]+\.py)::(\w+)`", page.read_text(encoding="utf-8"))
