@@ -118,6 +118,7 @@ async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: C
     upstreams.on_all_failed = connector.adopt_new_cluster
     connector.rounds = SharedRounds(serving.polling, flusher)
     connector.on_cluster = discovery.remember
+    serving.certificates.follow(connector.tls)
     try:
         await until_cancelled(
             lambda stopping: _serve_until_stopped(
