@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from dualmode.client.public.readers import AsyncWatch as AsyncWatch
     from dualmode.client.public.synchronous import STM as STM
     from dualmode.client.public.synchronous import Client as Client
+    from dualmode.client.public.synchronous import Hold as Hold
     from dualmode.client.public.synchronous import Leadership as Leadership
     from dualmode.client.public.synchronous import Lease as Lease
     from dualmode.client.public.synchronous import Lock as Lock
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from dualmode.client.public.synchronous import ReadWriteLock as ReadWriteLock
     from dualmode.client.public.synchronous import Semaphore as Semaphore
     from dualmode.client.public.synchronous import Watch as Watch
+    from dualmode.client.recipes.acquisition import AsyncHold as AsyncHold
     from dualmode.client.recipes.leases import AsyncLease as AsyncLease
     from dualmode.client.recipes.locks import AsyncLeadership as AsyncLeadership
     from dualmode.client.recipes.locks import AsyncLock as AsyncLock
@@ -63,6 +65,7 @@ if TYPE_CHECKING:
 _PUBLIC = {
     "Alarm": ("client.values", "Alarm"),
     "AsyncClient": ("client.public.asynchronous", "AsyncClient"),
+    "AsyncHold": ("client.recipes.acquisition", "AsyncHold"),
     "AsyncLeadership": ("client.recipes.locks", "AsyncLeadership"),
     "AsyncLease": ("client.recipes.leases", "AsyncLease"),
     "AsyncLock": ("client.recipes.locks", "AsyncLock"),
@@ -83,6 +86,7 @@ _PUBLIC = {
     "EtcdError": ("client.status", "CallError"),
     "Event": ("client.values", "Event"),
     "Get": ("client.transactions", "Get"),
+    "Hold": ("client.public.synchronous", "Hold"),
     "Key": ("client.transactions", "Key"),
     "KeyValue": ("client.values", "KeyValue"),
     "KeyValues": ("client.values", "KeyValues"),

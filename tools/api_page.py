@@ -15,10 +15,10 @@ _HEAD: Final = """# Python API reference
 Generated from the docstrings by `python -m tools.api_page`. [python.md](python.md) explains the API with examples.
 Keys, values and names are `str` or `bytes`, and times are in seconds.
 
-`AsyncClient`, `AsyncWatch`, `AsyncObserver`, `AsyncMirror`, `AsyncSTM`, `AsyncLease`, `AsyncLock`, `AsyncLeadership`,
-`AsyncSemaphore` and `AsyncReadWriteLock` have the methods of their blocking counterparts. Those that wait are
-coroutines, and callbacks may be coroutine functions. `AsyncClient` closes with `aclose()`. An `AsyncMirror` starts with
-`async with` or `await mirror.start()`.
+`AsyncClient`, `AsyncWatch`, `AsyncObserver`, `AsyncMirror`, `AsyncSTM`, `AsyncLease`, `AsyncHold`, `AsyncLock`,
+`AsyncLeadership`, `AsyncSemaphore` and `AsyncReadWriteLock` have the methods of their blocking counterparts. Those that
+wait are coroutines, and callbacks may be coroutine functions. `AsyncClient` closes with `aclose()`. An `AsyncMirror`
+starts with `async with` or `await mirror.start()`.
 
 These earlier names still work: `is_ours` (`is_held`), `change` (`proclaim`), `leave` (`resign`), `give_role`
 (`grant_role`), `take_role` (`revoke_role`), `allow` (`grant_permission`), `answers` (`responses`) and `cut_off`
@@ -27,7 +27,7 @@ These earlier names still work: `is_ours` (`is_held`), `change` (`proclaim`), `l
 _GROUPS: Final = {
     "Client": "Client Client.users Watch Mirror Call",
     "Transactions": "Key Condition Put Get Delete Txn Transaction STM",
-    "Coordination": "Lease Lock Leadership Observer Semaphore ReadWriteLock",
+    "Coordination": "Lease Hold Lock Leadership Observer Semaphore ReadWriteLock",
     "Results": "KeyValue KeyValues Event PutResult DeleteResult LeaseInfo MemberInfo Status Alarm Permission",
     "Errors": "EtcdError CompactedError Code StartError",
     "Embedded members": "Member Cluster run_member",
@@ -37,8 +37,8 @@ _CONSTRUCTED: Final = {"Client", "Key", "Put", "Get", "Delete", "Txn", "Member",
 _HIDDEN: Final = {"of", "message", "forget_raising", "launch", "wait_ready"} | {
     *("is_ours", "change", "leave", "give_role", "take_role", "allow", "answers", "cut_off"),
 }
-#: Class -> the only members to list. The others are those of `Lock`.
-_ONLY: Final = {"Leadership": {"proclaim", "resign"}, "Semaphore": set()}
+#: Class -> the only members to list. The others are those of `Hold` and `Lock`.
+_ONLY: Final = {"Lock": {"hold", "acquire", "take"}, "Leadership": set(), "Semaphore": set()}
 _STANDARD_MODULES: Final = ("builtins", "enum", "collections.abc", "typing")
 
 
@@ -74,8 +74,6 @@ def _members(class_name: str, owner: type) -> Iterator[str]:
         if name.startswith("_") or name in _HIDDEN or name not in _ONLY.get(class_name, {name}):
             continue
         value = getattr(owner, name)
-        if class_name == "Lock" and name in _ONLY["Leadership"]:
-            continue
         if (isinstance(value, property) or callable(value)) and value.__doc__:
             signature = "" if isinstance(value, property) else _signature(value)
             yield f"- `{name}{signature}`: {' '.join(value.__doc__.split())}"

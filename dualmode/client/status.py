@@ -29,6 +29,8 @@ _OF_RESET: Final = {
 }
 
 CLOSED: Final = "the client is closed"
+NO_RESPONSE: Final = "no response in time"
+STOPPED_RESPONDING: Final = "stopped responding"
 
 _PICKLED: Final = frozenset({"may_have_left", "trailers", "__notes__"})
 
@@ -45,6 +47,8 @@ class CallError(RpcError):
         self.trailers = trailers
         #: The WatchResponse with which the server cancelled a watch.
         self.response: Any = None
+        #: For a call that timed out, the error of an earlier attempt that did not.
+        self._earlier_failure: CallError | None = None
 
     @property
     def retry_after_seconds(self) -> float | None:
@@ -133,7 +137,7 @@ def from_reset(error_code: int, may_have_left: bool) -> CallError:
 def describe_failure(error: BaseException) -> str:
     """Return why a connection failed or could not be made."""
     if isinstance(error, TimeoutError):
-        return "no response in time"
+        return NO_RESPONSE
     if isinstance(error, ConnectionRefusedError):  # each platform and event loop has its own wording
         return "Connection refused"
     return str(getattr(error, "strerror", None) or error) or type(error).__name__
@@ -142,6 +146,12 @@ def describe_failure(error: BaseException) -> str:
 def lost(reason: str, may_have_left: bool) -> CallError:
     """Return the error of a call whose connection failed."""
     return CallError(Code.UNAVAILABLE, reason, may_have_left=may_have_left)
+
+
+def is_silence(error: CallError) -> bool:
+    """Return whether a call failed for lack of any response, rather than through a refusal or a reported error."""
+    is_unanswered = error.code == Code.UNAVAILABLE and error.message.endswith((NO_RESPONSE, STOPPED_RESPONDING))
+    return is_unanswered or error.code == Code.DEADLINE_EXCEEDED
 
 
 def cancelled() -> CallError:

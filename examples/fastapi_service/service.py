@@ -37,11 +37,11 @@ async def set_flag(name: str, value: str) -> int:
 @app.post("/flags/{name}/next")
 async def count_up(name: str) -> int:
     """Increment a flag. The lock serializes the instances, and its condition rejects a holder that has lost it."""
-    async with etcd.lock(f"locks/{name}", ttl=5, timeout=10) as lock:
+    async with etcd.lock(f"locks/{name}", ttl=5, timeout=10) as held:
         found = await etcd.get(PREFIX + name)
         if found is None:
             raise HTTPException(404, f"flag {name} does not exist")
         value = int(found.text) + 1
-        if not await etcd.transact(lock.condition, then=[dualmode.Put(PREFIX + name, str(value))]):
+        if not await etcd.transact(held.condition, then=[dualmode.Put(PREFIX + name, str(value))]):
             raise HTTPException(503, "the lock was lost; try again")
         return value

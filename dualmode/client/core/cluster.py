@@ -353,6 +353,8 @@ class Retries:
         self._may_have_left = False
         #: The latest failure at an endpoint of another cluster, which a later failure elsewhere must not hide.
         self._stray_message = ""
+        #: The latest failure that was not a timeout. The last attempt may have too little time to meet it again.
+        self._failure: tuple[CallError, Server] | None = None
 
     async def after(self, error: CallError, server: Server, metadata: Any, repeatable: bool) -> float:
         """Wait until the next attempt is due and return its timeout, or raise `error` if there will be none."""
@@ -361,6 +363,8 @@ class Retries:
             raise status.closed(error.may_have_left) from None
         if OTHER_CLUSTER in error.message:
             self._stray_message = error.message
+        if error.code == Code.UNAVAILABLE and not status.is_silence(error):
+            self._failure = error, server
         delay_seconds = self._delay_seconds(error, server, metadata, repeatable)
         if delay_seconds is None or monotonic() + delay_seconds + _SHORTEST_ATTEMPT_SECONDS > self.deadline:
             raise self._explained(error, server) from None
@@ -404,6 +408,8 @@ class Retries:
             error.add_note(remedy)
         if self._stray_message and error.code == Code.UNAVAILABLE and OTHER_CLUSTER not in error.message:
             error.add_note(f"An earlier attempt failed with: {self._stray_message}")
+        if self._failure is not None and status.is_silence(error):
+            error._earlier_failure = self._explained(*self._failure)
         return error.with_traceback(None)
 
 

@@ -11,7 +11,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import REQUIRE_LEADER, Cluster
 from dualmode.client.core.link import Stream
 from dualmode.client.core.logger import LOGGER
-from dualmode.client.status import CallError
+from dualmode.client.status import NO_RESPONSE, CallError
 from dualmode.errors import Code
 
 _KEEP_ALIVE: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
@@ -56,7 +56,7 @@ class Renewals:
                 return sent_at + ttl_seconds if ttl_seconds > 0 else 0.0
             error = CallError(Code.UNAVAILABLE, "the server ended the stream")
         except TimeoutError:
-            error = CallError(Code.DEADLINE_EXCEEDED, "no response in time")
+            error = CallError(Code.DEADLINE_EXCEEDED, NO_RESPONSE)
         except CallError as failure:
             error = failure
         LOGGER.info("could not renew lease %x: %s", self._lease_id, error.message)

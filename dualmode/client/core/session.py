@@ -288,14 +288,14 @@ class Session:
             self.is_saturated = True
             del self._held[exchange]
             return True
-        self._give_up(exchange, self.not_sent("no response in time"))
+        self._give_up(exchange, self.not_sent(status.NO_RESPONSE))
         return False
 
     def expire(self, exchange: Exchange, now: float) -> None:
         """Fail a call whose deadline has passed."""
         error = CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=exchange.stream_id > 0)
         if not self.is_connected:
-            error = self.not_sent("no response in time")
+            error = self.not_sent(status.NO_RESPONSE)
         if self._is_greeted and self._received_at > exchange.since and self._probed_at is None:
             self._cancel(exchange, error)
         else:
@@ -451,7 +451,7 @@ class Session:
         if now < due_at:
             exchange.check_at = due_at
         elif exchange.is_repeatable:
-            self._give_up(exchange, status.lost(f"{self.server.url} stopped responding", may_have_left=True))
+            self._give_up(exchange, status.lost(f"{self.server.url} {status.STOPPED_RESPONDING}", may_have_left=True))
         else:
             self.is_suspect = True
             exchange.check_at = now + silence_seconds

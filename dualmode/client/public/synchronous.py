@@ -5,6 +5,7 @@ Each wraps its asynchronous counterpart on a blocking link, and takes its signat
 
 from __future__ import annotations
 
+import copy
 import functools
 import inspect
 import os
@@ -22,6 +23,8 @@ from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.public.asynchronous import AsyncClient
 from dualmode.client.public.readers import AsyncReader
 from dualmode.client.public.users import AsyncUsers
+from dualmode.client.recipes.acquisition import AsyncHold
+from dualmode.client.recipes.blocks import paired_exit, pairing
 from dualmode.client.recipes.leases import AsyncLease
 from dualmode.client.recipes.locks import AsyncClaim, AsyncLock, AsyncReadWriteLock, AsyncSemaphore
 from dualmode.client.recipes.mirror import AsyncMirror
@@ -238,25 +241,46 @@ class Lease(_Wrapper[AsyncLease]):
         return _decorate(function, lambda: Lease(self._inner.again()))
 
 
-class _Claim(_Wrapper[AsyncClaim]):
-    """The common base of locks, leaderships and semaphores."""
+class Hold(_Wrapper[AsyncHold]):
+    __doc__ = AsyncHold.__doc__
 
-    lease = _Attribute(AsyncClaim.lease, Lease)
-    key = _Attribute[bytes](AsyncClaim.key)
-    revision = _Attribute[int](AsyncClaim.revision)
-    is_held = _Attribute[bool](AsyncClaim.is_held)
-    condition = _Attribute[Condition](AsyncClaim.condition)
-    acquire = _blocking(AsyncClaim.acquire)
-    take = _blocking(AsyncClaim.take)
-    release = _blocking(AsyncClaim.release)
-    wait_lost = _blocking(AsyncClaim.wait_lost)
+    lease = _Attribute(AsyncHold.lease, Lease)
+    key = _Attribute[bytes](AsyncHold.key)
+    revision = _Attribute[int](AsyncHold.revision)
+    is_held = _Attribute[bool](AsyncHold.is_held)
+    condition = _Attribute[Condition](AsyncHold.condition)
+    release = resign = _blocking(AsyncHold.release)
+    wait_lost = _blocking(AsyncHold.wait_lost)
+    proclaim = _blocking(AsyncHold.proclaim)
 
     def __enter__(self) -> Self:
-        finish(self._inner.__aenter__())
         return self
 
     def __exit__(self, *exception: object) -> None:
         finish(self._inner.__aexit__(*exception))
+
+
+class _Claim(Hold):
+    """The common base of locks, leaderships and semaphores."""
+
+    _inner: AsyncClaim
+
+    acquire = _blocking(AsyncClaim.acquire)
+    take = _blocking(AsyncClaim.take)
+
+    def hold(self, timeout: float | None = None) -> Hold | None:
+        held = finish(self._inner.hold(timeout))
+        return None if held is None else Hold(held)
+
+    hold.__doc__ = AsyncClaim.hold.__doc__
+
+    def __enter__(self) -> Self:
+        entered, held = pairing(self), copy.copy(self)
+        held._inner = finish(self._inner.__aenter__())
+        entered.append(Hold(copy.copy(held._inner)))  # the exit needs a copy whose pin the program cannot remove
+        return held
+
+    __exit__ = paired_exit(Hold.__exit__)
 
     def __call__(self, function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
         return _decorate(function, lambda: type(self)(self._inner.again()))
@@ -265,9 +289,9 @@ class _Claim(_Wrapper[AsyncClaim]):
 class _ExclusiveClaim(_Claim):
     """A claim with one holder, whose value others can read."""
 
-    proclaim = change = _blocking(AsyncLock.proclaim)
-    resign = leave = _blocking(AsyncLock.release)
-    is_ours = _Attribute[bool](AsyncClaim.is_held)
+    change = Hold.proclaim
+    leave = Hold.release
+    is_ours = _Attribute[bool](AsyncHold.is_held)
 
 
 class Lock(_ExclusiveClaim):

@@ -48,6 +48,8 @@ class Grant:
         #: A lock lowers this to the time until which it may rely on its key, and raises it with each confirmation.
         self.confirmed_until = math.inf
         self.is_granted = self.is_lost = self.is_revoked = False
+        #: Whether the cluster has confirmed that the lease no longer exists.
+        self._is_gone = False
         #: Set when the lease is lost, revoked or no longer renewed.
         self.ended = cluster.link.flag()
         #: Set with `ended`, and when the client closes.
@@ -63,10 +65,15 @@ class Grant:
             return 0.0
         return max(0.0, min(self.expires_at, self.confirmed_until) - now())
 
+    @property
+    def has_expired(self) -> bool:
+        """Whether the lease ran out without being revoked by this client."""
+        return self.is_granted and not self.is_revoked and not self.remaining_seconds
+
     def end(self) -> None:
         """Stop maintaining the lease. If it has already expired, it counts as lost."""
         if not self.ended.is_set():
-            self.is_lost = self.is_granted and not self.remaining_seconds
+            self.is_lost = self.has_expired
             self.ended.set()
         self.stop.set()
 
@@ -127,14 +134,15 @@ class Grant:
         if self._on_lost is not None:
             self.cluster.link.start(wait)
 
-    async def revoke(self, timeout: float | None) -> None:
-        """End the grant and revoke the lease. Raises CallError."""
-        self.end()
+    async def revoke(self, timeout: float | None, cluster: Cluster) -> None:
+        """End the grant and revoke the lease through the caller's `cluster`. Raises CallError."""
+        if cluster is self.cluster:  # flags are not thread-safe, so otherwise the grant's own jobs end it
+            self.end()
         self.is_revoked = True
 
         async def call() -> None:
             try:
-                await self.cluster.call(
+                await cluster.call(
                     "/etcdserverpb.Lease/LeaseRevoke",
                     pb.LeaseRevokeRequest(ID=self.id),
                     pb.LeaseRevokeResponse,
@@ -145,9 +153,10 @@ class Grant:
             except CallError as error:
                 if error.code != Code.NOT_FOUND:
                     raise
+            self._is_gone = True
 
-        if self.id:
-            await self.cluster.link.run_shielded(call)
+        if self.id and not self._is_gone:
+            await cluster.link.run_shielded(call)
 
 
 class AsyncLease:
@@ -247,12 +256,12 @@ class AsyncLease:
 
     async def revoke(self, *, timeout: float | None = None) -> None:
         """Revoke the lease, which deletes its keys. It is not an error if the lease has already expired."""
-        await self._owned().revoke(timeout)
+        await self._owned().revoke(timeout, self._callers_cluster())
 
     async def give_up(self) -> None:
         """Revoke the lease as `revoke` does, but wait at most one second and log errors instead of raising them."""
         try:
-            await self._current().revoke(CLEANUP_SECONDS)
+            await self._current().revoke(CLEANUP_SECONDS, self._callers_cluster())
         except CallError as error:
             LOGGER.warning("could not revoke lease %x, which will expire with its TTL: %s", self.id, error)
 
@@ -270,10 +279,13 @@ class AsyncLease:
             return False
         while not grant.ended.is_set():
             if grant.is_granted and not grant.remaining_seconds:
-                return True
+                return grant.has_expired
             if (seconds := deadline - time.monotonic()) <= 0:
                 return False
-            await grant.ended.wait(min(seconds, grant.remaining_seconds) if grant.is_granted else seconds)
+            if (cluster := self._callers_cluster()) is grant.cluster:
+                await grant.ended.wait(min(seconds, grant.remaining_seconds) if grant.is_granted else seconds)
+            else:  # the flag belongs to another event loop
+                await cluster.link.pause(min(seconds, RETRY_SECONDS))
         return grant.is_lost
 
     def again(self) -> Self:
@@ -285,6 +297,11 @@ class AsyncLease:
         if self._grant is None:
             self._grant = Grant(self._get_cluster(), self._on_lost)
         return self._grant
+
+    def _callers_cluster(self) -> Cluster:
+        """Return the cluster that granted the lease, or its counterpart if the caller runs in another event loop."""
+        cluster = self._current().cluster
+        return cluster if cluster.link.is_current() else self._get_cluster()
 
     def _owned(self) -> Grant:
         grant = self._current()

@@ -8,22 +8,21 @@ from __future__ import annotations
 
 import copy
 import math
-import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from time import monotonic
-from typing import Any, Final, Self
+from typing import Any, Final, Self, cast
 
 from dualmode.api import concurrency, mvccpb
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.key_range import prefix_end
 from dualmode.client.core.cluster import Cluster
-from dualmode.client.core.link import on_fork
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.renewals import now
 from dualmode.client.core.watching import Feed
 from dualmode.client.recipes import queue
-from dualmode.client.recipes.holders import Acquisition, Binding, Holders
+from dualmode.client.recipes.acquisition import Acquisition, AsyncHold
+from dualmode.client.recipes.blocks import paired_exit, pairing
 from dualmode.client.recipes.leases import (
     RENEWALS_PER_TTL,
     RETRY_SECONDS,
@@ -36,27 +35,24 @@ from dualmode.client.recipes.leases import (
     call_back,
     decorate,
 )
-from dualmode.client.status import CallError, CompactedError
-from dualmode.client.transactions import Condition, Key, Put, request_of
+from dualmode.client.recipes.ownership import Kind, Owner, Owners
+from dualmode.client.status import CallError, CompactedError, is_silence
+from dualmode.client.transactions import Condition
 from dualmode.client.values import Text, as_bytes
 from dualmode.errors import Code
 
-#: A create revision that no key has. Missing keys compare as 0.
-_NEVER: Final = -1
 #: The least time for each call of an acquisition, however short the caller's timeout for waiting is.
 _SHORTEST_CALL_SECONDS: Final = 2.0
 #: A lock that is released sooner than this never opens a watch on its key.
 _WATCH_DELAY_SECONDS: Final = 0.1
-#: The codes of a call that no member has served in time.
-_UNANSWERED: Final = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED})
 _READER_SUFFIX: Final = b".read"
 
 
-class AsyncClaim:
+class AsyncClaim(AsyncHold):
     """A claim on a name, which is the common base of locks, leaderships and semaphores.
 
-    A `with` block, or each call of a function that it decorates, acquires it on entry and releases it on exit. Threads
-    and tasks may share one object, and each sees its own acquisition.
+    The `as` target of a block is a copy that is pinned to the block's acquisition. Programs may also use that copy as
+    the lock, so acquiring through it removes the pin.
     """
 
     #: How many holders there may be at a time.
@@ -87,51 +83,29 @@ class AsyncClaim:
         self._reset()
 
     def _reset(self) -> None:
-        self._holders = Holders(self._label, self._new_acquisition())
-        #: How long successive attempts have waited for the cluster to respond.
-        self._unanswered_seconds = 0.0
-        _CLAIMS.add(self)
+        #: The block whose handle this object is, or None if it is the lock itself.
+        self._block: Owner | None = None
+        self._acquisition = self._new_acquisition()
+        self._owners = Owners(self._label, self._acquisition)
+        self._silence = _Silence()
 
-    def _after_fork(self) -> None:
-        """Make a forked child wait for its parent like any other process. It may still use the parent's `condition`."""
-        self._holders = self._holders.for_child()
+    async def hold(self, timeout: float | None = None) -> AsyncHold | None:
+        """Wait for the claim and return a handle for this acquisition, or return None after `timeout` seconds.
 
-    def __repr__(self) -> str:
-        return f"<dualmode.{type(self).__name__} {self._label!r}, {'held' if self.is_held else 'not held'}>"
-
-    @property
-    def lease(self) -> AsyncLease:
-        """The lease that releases the claim if the program dies."""
-        return self._holders.current().lease
-
-    @property
-    def key(self) -> bytes:
-        """The holder's key in the queue."""
-        return self._holders.current().key
-
-    @property
-    def revision(self) -> int:
-        """The create revision of `key`, or 0 if not acquired. It grows with each holder: use it as a fencing token."""
-        return self._holders.current().revision
-
-    @property
-    def is_held(self) -> bool:
-        """Whether the claim is held. It turns False before the lease expires, and within one TTL of any other loss."""
-        return self._holders.current().is_held
-
-    @property
-    def condition(self) -> Condition:
-        """A condition for `transact` that is true only while the claim is held, regardless of clocks and pauses."""
-        condition, *others = map(self._condition_of, self._holders.candidates())
-        condition._others = [other.message for other in others]
-        return condition
+        The default is the object's own `timeout`. 0 makes one attempt, and -1 is no limit. Raises EtcdError if the
+        cluster refuses the client or reports an error, or if the lease is lost while waiting (NOT_FOUND).
+        """
+        try:
+            owner = await self._take(self._timeout if timeout is None else timeout, "hold")
+        except TimeoutError:
+            return None
+        return AsyncHold(owner.acquisition)
 
     async def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:
         """Wait for the claim and return True, or return False after `timeout` seconds (None or -1: no limit).
 
-        With `blocking=False` or any other timeout of 0 or less it does not wait. Raises EtcdError if the lease is lost
-        while waiting (NOT_FOUND), or once attempts have had no response for the client's timeout. Raises RuntimeError
-        if the caller would wait for itself.
+        With `blocking=False` or any other timeout of 0 or less it does not wait. Raises EtcdError as `hold` does, and
+        RuntimeError if the caller would wait for itself. Prefer `hold` if threads or tasks share the object.
         """
         try:
             await self.take(timeout if blocking else 0)
@@ -141,16 +115,7 @@ class AsyncClaim:
 
     async def take(self, timeout: float | None = None) -> None:
         """Acquire the claim as `acquire` does, but raise TimeoutError instead of returning False."""
-        await self._take(timeout, is_block=False)
-
-    async def release(self, *, timeout: float | None = None) -> None:
-        """Release the claim. If this raises EtcdError, the claim is released when its lease expires."""
-        with self._holders.releasing(is_exit=False) as acquisition:
-            await acquisition.lease.revoke(timeout=timeout)
-
-    async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait until the claim is lost and return True. Return False if it is released first or `timeout` passes."""
-        return await self.lease.wait_lost(timeout)
+        await self._take(timeout, "acquire")
 
     def again(self) -> Self:
         """Return a new object with the same name and settings, which is acquired independently of this one."""
@@ -159,12 +124,16 @@ class AsyncClaim:
         return other
 
     async def __aenter__(self) -> Self:
-        await self._take(self._timeout, is_block=True)
-        return self
+        entered = pairing(self)
+        block = await self._take(self._timeout, "with")
+        held = copy.copy(self)
+        held._block, held._acquisition = block, block.acquisition
+        entered.append(copy.copy(held))  # the exit needs a copy whose pin the program cannot remove
+        return held
 
+    @paired_exit
     async def __aexit__(self, *exception: Any) -> None:
-        with self._holders.releasing(is_exit=True) as acquisition:
-            await acquisition.lease.__aexit__(*exception)
+        await self._owners.leave(self._block).end().__aexit__(*exception)
 
     def __call__(
         self, function: Callable[Arguments, Awaitable[Result]]
@@ -175,45 +144,56 @@ class AsyncClaim:
         """Return whether a key ahead in the queue counts against the limit."""
         return True
 
-    def _condition_of(self, acquisition: Acquisition) -> Condition:
-        return Key(acquisition.key or self._prefix).create_revision == (acquisition.revision or _NEVER)
+    def _meant(self) -> Acquisition:
+        return self._owners.meant()[-1] if self._block is None else self._acquisition
 
-    async def _take(self, timeout: float | None, *, is_block: bool) -> None:
-        cluster, holders = self._get_cluster(), self._holders
-        if self._limit == 1 and holders.would_wait_for_itself(cluster.link):
+    def _condition(self) -> Condition:
+        if self._block is not None:
+            return super()._condition()
+        *others, condition = (one.condition for one in self._owners.meant())
+        condition._others = [other.message for other in others]
+        return condition
+
+    async def _release(self, timeout: float | None) -> None:
+        if self._block is not None:
+            await super()._release(timeout)
+            return
+        with self._owners.releasing() as acquisition:
+            await acquisition.lease.revoke(timeout=timeout)
+
+    async def _take(self, timeout: float | None, kind: Kind) -> Owner:
+        cluster, owners = self._get_cluster(), self._owners
+        if self._limit == 1 and owners.would_wait_for_itself():
             raise RuntimeError(f"the caller already holds {self!r}, which is not reentrant")
         limits = _TimeLimits(cluster, timeout)
         acquisition = self._new_acquisition()
         lease = acquisition.lease
         lease._current()  # creates the grant whose end other users of this object wait for
-        binding = Binding(holders, acquisition, cluster.link, is_block=is_block)
+        owner = owners.begin(kind, acquisition, cluster.link)
+        replaced = owners.replaced_by(owner, has_permits=self._limit > 1)
         try:
-            while (other := holders.admit(binding, takes_turns=self._takes_turns)) is not None:
+            while (other := owners.admit(owner, takes_turns=self._takes_turns)) is not None:
                 await self._wait_for_local_holder(cluster, other.lease._current(), limits.deadline)
+            if kind != "hold":
+                self._block = None
             await lease.grant(timeout=limits.call_seconds())
-            await self._wait_in_queue(binding, limits)
+            await self._wait_in_queue(owner, replaced, limits)
         except BaseException as error:
-            holders.withdraw(binding)
+            acquisition.end()
+            owners.close(owner)
             grant = lease._current()
-            if isinstance(error, CallError) and self._is_out_of_time(error, limits):
+            if isinstance(error, CallError) and limits.is_call_shortened and is_silence(error):
                 _revoke_in_background(grant)
-                raise self._timed_out() from error
-            if grant.is_granted:
+                if error._earlier_failure is not None:
+                    raise error._earlier_failure from None
+                if self._silence.is_tolerable(monotonic() - limits.called_at, cluster.timeout):
+                    raise self._timed_out() from error
+            elif grant.is_granted:
                 await lease.give_up()  # otherwise later contenders would wait for the lease to expire
             else:
                 lease.let_go()
             raise
-
-    def _is_out_of_time(self, error: CallError, limits: _TimeLimits) -> bool:
-        """Return whether a call failed only because the caller's timeout is shorter than the client's."""
-        if error.code not in _UNANSWERED or not limits.is_call_shortened:
-            return False
-        # A program that polls with a short timeout must still learn that the cluster is down.
-        self._unanswered_seconds += monotonic() - limits.called_at
-        if self._unanswered_seconds < self._get_cluster().timeout:
-            return True
-        self._unanswered_seconds = 0.0
-        return False
+        return owner
 
     async def _wait_for_local_holder(self, cluster: Cluster, other: Grant, deadline: float) -> None:
         """Wait until the acquisition that has the grant `other` may have ended."""
@@ -224,8 +204,8 @@ class AsyncClaim:
         else:  # its flag belongs to another event loop
             await cluster.link.pause(min(seconds, RETRY_SECONDS))
 
-    async def _wait_in_queue(self, binding: Binding, limits: _TimeLimits) -> None:
-        acquisition = binding.acquisition
+    async def _wait_in_queue(self, owner: Owner, replaced: Owner | None, limits: _TimeLimits) -> None:
+        acquisition = owner.acquisition
         lease, grant = acquisition.lease, acquisition.lease._current()
         cluster = grant.cluster
         key = concurrency.key_of(self._name, lease.id) + self._key_suffix
@@ -242,14 +222,14 @@ class AsyncClaim:
                 self._ignores_values,
                 limits.call_seconds(),
             )
-            self._unanswered_seconds = 0.0
+            self._silence.seconds = 0.0
             if acquisition.is_over:
                 raise queue.left_queue()
             if len(blockers) < self._limit:
                 break
             await self._wait_for_deletion(acquisition, blockers, revision, limits.deadline)
         grant.confirmed_until = read_at + lease.ttl_seconds
-        if not binding.holders.confirm(binding, key, joined_at, has_permits=self._limit > 1):
+        if not self._owners.confirm(owner, replaced, key, joined_at):
             raise queue.left_queue()
         guard = _KeyGuard(grant, lease.ttl_seconds, key, joined_at, revision)
         cluster.link.start(guard.run, grant.stop)
@@ -281,19 +261,29 @@ class AsyncClaim:
 
     def _new_acquisition(self) -> Acquisition:
         on_lost = self._on_lost
-        if on_lost is None:
-            return Acquisition(AsyncLease(self._get_cluster, self._ttl_seconds))
 
         async def report() -> None:
-            with self._holders.reporting_loss(acquisition, acquisition.lease._current().cluster.link):
-                await call_back(on_lost)
+            with self._owners.reporting_loss(acquisition, lease._current().cluster.link):
+                await call_back(cast(OnLost, on_lost))
 
-        acquisition = Acquisition(AsyncLease(self._get_cluster, self._ttl_seconds, on_lost=report))
+        lease = AsyncLease(self._get_cluster, self._ttl_seconds, on_lost=None if on_lost is None else report)
+        acquisition = Acquisition(lease, self._prefix, has_value=self._ignores_values)
         return acquisition
 
 
-_CLAIMS: Final[weakref.WeakSet[AsyncClaim]] = weakref.WeakSet()
-on_fork(_CLAIMS, AsyncClaim._after_fork)
+class _Silence:
+    """The time for which successive attempts to acquire one object have had no response."""
+
+    def __init__(self) -> None:
+        self.seconds = 0.0
+
+    def is_tolerable(self, more_seconds: float, limit_seconds: float) -> bool:
+        """Add an attempt. A program that polls with a short timeout must still learn that the cluster is down."""
+        self.seconds += more_seconds
+        if self.seconds < limit_seconds:
+            return True
+        self.seconds = 0.0
+        return False
 
 
 class _TimeLimits:
@@ -319,7 +309,7 @@ def _revoke_in_background(grant: Grant) -> None:
 
     async def revoke() -> None:
         with suppress(CallError):  # it expires instead
-            await grant.revoke(None)
+            await grant.revoke(None, grant.cluster)
 
     grant.end()
     if grant.is_granted:
@@ -404,27 +394,16 @@ class _KeyGuard:
 class _AsyncExclusiveClaim(AsyncClaim):
     """A claim with one holder, whose value others can read."""
 
-    async def proclaim(self, value: Text, *, timeout: float | None = None) -> None:
-        """Update the holder's value. Raises EtcdError (FAILED_PRECONDITION) if the claim is not held."""
-        acquisition = self._holders.current()
-        put = Put(acquisition.key or self._prefix, value, lease=acquisition.lease.id)
-        request = request_of(self._condition_of(acquisition), [put], [])
-        response = await self._get_cluster().call(
-            "/etcdserverpb.KV/Txn", request, pb.TxnResponse, repeatable=True, timeout=timeout, needs_leader=True
-        )
-        if not response.succeeded:
-            raise CallError(Code.FAILED_PRECONDITION, f"cannot update the value of {self!r}: it was lost or released")
-
-    change = proclaim
-    resign = leave = AsyncClaim.release
-    is_ours = AsyncClaim.is_held
+    change = AsyncHold.proclaim
+    leave = AsyncHold.release
+    is_ours = AsyncHold.is_held
 
 
 class AsyncLock(_AsyncExclusiveClaim):
     """A distributed mutex, created by `lock()`. It is compatible with `etcdctl lock` and Go's `concurrency.Mutex`.
 
     A `with` block, or each call of a function that it decorates, acquires it on entry and releases it on exit. Threads
-    and tasks that share one object take turns with it, and each sees its own acquisition.
+    and tasks that share one object take turns with it. The `as` target and the result of `hold()` are their handles.
     """
 
 

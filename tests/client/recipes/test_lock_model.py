@@ -34,12 +34,14 @@ eventually = partial(until, interval_seconds=POLL_SECONDS)
 
 
 class Worker:
-    """A thread or task that runs the model's steps. A pooled one runs each in a new pool job or child task."""
+    """A thread or task that runs the model's steps. A pooled one passes a handle between pool jobs or tasks."""
 
     def __init__(self, style: str, pool: ThreadPoolExecutor | None) -> None:
         self.style = style
         self.state = "idle"
         self.key = b""
+        #: What the worker observes and releases: its handle, or the shared object.
+        self.subject: Any = None
         self._pool = pool
         self._steps: deque[tuple[Step, Future[Any]] | None] = deque()
 
@@ -95,8 +97,6 @@ class Model:
         self._waiter: tuple[Worker, Future[Any]] | None = None
         #: The keys that were in the queue when the waiter arrived.
         self._taken_keys: set[bytes] = set()
-        #: Whether no claim was lost since all workers were last idle. Otherwise a holder may be refused.
-        self._is_certain = True
         self._callback_action = ""
         self._callbacks: list[tuple[bytes, bool, bool]] = []
         self.trace: list[str] = []
@@ -105,7 +105,7 @@ class Model:
         for _ in range(STEPS):
             worker = self._rng.choice(self._workers)
             choices = {
-                "idle": (self._acquire, self._acquire, self._cancel),
+                "idle": (self._acquire, self._acquire, self._cancel, self._release_again),
                 "waiting": (self._check,),
                 "holding": (self._release, self._lose),
                 "lost": (self._release, self._check, self._check),
@@ -128,11 +128,11 @@ class Model:
     async def _keys(self) -> list[bytes]:
         return [kv.key for kv in await self._client.get_prefix(self._name, sort_by="create_revision")]
 
-    async def _observe(self) -> tuple[bytes, bool, bool]:
-        return self._lock.key, self._lock.is_held, bool(await self._client.transact(self._lock.condition))
+    async def _observe(self, subject: Any) -> tuple[bytes, bool, bool]:
+        return subject.key, subject.is_held, bool(await self._client.transact(subject.condition))
 
     async def _on_lost(self) -> None:
-        observed = await self._observe()
+        observed = await self._observe(self._lock)
         if "release" in self._callback_action:
             await self._lock.release()
         if "borrow" in self._callback_action and await self._lock.acquire(blocking=False):
@@ -141,11 +141,14 @@ class Model:
 
     async def _acquire(self, worker: Worker) -> None:
         async def take() -> bytes:
-            await (self._lock.__aenter__() if worker.style == "block" else self._lock.take(60))
-            return self._lock.key
+            if worker.style == "pooled":
+                worker.subject = await self._lock.hold()
+            else:
+                worker.subject = self._lock
+                await (self._lock.__aenter__() if worker.style == "block" else self._lock.take(60))
+            return worker.subject.key
 
         if self._waiter is None:
-            self._is_certain |= not self._in("holding", "lost")
             self._taken_keys = set(await self._keys())
             worker.state, self._waiter = "waiting", (worker, worker.start(take))
 
@@ -179,29 +182,26 @@ class Model:
             await eventually(has_left)
 
     async def _release(self, worker: Worker) -> None:
-        await worker.do(partial(self._lock.__aexit__, None) if worker.style == "block" else self._lock.release)
+        await worker.do(partial(self._lock.__aexit__, None) if worker.style == "block" else worker.subject.release)
         worker.state = "idle"
+
+    async def _release_again(self, worker: Worker) -> None:
+        if worker.style == "pooled" and worker.subject is not None:
+            await worker.do(worker.subject.release)
 
     async def _lose(self, worker: Worker) -> None:
         self._callback_action = self._rng.choice(("", "release", "borrow", "release and borrow"))
         revokes = self._rng.random() < 0.5
-        if (kv := await self._client.get(worker.key)) is None:
-            return  # another worker has released this permit in place of its own
+        kv = await self._client.get(worker.key)
         await (self._client.revoke_lease(kv.lease) if revokes else self._client.delete(kv.key))
         await eventually(lambda: self._callbacks)
         assert self._callbacks.pop() == (worker.key, False, False)
-        worker.state, self._is_certain = "lost", False
+        worker.state = "lost"
 
     async def _check(self, worker: Worker) -> None:
-        if worker.state not in ("holding", "lost"):
-            return
-        key, is_held, may_write = await worker.do(self._observe)
-        if worker.state == "lost":
-            assert (is_held, may_write) == (False, False)
-        elif worker.style == "block":
-            assert (key, is_held, may_write) == (worker.key, True, True)
-        elif self._is_certain or all(other.style != "pooled" for other in self._workers):
-            assert (is_held, may_write) == (True, True)
+        if worker.state in ("holding", "lost"):
+            is_held = worker.state == "holding"
+            assert await worker.do(partial(self._observe, worker.subject)) == (worker.key, is_held, is_held)
 
 
 @pytest.mark.slow

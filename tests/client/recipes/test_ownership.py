@@ -1,4 +1,4 @@
-"""Which acquisition a thread, task, pool job or callback sees when several use one lock object."""
+"""Which acquisition the methods of a lock object refer to, for programs that do not use handles."""
 
 from __future__ import annotations
 
@@ -7,15 +7,16 @@ import os
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextvars import Context
+from contextvars import Context, copy_context
 from multiprocessing.pool import ThreadPool
 from typing import Any
 
 import pytest
 
 import dualmode
+from dualmode.client.recipes import ownership
 from dualmode.embed.member import wait_until
-from tests.client.programs import OpenClient, on_asyncio, on_every_driver, on_trio, run_concurrently, until
+from tests.client.programs import OpenClient, on_every_driver, run_concurrently, until
 
 
 @pytest.fixture
@@ -116,29 +117,83 @@ def test_the_jobs_of_a_pool_thread_are_separate_contenders(client: dualmode.Clie
     assert client.count(name) == 0
 
 
-@pytest.mark.parametrize("steps", [("acquire", "release"), ("__enter__", "__exit__")])
-def test_a_pool_job_cannot_use_or_release_the_lock_of_a_successor(
-    client: dualmode.Client, name: str, in_pool, steps: tuple[str, str], caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("releases_in_callback", [False, True])
+def test_a_periodic_job_leads_again_after_a_loss(
+    client: dualmode.Client, name: str, in_pool, releases_in_callback: bool
 ) -> None:
-    """A job may belong to the holder that lost the lock or to its successor, so neither is trusted until both release.
+    is_reported = threading.Event()
 
-    `holder_status` is (`is_held`, a transaction guarded by the lock succeeds).
-    """
+    def on_lost() -> None:
+        if releases_in_callback:
+            leadership.release()
+        is_reported.set()
+
+    def tick() -> bool:
+        return (leadership.is_held or leadership.acquire(blocking=False)) and all(holder_status(client, leadership))
+
+    leadership = client.campaign(name, "me", on_lost=on_lost)
+    assert in_pool(tick)
+    client.revoke_lease(client.leader(name).lease)
+    assert is_reported.wait(60)
+    assert [in_pool(tick) for _ in range(3)] == [True] * 3
+    if releases_in_callback:
+        leadership.resign()
+        assert client.leader(name) is None
+
+
+def test_the_release_for_a_lost_acquire_does_not_free_its_successor_and_logs_one_warning(
+    client: dualmode.Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Every call comes from a new thread, so the object cannot tell which holder releases first."""
     lock = client.lock(name)
-    acquire = getattr(lock, steps[0])
-    release = lock.release if steps[1] == "release" else lambda: lock.__exit__(None, None, None)
-    in_pool(acquire)
+    in_thread(lock.acquire).result(60)
     revoke_and_wait_for_loss(client, lock)
-    in_pool(acquire)
-    assert in_pool(lambda: holder_status(client, lock)) == (False, False)
-    assert "before its former holder released it" in caplog.text
-    in_pool(release)  # by either of the two
-    assert (in_pool(lambda: holder_status(client, lock)), client.count(name)) == ((False, False), 1)
-    in_pool(release)
+    in_thread(lock.acquire).result(60)
+    for remaining in (1, 0):
+        in_thread(lock.release).result(60)
+        assert (client.count(name), lock.is_held) == (remaining, bool(remaining))
+    assert caplog.text.count("hold()") == 1
+
+
+def test_a_thread_that_lost_the_lock_neither_sees_nor_frees_its_successor(client: dualmode.Client, name: str) -> None:
+    lock = client.lock(name)
+    lock.acquire()
+    revoke_and_wait_for_loss(client, lock)
+    with lock.hold() as successor:
+        assert holder_status(client, lock) == (False, False)
+        lock.release()
+        assert holder_status(client, successor) == (True, True)
+
+
+def test_programs_without_ambiguity_get_no_warning(
+    client: dualmode.Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    lock = client.lock(name)
+    for _ in range(2):
+        with lock:
+            assert in_thread(lambda: lock.is_held).result(60)
+        lock.acquire()
+        revoke_and_wait_for_loss(client, lock)
+        lock.acquire()
+        lock.release()
+        lock.acquire()
+        in_thread(lock.release).result(60)
+    assert (client.count(name), "hold()" in caplog.text) == (0, False)
+
+
+def test_an_object_remembers_a_bounded_number_of_lost_acquisitions(
+    client: dualmode.Client, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ownership, "_LOST_CALLS", 1)
+    lock = client.lock(name)
+    for _ in range(4):
+        in_thread(lock.acquire).result(60)
+        lock.lease.let_go()
+        client.revoke_lease(lock.lease)
+    in_thread(lock.acquire).result(60)
+    lock.release()
+    lock.release()
     assert client.count(name) == 0
-    in_pool(acquire)
-    assert in_pool(lambda: holder_status(client, lock)) == (True, True)
-    in_pool(release)
 
 
 def test_a_second_acquire_in_a_plain_thread_waits_but_raises_inside_a_with_block(
@@ -219,64 +274,75 @@ def test_a_lock_reacquired_in_on_lost_belongs_to_the_original_holder(client: dua
     assert client.count(name) == 0
 
 
-@pytest.mark.parametrize("style", ["block", "release", "shielded release"])
-def test_a_task_started_by_a_former_holder_cannot_use_or_release_the_next_holders_lock(
-    shared_member: dualmode.Member, name: str, style: str
-) -> None:
-    """The leftover task inherits the first holder's context; the next holder acquires in a fresh one.
-
-    The leftover task's guarded transaction fails, and its release leaves the new key in place.
-    """
+def test_a_context_that_outlives_its_block_has_no_effect(shared_member: dualmode.Member, name: str) -> None:
+    """uvicorn starts the later requests of a connection in a context that it copied during an earlier one."""
 
     async def program() -> None:
         async with shared_member.async_client() as client:
-            lock, has_successor = client.lock(name), asyncio.Event()
+            lock = client.lock(name)
+            async with lock:
+                reused = copy_context()
 
-            async def outlive_holder() -> list[bool]:
-                await has_successor.wait()
-                results = [bool(await client.transact(lock.condition))]
+            async def request() -> None:
+                assert lock.is_held
                 await lock.release()
-                results.append(await client.count(name) == 1)
-                return results
 
-            if style == "block":
-                async with lock:
-                    leftover_task = asyncio.create_task(outlive_holder())
-            else:
-                await lock.acquire()
-                leftover_task = asyncio.create_task(outlive_holder())
-                await (lock.release() if style == "release" else asyncio.shield(lock.release()))
-            await asyncio.create_task(lock.acquire(), context=Context())
-            has_successor.set()
-            assert await leftover_task == [False, True]
+            await lock.acquire()
+            await asyncio.create_task(request(), context=reused)
+            assert await client.count(name) == 0
+
+    asyncio.run(program())
+
+
+def test_a_block_releases_what_a_helper_task_acquired_after_an_early_release(
+    shared_member: dualmode.Member, name: str
+) -> None:
+    async def program() -> None:
+        async with shared_member.async_client() as client:
+            lock = client.lock(name)
+            async with lock:
+                await lock.release()
+                await asyncio.create_task(lock.acquire())
+                assert lock.is_held
+            assert await client.count(name) == 0
+
+    asyncio.run(program())
+
+
+def test_a_block_that_lost_the_lock_does_not_take_over_that_of_its_child_task(
+    shared_member: dualmode.Member, name: str
+) -> None:
+    async def program() -> None:
+        async with shared_member.async_client() as client:
+            lock = client.lock(name)
+            async with lock:
+                await client.revoke_lease(lock.lease)
+                assert await lock.wait_lost(60)
+                await asyncio.create_task(lock.acquire())
+                assert not await client.transact(lock.condition)
+            assert await client.count(name) == 1
             await lock.release()
 
     asyncio.run(program())
 
 
-@pytest.mark.parametrize("run", [on_asyncio, on_trio])
-def test_a_task_started_by_a_former_holder_cannot_use_the_lock_of_a_sibling_task(
-    run, shared_member: dualmode.Member, name: str
+def test_a_release_returns_the_newest_permit_that_was_acquired_through_a_helper_task(
+    shared_member: dualmode.Member, name: str
 ) -> None:
-    async def program(open_client: OpenClient) -> None:
-        async with open_client(shared_member.url) as client:
-            lock, steps = client.lock(name), []
+    async def program() -> None:
+        async with shared_member.async_client() as client, client.semaphore(name, 3) as permits:
 
-            async def acquire_as_successor() -> None:
-                await lock.acquire()
-                steps.append("acquired")
-                await until(lambda: len(steps) == 2)
-                await lock.release()
+            async def borrow(depth: int) -> None:
+                before = await client.get_prefix(name)
+                await asyncio.create_task(permits.acquire())
+                if depth:
+                    await borrow(depth - 1)
+                await permits.release()
+                assert list(await client.get_prefix(name)) == list(before)
 
-            async def outlive_holder() -> None:
-                await until(lambda: steps)
-                steps.append((lock.is_held, bool(await client.transact(lock.condition))))
+            await asyncio.create_task(borrow(1))
 
-            await lock.acquire()
-            await run_concurrently(lock.release, acquire_as_successor, outlive_holder)
-            assert steps == ["acquired", (False, False)]
-
-    run(program)
+    asyncio.run(program())
 
 
 def test_a_dedicated_releaser_task_may_release_the_lock_for_successive_holders(

@@ -1,0 +1,140 @@
+"""One acquisition of a lock, and the handle through which a program uses it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Self
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.client.recipes.leases import AsyncLease
+from dualmode.client.status import CallError
+from dualmode.client.transactions import Condition, Key, Put, request_of
+from dualmode.client.values import Text
+from dualmode.errors import Code
+
+#: A create revision that no key has. Missing keys compare as 0.
+_NEVER: Final = -1
+
+
+class Acquisition:
+    """One attempt to acquire a claim, from its wait in the queue until its release."""
+
+    def __init__(self, lease: AsyncLease, prefix: bytes, *, has_value: bool) -> None:
+        """`has_value` is False if the recipe needs the key's value for itself."""
+        self.lease = lease
+        self.prefix = prefix
+        self.has_value = has_value
+        #: The key in the queue, once the claim is acquired.
+        self.key = b""
+        #: The create revision of `key`, from when the claim is acquired until it is released.
+        self.revision = 0
+        self.is_released = False
+        #: Interrupts the wait in the queue.
+        self.wake: Callable[[], None] | None = None
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the claim was acquired and has been neither lost nor released."""
+        return self.revision > 0 and self.lease.is_alive
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the claim was acquired and then lost. A later release does not change this."""
+        grant = self.lease._current()
+        return bool(self.key) and (grant.is_lost if grant.ended.is_set() else grant.has_expired)
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the acquisition is neither waiting nor held."""
+        grant = self.lease._current()
+        return self.is_released or grant.ended.is_set() or (grant.is_granted and not grant.remaining_seconds)
+
+    @property
+    def condition(self) -> Condition:
+        """The condition that the key of this acquisition exists."""
+        return Key(self.key or self.prefix).create_revision == (self.revision or _NEVER)
+
+    def end(self) -> AsyncLease:
+        """Mark the acquisition as released, and return its lease, which the caller must revoke."""
+        self.is_released, self.revision = True, 0
+        if (wake := self.wake) is not None:
+            wake()
+        return self.lease
+
+
+class AsyncHold:
+    """A handle for one acquisition of a lock, leadership or permit, returned by `hold()` and by `with lock as held`.
+
+    It may be passed to other threads and tasks. A `with` block on the result of `hold()` releases it on exit. Locks,
+    leaderships and semaphores derive from this class, so that the `as` target is both a handle and the lock.
+    """
+
+    def __init__(self, acquisition: Acquisition) -> None:
+        self._acquisition = acquisition
+
+    def __repr__(self) -> str:
+        name = self._meant().prefix[:-1].decode(errors="replace")
+        return f"<dualmode.{type(self).__name__} {name!r}, {'held' if self.is_held else 'not held'}>"
+
+    @property
+    def lease(self) -> AsyncLease:
+        """The lease that releases the claim if the program dies."""
+        return self._meant().lease
+
+    @property
+    def key(self) -> bytes:
+        """The holder's key in the queue."""
+        return self._meant().key
+
+    @property
+    def revision(self) -> int:
+        """The create revision of `key`, or 0 once released. It grows with each holder: use it as a fencing token."""
+        return self._meant().revision
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the claim is held. It turns False before the lease expires, and within one TTL of any other loss."""
+        return self._meant().is_held
+
+    @property
+    def condition(self) -> Condition:
+        """A condition for `transact` that is true only while the claim is held, regardless of clocks and pauses."""
+        return self._condition()
+
+    async def release(self, *, timeout: float | None = None) -> None:
+        """Release the claim. If this raises EtcdError, the claim is released when its lease expires."""
+        await self._release(timeout)
+
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait until the claim is lost and return True. Return False if it is released first or `timeout` passes."""
+        return await self.lease.wait_lost(timeout)
+
+    async def proclaim(self, value: Text, *, timeout: float | None = None) -> None:
+        """Update the holder's value. Raises EtcdError (FAILED_PRECONDITION) if not held, TypeError for a semaphore."""
+        acquisition = self._meant()
+        if not acquisition.has_value:
+            raise TypeError(f"cannot update the value of {self!r}: a semaphore stores its limit there")
+        put = Put(acquisition.key or acquisition.prefix, value, lease=acquisition.lease.id)
+        request = request_of(acquisition.condition, [put], [])
+        response = await acquisition.lease._get_cluster().call(
+            "/etcdserverpb.KV/Txn", request, pb.TxnResponse, repeatable=True, timeout=timeout, needs_leader=True
+        )
+        if not response.succeeded:
+            raise CallError(Code.FAILED_PRECONDITION, f"cannot update the value of {self!r}: it was lost or released")
+
+    resign = release
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: Any) -> None:
+        await self._acquisition.end().__aexit__(*exception)
+
+    def _meant(self) -> Acquisition:
+        return self._acquisition
+
+    def _condition(self) -> Condition:
+        return self._acquisition.condition
+
+    async def _release(self, timeout: float | None) -> None:
+        await self._acquisition.end().revoke(timeout=timeout)

@@ -1,0 +1,245 @@
+"""The rule for which acquisition the methods of a lock object refer to. A handle needs no such rule.
+
+They refer to the acquisition of the running `with` block or `on_lost` callback, or to the one that the same thread or
+task made with `acquire` and has not released. For any other caller they refer to the object's current acquisition,
+except that each lost `acquire` still takes one `release`.
+"""
+
+from __future__ import annotations
+
+import threading
+import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Final, Literal
+
+from dualmode.client.core.link import Link, on_fork
+from dualmode.client.core.logger import LOGGER
+from dualmode.client.recipes.acquisition import Acquisition
+
+Kind = Literal["with", "acquire", "hold", "on_lost"]
+
+#: How many lost `acquire` calls an object or a context remembers, for programs that never release them.
+_LOST_CALLS: Final = 64
+
+
+class Owner:
+    """The block, call or callback that an acquisition belongs to."""
+
+    def __init__(self, owners: Owners, kind: Kind, acquisition: Acquisition, link: Link) -> None:
+        self.owners = owners
+        self.kind = kind
+        self.acquisition = acquisition
+        self.is_open = True
+        #: The caller's owner when this one began to acquire.
+        self.outer = owners.innermost()
+        #: Whether this acquisition took the place of a lost one that was not released.
+        self.is_replacement = False
+        self._link = link
+        self.caller = _caller(link)
+
+    @property
+    def is_caller(self) -> bool:
+        """Whether the present thread or task created this owner."""
+        return _caller(self._link) is self.caller
+
+
+def _caller(link: Link) -> object:
+    """Return the present task or thread. Thread numbers would not do, because they are reused."""
+    try:
+        caller = link.caller()
+    except RuntimeError:  # no event loop runs here
+        return None
+    return threading.current_thread() if isinstance(caller, int) else caller
+
+
+#: The owners that began in this context, outermost first. One that is no longer open has no effect.
+_SCOPES: Final[ContextVar[tuple[Owner, ...]]] = ContextVar("dualmode lock owners", default=())
+
+
+def _pruned(owners: tuple[Owner, ...]) -> tuple[Owner, ...]:
+    """Return the owners that can still matter."""
+    ended = [one for one in owners if one.kind in ("acquire", "hold") and one.acquisition.is_over]
+    kept = [one for one in ended if one.kind == "acquire"][-_LOST_CALLS:]
+    return tuple(one for one in owners if one.is_open and (one in kept or one not in ended))
+
+
+class Owners:
+    """The open owners of one lock object."""
+
+    def __init__(self, name: str, last: Acquisition) -> None:
+        """`last` is the current acquisition until there is a real one."""
+        self._name = name
+        self._last = last
+        #: Oldest first. The tuple is replaced, never changed, so that reading needs no mutex.
+        self._open: tuple[Owner, ...] = ()
+        self._has_warned = False
+        #: Reentrant, because a signal handler may release the lock.
+        self._mutex = threading.RLock()
+        _ALL.add(self)
+
+    def after_fork(self) -> None:
+        """Make a forked child wait for its parent like any other process. It may still use the parent's `condition`."""
+        owner = self.innermost() or next(reversed(self._current()), None)
+        self._last = self._last if owner is None else owner.acquisition
+        for one in self._open:
+            one.is_open = False
+        self._open, self._mutex = (), threading.RLock()
+
+    def innermost(self) -> Owner | None:
+        """Return the caller's own owner. Tasks inherit a block or callback, but not an `acquire` call."""
+        scopes = (one for one in reversed(_SCOPES.get()) if one.owners is self and one.is_open)
+        return next((one for one in scopes if one.kind != "acquire" or one.is_caller), None)
+
+    def meant(self) -> list[Acquisition]:
+        """Return the caller's acquisition, preceded by the other permits that it might mean instead."""
+        return [one.acquisition for one in self._resolve()] or [self._last]
+
+    def would_wait_for_itself(self) -> bool:
+        """Return whether the caller holds the claim already. A worker thread may be serving another request by now."""
+        own = self.innermost()
+        if own is None or not (own.is_caller and own.acquisition.is_held):
+            return False
+        is_worker = isinstance(own.caller, threading.Thread) and own.caller is not threading.main_thread()
+        return own.kind == "with" or not is_worker
+
+    def begin(self, kind: Kind, acquisition: Acquisition, link: Link) -> Owner:
+        """Return the owner of a new attempt, which `admit` must accept next."""
+        if (own := self.innermost()) is not None and own.kind == "acquire" and own.acquisition.is_released:
+            self.close(own)
+        return Owner(self, kind, acquisition, link)
+
+    def admit(self, owner: Owner, *, takes_turns: bool) -> Acquisition | None:
+        """Record an attempt, or return the acquisition that it must wait for first."""
+        with self._mutex:
+            for other in self._open if takes_turns else ():
+                if not other.acquisition.is_over:
+                    return other.acquisition
+            self._open = (*_pruned(self._open), owner)
+        if owner.kind != "hold":
+            _SCOPES.set((*_pruned(_SCOPES.get()), owner))
+        return None
+
+    def replaced_by(self, owner: Owner, *, has_permits: bool) -> Owner | None:
+        """Return the block or call whose ended acquisition the new attempt `owner` is going to replace, if any."""
+        outer = owner.outer
+        if outer is None or owner.kind == "hold" or not outer.acquisition.is_over:
+            return None
+        if outer.kind == "with":
+            return outer if owner.kind == "acquire" and (outer.is_caller or outer.acquisition.is_released) else None
+        return outer if outer.kind == "acquire" and not has_permits else None  # a lost permit may have been handed on
+
+    def confirm(self, owner: Owner, replaced: Owner | None, key: bytes, revision: int) -> bool:
+        """Record that the claim is acquired. Return False if the wait was abandoned first."""
+        with self._mutex:
+            acquisition = owner.acquisition
+            if acquisition.is_released:
+                return False
+            acquisition.revision, acquisition.key, self._last = revision, key, acquisition
+            if replaced is not None and replaced.is_open and replaced.acquisition.is_over:
+                if replaced.kind == "with":
+                    replaced.acquisition = acquisition
+                    self.close(owner)
+                else:
+                    owner.is_replacement = True
+                    self.close(replaced)
+        return True
+
+    def close(self, owner: Owner) -> None:
+        """Forget an owner."""
+        with self._mutex:
+            owner.is_open, owner.outer = False, None
+            self._open = tuple(one for one in self._open if one is not owner)
+        _SCOPES.set(tuple(one for one in _SCOPES.get() if one is not owner))
+
+    @contextmanager
+    def releasing(self) -> Iterator[Acquisition]:
+        """End the acquisition that `release` refers to and yield it, so that the block can revoke its lease."""
+        with self._mutex:
+            own = self.innermost()
+            owner = self._unmatched_call(own) or next(reversed(self._resolve()), None)
+            acquisition = self._last if owner is None else owner.acquisition
+            acquisition.end()
+        is_finished = owner is not None and (owner.kind == "acquire" or not acquisition.key)
+        try:
+            yield acquisition
+        except Exception:
+            is_finished &= owner is not own  # its retry must not release the next holder
+            raise
+        finally:
+            if owner is not None and is_finished:
+                self.close(owner)
+
+    def leave(self, block: Owner | None) -> Acquisition:
+        """Close a block and return its acquisition. `block` is None if the caller is not a `with` statement."""
+        with self._mutex:
+            if block is None:
+                blocks = [one for one in self._open if one.kind == "with" and one.acquisition.key]
+                block = next((one for one in reversed(_SCOPES.get()) if one in blocks), None) or self._pick(blocks)
+            if block is None and (block := self._unmatched_call(None)) is None:
+                return self._last
+            self.close(block)
+            return block.acquisition
+
+    @contextmanager
+    def reporting_loss(self, acquisition: Acquisition, link: Link) -> Iterator[None]:
+        """Make `acquisition` that of an `on_lost` callback. If it acquires the claim again, the holder gets it."""
+        callback = Owner(self, "on_lost", acquisition, link)
+        _SCOPES.set((*_SCOPES.get(), callback))
+        try:
+            yield
+        finally:
+            with self._mutex:
+                lost = next((one for one in self._open if one.acquisition is acquisition and one.kind != "hold"), None)
+                regained = self.innermost()
+                if lost and acquisition.key and regained and regained.kind == "acquire":
+                    lost.acquisition = regained.acquisition
+                    self.close(regained)
+                self.close(callback)
+
+    def _current(self) -> list[Owner]:
+        """Return the owners that hold the claim. A lost block hides them, because its helpers may still be running."""
+        unreleased = [one for one in self._open if not one.acquisition.is_released]
+        return (
+            [one for one in self._open if one.kind == "with" and one.acquisition.is_lost][:1]
+            or [one for one in unreleased if one.acquisition.is_held]
+            or [one for one in unreleased if one.acquisition.key and one.kind != "hold"][-1:]
+            or [one for one in unreleased if not one.acquisition.key][:1]
+        )
+
+    def _resolve(self) -> list[Owner]:
+        if (own := self.innermost()) is not None:
+            is_stale = own.kind == "acquire" and own.acquisition.is_over
+            self._warn_if(is_stale and any(one.acquisition.is_held for one in self._open))
+            return [own]
+        if held := [one for one in self._open if one.acquisition.is_held]:
+            acquired = [one for one in self._open if one.acquisition.key and not one.acquisition.is_released]
+            has_outlived_block = any(one.owners is self and one.kind == "with" for one in _SCOPES.get())
+            self._warn_if(len(acquired) > 1 or held[0].is_replacement or has_outlived_block)
+        return self._current()
+
+    def _unmatched_call(self, own: Owner | None) -> Owner | None:
+        """Return the `acquire` call that a release matches, if the caller may have made it through another task."""
+        if own is not None and own.is_caller:
+            return None
+        calls = [one for one in self._open if one.kind == "acquire" and (own is None or one.outer is own)]
+        return self._pick([one for one in calls if one.acquisition.key and not one.acquisition.is_released])
+
+    def _pick(self, owners: list[Owner]) -> Owner | None:
+        """Return the owner to release: one that has ended, since that frees no holder, or else the newest."""
+        self._warn_if(len(owners) > 1 or any(one.is_replacement and not one.is_caller for one in owners))
+        return next((one for one in owners if one.acquisition.is_over), owners[-1] if owners else None)
+
+    def _warn_if(self, is_ambiguous: bool) -> None:
+        if is_ambiguous and not self._has_warned:
+            self._has_warned = True
+            LOGGER.warning(
+                "cannot tell which acquisition of %r a call refers to, so it may use or release the wrong one;"
+                " use the handle that hold() or `with lock as held` returns",
+                self._name,
+            )
+
+
+_ALL: Final[weakref.WeakSet[Owners]] = weakref.WeakSet()
+on_fork(_ALL, Owners.after_fork)
