@@ -137,6 +137,19 @@ class AuthGenerator:
             setup = []
         return [*setup, ("AuthEnable", etcdserverpb.AuthEnableRequest())]
 
+    def population(self) -> Requests:
+        """Return the calls that give two users a role with some permissions each, and enable authentication."""
+        requests: Requests = []
+        for user, role in zip(USERS[1:3], ROLES[1:], strict=False):
+            requests.append(("UserAdd", etcdserverpb.AuthUserAddRequest(name=user, password=PASSWORDS[1])))
+            requests.append(("RoleAdd", etcdserverpb.AuthRoleAddRequest(name=role)))
+            requests.append(("UserGrantRole", etcdserverpb.AuthUserGrantRoleRequest(user=user, role=role)))
+            for key, range_end in [self._interval() for _ in range(self._rng.randint(1, 4))]:
+                permission = authpb.Permission(permType=self._rng.choice(KINDS), key=key, range_end=range_end)
+                request = etcdserverpb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
+                requests.append(("RoleGrantPermission", request))
+        return [*requests, *self._enable()]
+
     def _authenticate(self) -> Requests:
         user = self._user()
         password = self._rng.choice(PASSWORDS)

@@ -7,7 +7,7 @@ int64. Operations whose results depend on timing or chance are left out; `known.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
@@ -64,9 +64,13 @@ class KnownState:
 class OperationGenerator:
     """A generator of operations. The same seed and the same responses produce the same sequence."""
 
-    def __init__(self, random: Random, state: KnownState) -> None:
+    def __init__(
+        self, random: Random, state: KnownState, keys: Sequence[bytes] = KEYS, values: Sequence[bytes] = VALUES
+    ) -> None:
         self.rng = random
         self.state = state
+        self.keys = keys
+        self._values = values
         self._polled: list[Any] = []
         self._kinds: tuple[tuple[int, Callable[[], list[Operation]]], ...] = (
             (300, lambda: [Operation("Put", self.put())]),
@@ -154,10 +158,10 @@ class OperationGenerator:
         return self.rng.random() * 100 < percent
 
     def key(self) -> bytes:
-        return b"" if self.chance(1) else self.rng.choice(KEYS)
+        return b"" if self.chance(1) else self.rng.choice(self.keys)
 
     def value(self) -> bytes:
-        return self.rng.choice(VALUES)
+        return self.rng.choice(self._values)
 
     def interval(self) -> tuple[bytes, bytes]:
         """Return a key and a range end in any of etcd's forms, including reversed ranges."""
@@ -171,7 +175,7 @@ class OperationGenerator:
             return key, b"\x00"
         if form == 7:
             return b"\x00", b"\x00"
-        return key, self.rng.choice((*KEYS, b"\x00", key))
+        return key, self.rng.choice((*self.keys, b"\x00", key))
 
     def revision(self) -> int:
         """Return a revision to read at: usually the latest, often an old one, and sometimes an invalid one."""
@@ -295,7 +299,7 @@ class OperationGenerator:
             delete = self.delete_range()
             if self.chance(70):
                 delete.range_end = b""
-                delete.key = self.rng.choice([key for key in KEYS if key not in put_keys])
+                delete.key = self.rng.choice([key for key in self.keys if key not in put_keys] or KEYS)
             operation.request_delete_range.CopyFrom(delete)
         else:
             operation.request_txn.CopyFrom(self.txn(depth + 1))

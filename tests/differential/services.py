@@ -29,10 +29,13 @@ Requests = list[tuple[str, Any]]
 class ServiceGenerator:
     """A generator of requests for these services.
 
-    `lease_ids` must be chosen by the client, because the keys of locks and elections contain them.
+    `lease_ids` must be chosen by the client, because the keys of locks and elections contain them. The groups of calls
+    that depend on each other's results are generated only for a server's only client.
     """
 
-    def __init__(self, random: Random, lease_ids: Sequence[int], with_member_changes: bool) -> None:
+    def __init__(
+        self, random: Random, lease_ids: Sequence[int], with_member_changes: bool, is_only_client: bool = True
+    ) -> None:
         self._rng = random
         self._lease_ids = lease_ids
         #: The weight, the permitted caller ("any" or "root") and the generator of each kind of request.
@@ -46,9 +49,9 @@ class ServiceGenerator:
             (2, "any", lambda: [("Downgrade", self._downgrade())]),
             (3, "any", lambda: [("MemberList", etcdserverpb.MemberListRequest(linearizable=random.random() < 0.5))]),
             (4 * with_member_changes, "any", self._refused_change),
-            (1 * with_member_changes, "root", self._learner),
-            (5, "root", self._lock),
-            (5, "root", self._election),
+            (1 * with_member_changes * is_only_client, "root", self._learner),
+            (5 * is_only_client, "root", self._lock),
+            (5 * is_only_client, "root", self._election),
         )
 
     def operations(self, caller: Callable[[], str], root: str) -> list[Operation]:

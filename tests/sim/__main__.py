@@ -8,13 +8,20 @@ import os
 import sys
 import time
 from collections import Counter
+from collections.abc import Callable
+from importlib import import_module
+from importlib.util import find_spec
 
 from dualmode.runtime import log
-from tests.sim.run import Outcome, run_seed
+from tests.sim.run import Outcome
 
-#: The counters of a run, with their labels in the summary.
+#: The module whose `run_seed` runs each mode: members without HTTP, and the whole program.
+MODES = {mode: name for mode, name in (("fast", "tests.sim.run"), ("program", "tests.sim.program")) if find_spec(name)}
+
+#: The counters of a run, with their labels in the summary. Those that stay at zero are left out.
 _SUMMARY_LABELS = {
     "fault": "injected faults",
+    "aimed fault": "faults aimed at moments",
     "kill": "kills",
     "kill during a file operation": "kills during a file operation",
     "power cut": "power cuts",
@@ -33,7 +40,9 @@ _SUMMARY_LABELS = {
     "promote done": "members promoted",
     "remove done": "members removed",
     "operations": "requests",
-    "operations completed": "responses",
+    "done": "responses",
+    "error": "errors",
+    "acquired": "locks acquired",
     "watch events": "watch events",
     "leases": "leases",
 }
@@ -41,53 +50,60 @@ _SUMMARY_LABELS = {
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim", description=__doc__)
+    parser.add_argument("--mode", choices=MODES, help="run only this simulation (default: both)")
     parser.add_argument("--seed", type=int, help="replay this seed and print its trace")
     parser.add_argument("--seeds", type=int, default=100, help="number of seeds (default 100)")
     parser.add_argument("--first", type=int, default=0, help="first seed (default 0)")
     parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)), help="processes (default: all cores)")
-    parser.add_argument("--log", default="fatal", help="log level of the members (default: no log)")
+    parser.add_argument("--log", default="error", help="with --seed, the log level of the members (default: error)")
     arguments = parser.parse_args()
     log.configure(arguments.log, "console")
+    modes = [arguments.mode] if arguments.mode else list(MODES)
     if arguments.seed is not None:
-        outcome = run_seed(arguments.seed, print)
-        print(outcome.violation or f"no violation, digest {outcome.digest}")
-        return 1 if outcome.violation else 0
-    return _run_many(range(arguments.first, arguments.first + arguments.seeds), arguments.jobs)
+        return max([_replay(mode, arguments.seed) for mode in modes])
+    seeds = range(arguments.first, arguments.first + arguments.seeds)
+    return max([_run_many(mode, seeds, arguments.jobs) for mode in modes])
 
 
-def _run_many(seeds: range, jobs: int) -> int:
+def runner_of(mode: str) -> Callable[..., Outcome]:
+    """Return the function that runs one seed in a mode."""
+    return import_module(MODES[mode]).run_seed
+
+
+def _replay(mode: str, seed: int) -> int:
+    outcome = runner_of(mode)(seed, print)
+    print(f"{mode}: {outcome.violation or f'no violation, digest {outcome.digest}'}")
+    return 1 if outcome.violation else 0
+
+
+def _run_many(mode: str, seeds: range, jobs: int) -> int:
     began, failed, simulated = time.monotonic(), [], 0.0
     totals: Counter[str] = Counter()
     with multiprocessing.Pool(jobs, maxtasksperchild=1000) as pool:
-        for number, outcome in enumerate(pool.imap_unordered(run_seed, seeds), 1):
+        for number, outcome in enumerate(pool.imap_unordered(runner_of(mode), seeds), 1):
             simulated += outcome.simulated_seconds
             totals.update(outcome.counts)
             if outcome.violation is not None:
                 failed.append(outcome.seed)
-                print(describe_failure(outcome), flush=True)
+                print(describe_failure(outcome, mode), flush=True)
             if number % 50 == 0 or number == len(seeds):
                 hours = simulated / 3600
-                print(f"{number} seeds, {len(failed)} failed, {hours:.2f} simulated hours", flush=True)
-    print(", ".join(f"{totals[name]} {label}" for name, label in _SUMMARY_LABELS.items()))
+                print(f"{mode}: {number} seeds, {len(failed)} failed, {hours:.2f} simulated hours", flush=True)
+    print(", ".join(f"{totals[name]} {label}" for name, label in _SUMMARY_LABELS.items() if totals[name]))
     print(f"took {time.monotonic() - began:.0f} s; failed: {sorted(failed) or 'none'}")
     return 1 if failed else 0
 
 
-def describe_failure(outcome: Outcome) -> str:
+def describe_failure(outcome: Outcome, mode: str = "fast") -> str:
     """Describe a failed run and how to reproduce it."""
     return "\n".join(
         (
             f"seed {outcome.seed} failed after {outcome.simulated_seconds:.3f} s:",
             *outcome.last_lines[-15:],
             outcome.violation or "",
-            f"replay with: {replay_command(outcome.seed)}",
+            f"replay with: python -m tests.sim --mode {mode} --seed {outcome.seed}",
         )
     )
-
-
-def replay_command(seed: int) -> str:
-    """Return the command that replays a seed."""
-    return f"python -m tests.sim --seed {seed}"
 
 
 if __name__ == "__main__":

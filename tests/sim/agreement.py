@@ -6,9 +6,10 @@ from typing import Any
 
 import trio
 
-from tests.sim.ledger import Ledger
 from tests.sim.membership_changes import Operator
 from tests.sim.node import MemberProcess
+from tests.sim.reference.oracle import Oracle
+from tests.sim.stored_state import check_stored_history, check_stored_state
 from tests.sim.trace import Violation
 from tests.sim.world import World
 
@@ -19,7 +20,7 @@ _RECOVERY_SECONDS = 60.0
 async def wait_for_convergence(world: World, operator: Operator) -> None:
     """Wait until all members are up and have applied the same entries.
 
-    Raises Violation if that does not happen, or if their states differ from each other or from the ledger.
+    Raises Violation if that does not happen, or if their states differ from each other or from the model.
     """
     with trio.move_on_after(_RECOVERY_SECONDS):
         while True:
@@ -28,7 +29,7 @@ async def wait_for_convergence(world: World, operator: Operator) -> None:
                 world.start(node)
             leader = world.leader
             if leader is not None and (members := _members(world, leader)) and _have_converged(members, leader):
-                return compare(members, world.ledger)
+                return compare(members, world.oracle)
             await trio.sleep(0.1)
     raise Violation(f"the cluster does not recover: {[_describe(process) for process in world.processes]}")
 
@@ -59,38 +60,29 @@ def _describe(process: MemberProcess) -> str:
     )
 
 
-def compare(members: list[MemberProcess], ledger: Ledger) -> None:
-    """Raise Violation unless all members have the same state and it matches the ledger."""
+def compare(members: list[MemberProcess], oracle: Oracle) -> None:
+    """Raise Violation unless all members have the same state and it matches the model."""
     first = replicated_state(members[0])
-    if first["alarms"]:
-        raise Violation(f"alarms are raised: {first['alarms']}")
     for process in members:
-        found = replicated_state(process)
-        for name, value in found.items():
+        for name, value in replicated_state(process).items():
             if value != first[name]:
                 raise Violation(f"{process.node.name} has {name} {value}, {members[0].node.name} {first[name]}")
-        store = process.member.store
-        if store.revision != ledger.revision:
-            raise Violation(f"{process.node.name} is at revision {store.revision} and not {ledger.revision}")
-        for commit in store.changes(max(2, store.compacted + 1), store.revision, b"\0", b"\0"):
-            changes = tuple((change.key, change.is_delete, bytes(change.kv)) for change in commit.changes)
-            if changes != ledger.commits[commit.revision]:
-                raise Violation(f"{process.node.name} has {changes} at {commit.revision} in its store")
+        if process.member.store.revision != oracle.revision:
+            raise Violation(
+                f"{process.node.name} is at revision {process.member.store.revision}, not {oracle.revision}"
+            )
+        check_stored_state(process.node.name, process.member, oracle)
+        check_stored_history(process.node.name, process.member, oracle)
 
 
 def replicated_state(process: MemberProcess) -> dict[str, Any]:
-    """Return the state that must be equal on all members."""
+    """Return the state that must be equal on all members, besides that of the model."""
     member = process.member
     membership = member.replica.applier.membership
     return {
         "hash": member.store.hash_by_revision(0),
-        "keys": member.store.select(b"\0", b"\0", 0),
-        "compacted": member.store.compacted,
-        "leases": sorted((one.lease_id, one.ttl_seconds) for one in member.store.leases.all()),
-        "lessor": sorted(one.lease_id for one in member.lessor.by_expiry()),
         "members": membership.members(),
         "removed": membership.removed,
-        "alarms": [str(one) for one in member.replica.applier.alarms.raised()],
         "version": membership.cluster_version,
         "voters": tuple(sorted(member.replica.conf_state.voters)),
         "learners": tuple(sorted(member.replica.conf_state.learners)),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING
 
 import trio
@@ -11,9 +12,12 @@ from tests.sim.node import Node
 if TYPE_CHECKING:
     from tests.sim.world import World
 
+#: The most faults that are aimed at one kind of moment, so that the cluster gets past it.
+_AIMED_PER_MOMENT = 3
+
 
 class FaultInjector:
-    """Injects random faults one after another. The plan selects the kinds by name."""
+    """Injects random faults, alone or in bursts, and aims others at moments. The plan selects the kinds by name."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -40,17 +44,56 @@ class FaultInjector:
             "stalled links": self._stalled_links,
             "rolling restart": self._rolling_restart,
         }
+        self._aimed_kinds = {
+            "crash": lambda node: self._crash([node]),
+            "crash the leader": lambda node: self._crash_leader(),
+            "isolate": self._isolate,
+            "isolate the leader": lambda node: self._isolate_leader(),
+            "restart": self._stop,
+            "stall its disk": self._stall_disk,
+            "stall its links": self._stall_links,
+            "stall the leader's disk": lambda node: self._stall_disk(world.leader.node if world.leader else node),
+            "fill its disk": self._fill_disk,
+        }
+        self._aimed_counts: Counter[str] = Counter()
+        self._nursery: trio.Nursery | None = None
+        world.ledger.on_moment = world.network.on_moment = self._aim
 
     async def run(self, seconds: float) -> None:
         """Inject the plan's faults for `seconds`."""
         plan, rng = self._world.plan, self._rng
         names, weights = list(plan.faults), list(plan.faults.values())
         with trio.move_on_after(seconds):
-            while True:
-                await trio.sleep(rng.expovariate(1 / plan.seconds_between_faults))
-                (name,) = rng.choices(names, weights)
-                self._world.trace.note("fault", name)
-                await self._kinds[name]()
+            async with trio.open_nursery() as self._nursery:
+                try:
+                    while True:
+                        is_burst = rng.random() < plan.burstiness
+                        # Bursts lengthen the calm between them, so the number of faults stays the same.
+                        calm_seconds = plan.seconds_between_faults / (1 - plan.burstiness)
+                        await trio.sleep(rng.expovariate(1 / (0.01 if is_burst else calm_seconds)))
+                        (name,) = rng.choices(names, weights)
+                        self._world.trace.note("fault", name)
+                        await self._kinds[name]()
+                finally:
+                    self._nursery = None
+
+    def _aim(self, moment: str, member_id: int) -> None:
+        """Inject the faults that the plan aims at a moment which a member has just reached, some of the time."""
+        world, rng = self._world, self._rng
+        for name in (name for aimed_at, name in world.plan.aimed_faults if aimed_at == moment):
+            if self._nursery is None or self._aimed_counts[moment] >= _AIMED_PER_MOMENT or rng.random() < 0.6:
+                continue
+            self._aimed_counts[moment] += 1
+            node = next(node for node in world.nodes.values() if node.member_id == member_id)
+            world.trace.note("aimed fault", f"{name} at {moment} on {node.name}")
+            if name == "crash during a file operation":
+                node.crash_at_change(rng.randrange(rng.choice((4, 25))), rng.random() < 0.5)
+            else:
+                self._nursery.start_soon(self._inject_soon, name, node)
+
+    async def _inject_soon(self, name: str, node: Node) -> None:
+        await trio.sleep(self._rng.choice((0.0, 0.0, 0.002, 0.02)))
+        await self._aimed_kinds[name](node)
 
     def repair_all(self) -> None:
         """Repair all faults, so that the members that are down can restart."""
@@ -105,16 +148,17 @@ class FaultInjector:
 
     async def _restart(self) -> None:
         if running := self._running_nodes():
-            node = self._rng.choice(running)
-            with trio.CancelScope(shield=True):
-                await node.stop()
+            await self._stop(self._rng.choice(running))
+
+    async def _stop(self, node: Node) -> None:
+        with trio.CancelScope(shield=True):
+            await node.stop()
 
     async def _rolling_restart(self) -> None:
         """Restart all members in turn over slow links, each once the previous one has found the leader."""
         self._world.network.delay_seconds = self._rng.choice((0.005, 0.02))
         for node in self._running_nodes():
-            with trio.CancelScope(shield=True):
-                await node.stop()
+            await self._stop(node)
             with trio.move_on_after(3.0):
                 while node.process is None or not node.process.member.replica.has_leader:  # noqa: ASYNC110 - simulated clock
                     await trio.sleep(0.05)
@@ -134,14 +178,13 @@ class FaultInjector:
 
     async def _isolate_leader(self) -> None:
         if (leader := self._world.leader) is not None:
-            self._partition_between(
-                [leader.node], [node for node in self._world.nodes.values() if node is not leader.node]
-            )
+            await self._isolate(leader.node)
 
     async def _isolate_one(self) -> None:
-        nodes = list(self._world.nodes.values())
-        one = self._rng.choice(nodes)
-        self._partition_between([one], [node for node in nodes if node is not one])
+        await self._isolate(self._rng.choice(list(self._world.nodes.values())))
+
+    async def _isolate(self, one: Node) -> None:
+        self._partition_between([one], [node for node in self._world.nodes.values() if node is not one])
 
     async def _split(self) -> None:
         nodes = list(self._world.nodes.values())
@@ -182,11 +225,13 @@ class FaultInjector:
 
     async def _stalled_links(self) -> None:
         """Isolate the leader without losing messages, so that they arrive after it has been replaced."""
-        if (leader := self._world.leader) is None:
-            return
-        network, leader_id, seconds = self._world.network, leader.node.member_id, self._rng.choice((0.3, 1.5, 2.5))
+        if (leader := self._world.leader) is not None:
+            await self._stall_links(leader.node)
+
+    async def _stall_links(self, one: Node) -> None:
+        network, seconds = self._world.network, self._rng.choice((0.3, 1.5, 2.5))
         for node in self._world.nodes.values():
-            for link in ((leader_id, node.member_id), (node.member_id, leader_id)):
+            for link in ((one.member_id, node.member_id), (node.member_id, one.member_id)):
                 network.stall(*link, seconds + self._rng.uniform(0.0, 0.3))
         await trio.sleep(seconds)
 
@@ -210,8 +255,10 @@ class FaultInjector:
         self._world.network.later(self._rng.choice((0.5, 2.0)), recover)
 
     async def _stalled_disk(self) -> None:
-        disk = self._rng.choice(list(self._world.nodes.values())).disk
-        disk.stalled_until = trio.current_time() + self._rng.choice((0.05, 0.5, 2.0, 5.0))
+        await self._stall_disk(self._rng.choice(list(self._world.nodes.values())))
+
+    async def _stall_disk(self, node: Node) -> None:
+        node.disk.stalled_until = trio.current_time() + self._rng.choice((0.05, 0.5, 2.0, 5.0))
 
     async def _failed_sync(self) -> None:
         """Fail a sync. The member exits, and the unsynced data stays readable until a power failure."""
@@ -223,7 +270,10 @@ class FaultInjector:
                 self._world.network.later(seconds, lambda: node.crash_at_change(0, is_power_cut=True))
 
     async def _full_disk(self) -> None:
-        disk = self._rng.choice(list(self._world.nodes.values())).disk
+        await self._fill_disk(self._rng.choice(list(self._world.nodes.values())))
+
+    async def _fill_disk(self, node: Node) -> None:
+        disk = node.disk
         disk.files.is_full, disk.files.has_quota = True, self._rng.random() < 0.5
         self._world.trace.note("full disk")
 

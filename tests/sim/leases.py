@@ -15,18 +15,14 @@ from dataclasses import dataclass
 
 import trio
 
-from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.errors import RpcError
-from tests.judge.attribution import LEASED
-from tests.judge.operations import Outcome
-from tests.sim.history import History
-from tests.sim.node import ConnectionLostError, MemberProcess
+from tests.sim.calls import checked_call
+from tests.sim.node import MemberProcess
 from tests.sim.streams import ClientStream
 from tests.sim.trace import Violation
 from tests.sim.world import World
-from tests.sim.writers import any_voter, send_request
 
+LEASED = b"l/"
 _RESPONSE_SECONDS = 2.0
 _ROUNDING_SECONDS = 1e-6
 
@@ -45,9 +41,8 @@ class HeldLease:
 class LeaseHolder:
     """A client that holds one lease after another."""
 
-    def __init__(self, world: World, history: History, name: str) -> None:
+    def __init__(self, world: World, name: str) -> None:
         self._world = world
-        self._history = history
         self._rng = world.fork(name)
         self._fastest = 1 + world.plan.clock_drift
         # A successor covers up to two election timeouts of its predecessor, but measures them with its own clock.
@@ -68,12 +63,10 @@ class LeaseHolder:
 
     async def _grant(self) -> HeldLease | None:
         sent_at, ttl = trio.current_time(), self._rng.choice((1, 1, 2))
-        process = await any_voter(self._world, self._rng)
-        try:
-            response = await process.call(process.member.lease.grant, pb.LeaseGrantRequest(TTL=ttl).SerializeToString())
-        except (ConnectionLostError, RpcError):
+        process = await self._world.any_voter(self._rng)
+        granted = await checked_call(self._world.oracle, process, "LeaseGrant", pb.LeaseGrantRequest(TTL=ttl))
+        if not isinstance(granted, pb.LeaseGrantResponse):
             return None
-        granted = pb.LeaseGrantResponse.FromString(response)
         lease = HeldLease(granted.ID, sent_at + granted.TTL / self._fastest)
         self.held.append(lease)
         self._world.trace.note("lease", f"{lease.lease_id:x} for {granted.TTL}")
@@ -81,15 +74,9 @@ class LeaseHolder:
 
     async def _attach_key(self, lease: HeldLease) -> bool:
         key = LEASED + b"%x" % lease.lease_id
-        process = await any_voter(self._world, self._rng)
-        operation = await send_request(
-            self._history,
-            process,
-            lambda number: pb.PutRequest(key=key, value=b"%d lease" % number, lease=lease.lease_id),
-        )
-        if operation.message == errors.LEASE_NOT_FOUND.message and trio.current_time() < lease.until:
-            raise Violation(f"lease {lease.lease_id:x} is gone before {lease.until:.3f}")
-        return operation.outcome is Outcome.DONE
+        process = await self._world.any_voter(self._rng)
+        result = await checked_call(self._world.oracle, process, "Put", pb.PutRequest(key=key, lease=lease.lease_id))
+        return isinstance(result, pb.PutResponse)
 
     async def _keep_alive(self, lease: HeldLease) -> None:
         give_up_at = trio.current_time() + self._rng.choice((0.0, 1.0, 3.0, 8.0))
@@ -111,7 +98,7 @@ class LeaseHolder:
 
         stream = ClientStream(process, on_response)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(stream.serve, process.member.lease.keep_alive)
+            nursery.start_soon(stream.serve, "LeaseKeepAlive")
             while trio.current_time() < give_up_at:
                 sent_at, responded = trio.current_time(), trio.Event()
                 stream.request(pb.LeaseKeepAliveRequest(ID=lease.lease_id))
@@ -140,16 +127,14 @@ class LeaseHolder:
         leaders = [process for process in self._world.processes if process.member.replica.is_leader]
         if leaders and self._rng.random() < 0.5:
             return self._rng.choice(leaders)
-        return await any_voter(self._world, self._rng)
+        return await self._world.any_voter(self._rng)
 
     async def _query(self, lease: HeldLease) -> None:
         process = await self._pick_member()
         sent_at, request = trio.current_time(), pb.LeaseTimeToLiveRequest(ID=lease.lease_id)
-        try:
-            response = await process.call(process.member.lease.time_to_live, request.SerializeToString())
-        except (ConnectionLostError, RpcError):
+        found = await checked_call(self._world.oracle, process, "LeaseTimeToLive", request)
+        if not isinstance(found, pb.LeaseTimeToLiveResponse):
             return
-        found = pb.LeaseTimeToLiveResponse.FromString(response)
         if found.TTL < 0 and trio.current_time() < lease.until:
             raise Violation(f"lease {lease.lease_id:x} is reported as expired before {lease.until:.3f}")
         if found.TTL > 0:  # At an etcd leader, a renewal that is still in flight would reset it to the granted TTL.
@@ -170,17 +155,13 @@ class LeaseHolder:
 
     async def _revoke(self, lease: HeldLease) -> None:
         lease.is_revoked = True
-        process = await any_voter(self._world, self._rng)
-        request = pb.LeaseRevokeRequest(ID=lease.lease_id)
-        try:
-            await process.call(process.member.lease.revoke, request.SerializeToString())
-        except (ConnectionLostError, RpcError):
-            return
+        process = await self._world.any_voter(self._rng)
+        await checked_call(self._world.oracle, process, "LeaseRevoke", pb.LeaseRevokeRequest(ID=lease.lease_id))
 
-    def check(self, ends: dict[int, float]) -> None:
-        """Raise Violation if a lease expired early. `ends` holds the times at which the leases' keys were deleted."""
+    def check(self) -> None:
+        """Raise Violation if a lease expired early."""
         for lease in self.held:
-            ended_at = ends.get(lease.lease_id, math.inf)
+            ended_at = self._world.oracle.lease_ends.get(lease.lease_id, math.inf)
             if ended_at < lease.until and not lease.is_revoked:
                 raise Violation(
                     f"lease {lease.lease_id:x} expired at {ended_at:.3f}, but was guaranteed until {lease.until:.3f}"

@@ -1,72 +1,76 @@
-"""All clients of a run, and the final checks of what they have observed."""
+"""The clients of a run, and the final checks of what they have observed."""
 
 from __future__ import annotations
 
+from typing import Any
+
 import trio
 
-from tests.sim.history import History
+from tests.sim.calls import checked_call
+from tests.sim.contenders import Contender
 from tests.sim.leases import LeaseHolder
 from tests.sim.membership_changes import Operator
+from tests.sim.reference.accounts import Identity
 from tests.sim.trace import Violation
 from tests.sim.watchers import WatchClient
+from tests.sim.workload import Workload
 from tests.sim.world import World
-from tests.sim.writers import Writer
 
-#: Enough for the longest TTL, an election timeout, a new leader and a lost proposal.
+#: Enough for the longest TTL that is left to expire, an election timeout, a new leader and a lost proposal.
 _LEASE_EXPIRY_SECONDS = 40.0
+_EXPIRING_TTL_SECONDS = 3
 
 
 class Load:
-    """The writers, watchers, lease holders and operator of one run."""
+    """The workload, watchers, lease holders, contenders and operator of one run."""
 
     def __init__(self, world: World) -> None:
         plan = world.plan
         self._world = world
-        self.history = History(world.trace)
-        world.ledger.on_revision = self.history.record_revision
-        self.writers = [Writer(world, self.history, f"writer {number}") for number in range(plan.writers)]
-        self.watchers = [WatchClient(world, f"watcher {number}") for number in range(plan.watchers)]
-        self.holders = [LeaseHolder(world, self.history, f"holder {number}") for number in range(plan.lease_holders)]
+        self._rng = world.fork("load")
+        self._workload = Workload(world.oracle, plan.seed)
+        keys = self._workload.generator.keys
+        self._watchers = [WatchClient(world, f"watcher {number}", keys) for number in range(plan.watchers)]
+        self._holders = [LeaseHolder(world, f"holder {number}") for number in range(plan.lease_holders)]
+        self._contenders = [Contender(world, f"contender {number}") for number in range(plan.contenders)]
         self.operator = Operator(world)
 
     def start(self, fault_phase: trio.Nursery, whole_run: trio.Nursery) -> None:
         """Start the clients. Those in the first nursery stop when the faults end."""
-        for client in (*self.writers, *self.holders):
+        world = self._world
+        for _ in range(world.plan.writers):
+            fault_phase.start_soon(self._workload.run_client, self._send, world.is_over.is_set)
+        for client in (*self._holders, *self._contenders):
             fault_phase.start_soon(client.run)
-        if self._world.plan.changes_members:
+        if world.plan.changes_members:
             fault_phase.start_soon(self.operator.run)
-        for watcher in self.watchers:
+        for watcher in self._watchers:
             whole_run.start_soon(watcher.run)
 
+    async def _send(self, method: str, request: Any, identity: Identity) -> Any:
+        process = await self._world.any_voter(self._rng)
+        plan = self._world.plan
+        timeout_seconds = self._rng.choice((plan.shortest_timeout_seconds, plan.shortest_timeout_seconds, 2.0))
+        return await checked_call(self._world.oracle, process, method, request, identity, timeout_seconds)
+
     async def finish(self) -> None:
-        """Wait until all leases have expired and all watches have caught up. Raises Violation."""
+        """Wait until all short leases have expired and all watches have caught up. Raises Violation."""
+        oracle = self._world.oracle
         with trio.move_on_after(_LEASE_EXPIRY_SECONDS) as scope:
-            while self._has_leases():
+            while any(ttl_seconds <= _EXPIRING_TTL_SECONDS for ttl_seconds in oracle.state.leases.values()):
                 self.operator.start_added()  # A slow disk may have delayed an addition until now.
+                await self._workload.disarm_alarms(self._send)
                 await trio.sleep(0.2)
         if scope.cancelled_caught:
             raise Violation("abandoned leases did not expire")
-        for watcher in self.watchers:
+        for watcher in self._watchers:
             await watcher.finish()
-
-    def _has_leases(self) -> bool:
-        """Return whether a member still has leases. One that was removed while it was down may never learn of it."""
-        leader = self._world.leader
-        return leader is None or any(
-            len(process.member.lessor)
-            for process in self._world.processes
-            if not leader.receiver.is_removed(process.node.member_id)
-        )
 
     def check(self) -> None:
         """Run the final checks. Raises Violation."""
-        checker = self.history.checker
-        checker.finish()
-        for holder in self.holders:
-            holder.check(checker.attribution.lease_ends)
+        for holder in self._holders:
+            holder.check()
         counts = self._world.trace.counts
-        counts["operations completed"] = checker.counts["calls done"]
-        counts["operations"] = checker.next_number
-        counts["revisions"] = self._world.ledger.revision
-        counts["watch events"] = sum(one.events for watcher in self.watchers for one in watcher.checks)
-        counts["leases"] = sum(len(holder.held) for holder in self.holders)
+        counts["revisions"] = self._world.oracle.revision
+        counts["watch events"] = sum(one.events for watcher in self._watchers for one in watcher.checks)
+        counts["leases"] = sum(len(holder.held) for holder in self._holders)

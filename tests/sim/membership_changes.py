@@ -12,9 +12,9 @@ from dualmode.errors import RpcError
 from dualmode.member.cluster.joining import JoinedCluster
 from dualmode.member.replica.open_member import Bootstrap
 from dualmode.peer.member import Member
-from tests.sim.node import ConnectionLostError, MemberProcess
+from tests.sim.calls import call_member
+from tests.sim.node import MemberProcess
 from tests.sim.world import World
-from tests.sim.writers import any_voter
 
 _MAX_MEMBERS = 6
 
@@ -31,7 +31,7 @@ class Operator:
         """Run until the faults have ended."""
         while not self._world.is_over.is_set():
             await trio.sleep(self._rng.expovariate(1 / 0.25))
-            process = await any_voter(self._world, self._rng)
+            process = await self._world.any_voter(self._rng)
             members = process.member.cluster.members
             learners = [one for one in members if one.is_learner]
             if learners and self._rng.random() < 0.7:
@@ -55,8 +55,8 @@ class Operator:
     async def _request(self, process: MemberProcess, operation: str, request: Any) -> None:
         trace = self._world.trace
         try:
-            await process.call(getattr(process.member.cluster, f"member_{operation}"), request.SerializeToString())
-        except ConnectionLostError:
+            await call_member(process, f"Member{operation.capitalize()}", request)
+        except ConnectionError:
             trace.note(f"{operation} unknown")
         except RpcError as error:
             trace.note(f"{operation} refused", error.message)

@@ -39,6 +39,8 @@ class Network:
         self._rng = rng
         self.trace = trace
         self.on_sent = on_sent
+        #: Called with one of `moments.MOMENTS` and the ID of the member that has reached it.
+        self.on_moment: Callable[[str, int], None] = lambda moment, member_id: None
         self.processes: dict[int, MemberProcess] = {}
         #: The members that behave as etcd does.
         self.etcd_ids: set[int] = set()
@@ -295,6 +297,7 @@ class SimulatedTransport:
         """Receive a snapshot that `send_snapshot` has sent."""
         assert message.snapshot is not None
         self._network.trace.note("snapshot", f"{_describe(message)} at {message.snapshot.metadata.index}")
+        self._network.on_moment("snapshot received", message.to)
         self.add_unknown_sender(message.sender)
         path = self._snapshot_dir / f"{message.snapshot.metadata.index:016x}.snap.db"
         path.write_bytes(database)
@@ -364,6 +367,10 @@ class SimulatedPeerClient:
             url, lambda peer_service: peer_service.promote(member_id), forwarded_errors
         )
         return members
+
+    async def promote_as_client(self, url: str, member_id: int, token: str | None) -> list[Member]:
+        """See PeerClient. Only etcd releases that the simulation does not imitate need this route."""
+        raise PeerError(f"{url}: the member is unreachable")
 
     def _find(self, url: str) -> MemberProcess:
         for process in self._network.processes.values():

@@ -14,9 +14,9 @@ import trio
 import dualmode
 from dualmode import datadir
 from dualmode.config.option import Mode
-from dualmode.config.settings import CoreSettings
+from dualmode.config.settings import AuthSettings, CoreSettings
 from dualmode.edge.flusher import Flusher
-from dualmode.errors import NoSpaceError, RpcError, StartError, StorageError
+from dualmode.errors import NoSpaceError, StartError, StorageError
 from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.peering import Peering
 from dualmode.member.replica.environment import Environment
@@ -25,7 +25,6 @@ from dualmode.member.server import MemberServer
 from dualmode.member.state import identity
 from dualmode.member.state.applier import DeletionPace
 from dualmode.peer.interface import PeerIdentity
-from dualmode.rpc.local_calls import LocalCall
 from tests.sim.disk import Disk, SimulatedDiskSync, make_run_blocking
 from tests.sim.durability import SyncedLog
 from tests.sim.etcd_behaviour import behave_as_etcd
@@ -34,10 +33,6 @@ from tests.sim.plan import Plan
 from tests.sim.trace import Trace
 
 _DATE_SECONDS = 1_700_000_000.0
-
-
-class ConnectionLostError(Exception):
-    """The client's connection broke, so the outcome of its request is unknown."""
 
 
 class Observer:
@@ -64,8 +59,8 @@ class MemberProcess:
         self.has_crashed = False
         self.began_at = trio.current_time()
         self.scope = trio.CancelScope()
-        #: The client streams to close when the process exits.
-        self.streams: dict[Any, None] = {}
+        #: The clients' calls and streams, which are disconnected when the process exits.
+        self.calls: dict[Any, None] = {}
         self._rng = random.Random(f"reads {node.plan.seed} {node.name} {number}")
         self._open(random.Random(f"{node.plan.seed} {node.name} {number}"))
 
@@ -97,6 +92,7 @@ class MemberProcess:
             lease_checkpoint_persist=plan.lease_checkpoints,
             corrupt_check_seconds=7.0,
             compact_hash_check_seconds=3.0,
+            auth=AuthSettings(bcrypt_cost=4, trusts_certificates=True),
         )
         client: Any = SimulatedPeerClient(node.network, self.opened.member_id)
         identity = PeerIdentity(self.opened.member_id, self.opened.cluster_id, (node.peer_url,), dualmode.ETCD_VERSION)
@@ -106,6 +102,8 @@ class MemberProcess:
         self.member = MemberServer(
             options, self.opened, Flusher(), environment, peers=self.transport, peer_client=client, deletion_pace=pace
         )
+        #: The RPC handlers by name, each behind its permission check.
+        self.handlers: dict[str, Any] = {method.name: method.handler for method in self.member.methods()}
         joined = node.bootstrap.joined
         remotes = tuple(one for one in joined.members if one.id != joined.member_id) if joined else ()
         self.receiver = Peering(self.member, self.transport, remotes)
@@ -173,18 +171,18 @@ class MemberProcess:
                     nursery.start_soon(self.receiver.announce, node.name, [f"http://{node.name}:2379"])
                     await trio.sleep_forever()
         except* (StorageError, OSError):
-            if not self._may_fail:
+            if not self.may_fail:
                 raise
         finally:
             self._disconnect()
             try:
                 self.opened.close()
             except (StorageError, OSError):
-                if not self._may_fail:
+                if not self.may_fail:
                     raise
 
     @property
-    def _may_fail(self) -> bool:
+    def may_fail(self) -> bool:
         """Whether a disk fault justifies the member's exit with an error."""
         return self.has_crashed or self._files.failed_syncs > 0
 
@@ -202,8 +200,8 @@ class MemberProcess:
             del self.node.network.processes[self.node.member_id]
             if not is_power_cut:
                 self.node.network.process_exited(self.node.member_id)
-            for stream in list(self.streams):
-                stream.disconnect()
+            for call in list(self.calls):
+                call.disconnect()
 
     def crash(self, is_power_cut: bool) -> None:
         """Kill the member, so that it sends nothing more."""
@@ -211,33 +209,6 @@ class MemberProcess:
         self.has_crashed = True
         self.node.disk.crash(is_power_cut)
         self.scope.cancel()
-
-    async def call(self, handler: Callable[[Any, bytes], None], message: bytes, timeout_seconds: float = 2.0) -> bytes:
-        """Make a unary call as a client. Raises the call's `RpcError`, or `ConnectionLostError`."""
-        network = self.node.network
-        await trio.sleep(network.delay_seconds)
-        if not self.is_alive:
-            raise ConnectionLostError
-        refusal, response = None, b""
-        with trio.move_on_after(timeout_seconds) as scope:
-            try:
-                response = await self._call(handler, message)
-            except RpcError as error:
-                refusal = error
-            await trio.sleep(network.delay_seconds)
-        if scope.cancelled_caught and self.is_alive:
-            self.node.trace.note("client timeout", self.node.name)
-        # A response from a process that has died meanwhile is lost.
-        if scope.cancelled_caught or not self.is_alive:
-            raise ConnectionLostError
-        if refusal is not None:
-            raise refusal
-        return response
-
-    async def _call(self, handler: Callable[[Any, bytes], None], message: bytes) -> bytes:
-        call = LocalCall()
-        self.read(lambda: handler(call, message))
-        return await call.result()
 
     def read(self, handle: Callable[[], None]) -> None:
         """Run `handle` as a socket read. Most are processed at once; the others wait for the task and form batches."""
@@ -288,6 +259,8 @@ class Node:
         #: Called when the member has exited and should be restarted.
         self.on_ended: Callable[[Node], None] = lambda _: None
         self._ended = trio.Event()
+        #: Owns the processes and the tasks of their calls.
+        self.nursery: trio.Nursery
 
     @property
     def is_up(self) -> bool:
@@ -297,6 +270,7 @@ class Node:
     def start(self, nursery: trio.Nursery) -> None:
         """Start a member on the disk's current content."""
         assert self.process is None
+        self.nursery = nursery
         self._start_count += 1
         self.trace.note("start", self.name)
         for path in self.snapshots.iterdir():

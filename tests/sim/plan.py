@@ -7,7 +7,9 @@ rarely hit a bug that needs two particular faults in a row ("swarm testing", Gro
 from __future__ import annotations
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+
+from tests.sim.moments import MOMENTS
 
 #: The kinds of faults and their relative frequencies. The order is part of what a seed selects.
 FAULT_WEIGHTS = {
@@ -32,6 +34,21 @@ FAULT_WEIGHTS = {
     "stalled links": 3,
     "leadership transfer": 2,
 }
+#: The faults that can be aimed at the member that has reached a moment.
+AIMED_FAULTS = (
+    "crash",
+    "crash during a file operation",
+    "crash the leader",
+    "isolate",
+    "isolate the leader",
+    "restart",
+    "stall its disk",
+    "stall its links",
+    "stall the leader's disk",
+    "fill its disk",
+)
+#: The share of runs with a member that stays alone. It serves several times as many requests per CPU second.
+_SINGLE_MEMBER_SHARE = 0.2
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,12 +71,12 @@ class Plan:
     #: The share of syncs that are not inline, and their mean duration.
     slow_syncs: float
     sync_seconds: float
+    #: The clients that send the requests of `workload.py`.
     writers: int
     watchers: int
     lease_holders: int
     #: Whether the leader checkpoints the leases' remaining TTLs once per second.
     lease_checkpoints: bool
-    compacts: bool
     changes_members: bool
     #: No member is removed if fewer voters would remain.
     fewest_voters: int
@@ -75,6 +92,16 @@ class Plan:
     etcd_members: int = 0
     #: The fewest keys of a deletion that is prepared in steps. A low value sends ordinary deletions down that path.
     large_deletion_keys: int = 1000
+    #: The clients that compete for locks and elections.
+    contenders: int = 0
+    #: Pairs of a moment and the fault that often follows it.
+    aimed_faults: tuple[tuple[str, str], ...] = ()
+    #: The probability that the next fault follows within milliseconds.
+    burstiness: float = 0.0
+    #: The share of the size thresholds that are shrunk.
+    shrunk_share: float = 0.0
+    #: How soon the workload's clients give up on most of their calls.
+    shortest_timeout_seconds: float = 2.0
 
 
 def make_plan(seed: int) -> Plan:
@@ -83,12 +110,12 @@ def make_plan(seed: int) -> Plan:
     names = list(FAULT_WEIGHTS)
     chosen = [name for name in names if rng.random() < 0.5] or [rng.choice(names)]
     members = rng.choice((1, 3, 3, 3, 3, 3, 3, 5))
-    return Plan(
+    plan = Plan(
         seed=seed,
         members=members,
         seconds=rng.uniform(2.5, 5),
         faults={name: FAULT_WEIGHTS[name] for name in chosen},
-        seconds_between_faults=rng.choice((0.3, 0.5, 1.0)),
+        seconds_between_faults=rng.choice((0.3, 0.5, 1.0, 3.0)),
         loss=rng.choice((0.0, 0.0, 0.01, 0.05)),
         duplication=rng.choice((0.0, 0.01, 0.1)),
         reordering=rng.choice((0.0, 0.02, 0.2)),
@@ -101,7 +128,6 @@ def make_plan(seed: int) -> Plan:
         watchers=rng.choice((1, 2, 3)),
         lease_holders=rng.choice((0, 2, 4)),
         lease_checkpoints=rng.random() < 0.4,
-        compacts=rng.random() < 0.5,
         changes_members=members == 1 or rng.random() < 0.5,
         fewest_voters=rng.choice((1, 3)),
         snapshot_count=rng.choice((15, 60, 400)),
@@ -112,4 +138,12 @@ def make_plan(seed: int) -> Plan:
         election_ticks=rng.choice((5, 5, 10)),
         etcd_members=rng.choice((0, 0, 1, 2)),
         large_deletion_keys=rng.choice((1, 2, 1000)),
+        contenders=rng.choice((0, 0, 2, 4)),
+        aimed_faults=tuple((rng.choice(MOMENTS), rng.choice(AIMED_FAULTS)) for _ in range(rng.choice((0, 2, 4)))),
+        burstiness=rng.choice((0.0, 0.3, 0.6)),
+        shrunk_share=rng.choice((0.0, 0.2, 0.5, 1.0)),
+        shortest_timeout_seconds=rng.choice((0.15, 0.15, 0.5, 2.0)),
     )
+    if rng.random() < _SINGLE_MEMBER_SHARE:
+        plan = replace(plan, members=1, changes_members=False, delay_seconds=0.0005, etcd_members=0, writers=3)
+    return plan

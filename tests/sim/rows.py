@@ -72,14 +72,17 @@ class Table:
     """A stand-in for rocksdict.SstFileWriter."""
 
     def __init__(self, _: None) -> None:
-        self._rows: list[tuple[bytes, bytes]] = []
+        self._rows: list[tuple[bytes, bytes | None]] = []
 
     def open(self, path: str) -> None:
         self._files, self._names = place(path)
         with _as_rocksdb_errors():
             self._files.make(self._names, File())
 
-    def __setitem__(self, key: bytes, value: bytes) -> None:
+    def __delitem__(self, key: bytes) -> None:
+        self[key] = None
+
+    def __setitem__(self, key: bytes, value: bytes | None) -> None:
         assert not self._rows or self._rows[-1][0] < key, "rows must be added in key order"
         self._rows.append((key, value))
 
@@ -188,7 +191,10 @@ class Database:
             file = self._files.find(place(path)[1])
             assert isinstance(file, File)
             for key, value in pickle.loads(file.data):
-                rows.put(key, value)
+                if value is None:
+                    rows.delete(key)
+                else:
+                    rows.put(key, value)
         self.write(rows)
         self.flush()
         for path in (*records, *others):

@@ -3,23 +3,33 @@
 from __future__ import annotations
 
 import gc
+import random
+import secrets
 import shutil
 import tempfile
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
 
+import bcrypt
 import trio
 
+from dualmode.member.auth import passwords
 from tests.sim import loop
 from tests.sim.agreement import wait_for_convergence
 from tests.sim.faults import FaultInjector
 from tests.sim.load import Load
+from tests.sim.logs import failing_on_tracebacks
 from tests.sim.plan import Plan, make_plan
 from tests.sim.rows import in_place_of_rocksdb
 from tests.sim.system_calls import simulated
+from tests.sim.thresholds import shrunk
 from tests.sim.trace import Trace, Violation
 from tests.sim.world import World
 
@@ -98,13 +108,39 @@ def run_plan(
     violation = None
     _collect_garbage_occasionally()
     try:
-        with simulated(), in_place_of_rocksdb():
+        with (
+            simulated(),
+            in_place_of_rocksdb(),
+            _without_threads_or_entropy(plan.seed),
+            failing_on_tracebacks(echo),
+            shrunk(plan.seed, plan.shrunk_share),
+        ):
             loop.run(plan.seed, main)
     except (Exception, BaseExceptionGroup) as error:
         violation = "\n".join(_describe(error))
     finally:
         shutil.rmtree(directory, ignore_errors=True)
     return Outcome(plan.seed, trace.digest, seconds, dict(trace.counts), violation, tuple(trace.last_lines))
+
+
+@contextmanager
+def _without_threads_or_entropy(seed: int) -> Iterator[None]:
+    """Make password hashes, tokens and defragmentation depend on the seed alone."""
+    rng = random.Random(f"entropy {seed}")
+
+    async def run_inline(function: Callable[..., Any], *arguments: Any, **_: Any) -> Any:
+        await trio.sleep(rng.choice((0.0, 0.001, 0.05)))
+        return function(*arguments)
+
+    def make_salt(cost: int, prefix: bytes) -> bytes:
+        return b"$%b$%02d$%021d." % (prefix, cost, rng.getrandbits(64))
+
+    with (
+        patch.object(trio.to_thread, "run_sync", run_inline),
+        patch.object(secrets, "choice", rng.choice),
+        patch.object(passwords, "bcrypt", SimpleNamespace(**vars(bcrypt) | {"gensalt": make_salt})),
+    ):
+        yield
 
 
 def _collect_garbage_occasionally() -> None:

@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any
 
 from tests.sim.node import MemberProcess
 from tests.sim.plan import FAULT_WEIGHTS, Plan, make_plan
+from tests.sim.run import run_plan
 from tests.sim.world import World
+
+#: The seeds that may be tried for an injected bug. Any change to the product alters every run, so these are many times
+#: as many as a bug usually needs.
+SEEDS = range(150)
+
+
+def is_detected(
+    plans: Iterable[Plan], violation: str = "", prepare: Callable[[World], None] = lambda world: None
+) -> bool:
+    """Run plans until one reports a violation that contains the text `violation`, and return whether one did."""
+    reports = (run_plan(plan, prepare=prepare).violation for plan in plans)
+    return any(report is not None and violation in report for report in reports)
 
 
 def single_fault_plan(seed: int, fault: str) -> Plan:
@@ -34,6 +47,11 @@ def frequent_faults_plan(seed: int, **changes: Any) -> Plan:
         lease_checkpoints=False,
         changes_members=False,
         etcd_members=0,
+        contenders=0,
+        shortest_timeout_seconds=2.0,
+        aimed_faults=(),
+        burstiness=0.0,
+        shrunk_share=0.0,
         large_deletion_keys=1000,
     )
     return replace(plan, **changes)

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any
 
 import trio
 
 from dualmode.errors import RpcError
 from dualmode.rpc.grpc.framing import unframed
-from dualmode.rpc.local_calls import LOCAL
-from dualmode.rpc.metadata import CallMetadata
+from tests.sim.credentials import AS_ROOT, credentials_of
 from tests.sim.node import MemberProcess
+from tests.sim.reference.accounts import Identity
 
 #: The size that a message counts as while its client is stalled, so that a few of them fill the stream.
 _STALLED_BYTES = 50_000
@@ -21,9 +21,13 @@ _STALLED_BYTES = 50_000
 class ClientStream:
     """A `calls.ServerStream`. `on_message` receives each response, and `closed` is set when the stream ends."""
 
-    def __init__(self, process: MemberProcess, on_message: Callable[[bytes], None]) -> None:
-        self.metadata: Any = CallMetadata(())
-        self.peer = LOCAL
+    def __init__(
+        self, process: MemberProcess, on_message: Callable[[bytes], None], identity: Identity = AS_ROOT
+    ) -> None:
+        self.metadata, self.peer = credentials_of(identity)
+        #: The error with which the member ended the call.
+        self.error: RpcError | None = None
+        self._scope = trio.CancelScope()
         self.unsent_bytes = 0
         self.is_open = True
         self.closed = trio.Event()
@@ -34,16 +38,20 @@ class ClientStream:
         self._on_drained: list[Callable[[], None]] = []
         self._on_closed: list[Callable[[], None]] = []
 
-    async def serve(self, handler: Callable[[Any], Awaitable[None]]) -> None:
-        """Run the member's handler until the call ends."""
-        self._process.streams[self] = None
+    async def serve(self, method: str) -> None:
+        """Run the member's handler until the call ends. Any exception but an `RpcError` fails the run."""
+        self._process.calls[self] = None
         try:
-            if self._process.is_alive:
-                await handler(self)
-        except RpcError:
-            pass  # The client moves to another member.
+            with self._scope:
+                if self._process.is_alive:
+                    await self._process.handlers[method](self)
+        except RpcError as error:
+            self.error = error
+        except Exception:
+            if self._process.is_alive:  # Otherwise this step has outlived its process.
+                raise
         finally:
-            self._process.streams.pop(self, None)
+            self._process.calls.pop(self, None)
             self.disconnect()
 
     # --- The client ---------------------------------------------------------------------------------------------
@@ -52,6 +60,10 @@ class ClientStream:
         """Send a request."""
         if self.is_open:
             self._to_member.send_nowait(message.SerializeToString())
+
+    def half_close(self) -> None:
+        """Send no further requests."""
+        self._to_member.close()
 
     @property
     def has_leader(self) -> bool:
@@ -79,6 +91,7 @@ class ClientStream:
             self._to_member.close()
             for callback in self._on_closed:
                 callback()
+            self._scope.cancel()
             self.closed.set()
 
     # --- calls.ServerStream -------------------------------------------------------------------------------------
@@ -110,6 +123,9 @@ class ClientStream:
     async def send(self, message: bytes) -> None:
         self.send_now(message)
 
+    async def wait_for_capacity(self) -> None:
+        await trio.lowlevel.checkpoint()
+
     def on_drained(self, callback: Callable[[], None]) -> None:
         self._on_drained.append(callback)
 
@@ -117,4 +133,5 @@ class ClientStream:
         self._on_closed.append(callback)
 
     def end(self, error: RpcError | None = None) -> None:
+        self.error = error
         self.disconnect()

@@ -15,7 +15,7 @@ from tests.sim.__main__ import describe_failure
 from tests.sim.disk import SimulatedDiskSync
 from tests.sim.node import MemberProcess
 from tests.sim.run import run_plan
-from tests.sim.scenarios import frequent_faults_plan, in_every_member, single_fault_plan
+from tests.sim.scenarios import SEEDS, frequent_faults_plan, in_every_member, is_detected, single_fault_plan
 
 #: The simulation replaces methods of the members' classes, which compiled code does not allow.
 pytestmark = [pytest.mark.plain, pytest.mark.slow]
@@ -58,9 +58,7 @@ def test_a_raft_message_released_before_its_disk_sync_is_detected(
 
     `True` selects the acknowledgement that a leader sends to itself.
     """
-    assert violation in (
-        run_plan(frequent_faults_plan(0), prepare=in_every_member(inject_bug)).violation or "no violation"
-    )
+    assert is_detected(map(frequent_faults_plan, SEEDS), violation, in_every_member(inject_bug))
 
 
 def test_a_leader_is_elected_although_a_sync_outlasts_the_election_timeout(monkeypatch: pytest.MonkeyPatch) -> None:

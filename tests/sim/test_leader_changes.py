@@ -15,12 +15,10 @@ from tests.sim.etcd_behaviour import forward_without_a_term, shorten_leases_on_r
 from tests.sim.node import MemberProcess
 from tests.sim.plan import Plan
 from tests.sim.run import run_plan
-from tests.sim.scenarios import in_every_member, single_fault_plan
+from tests.sim.scenarios import SEEDS, in_every_member, single_fault_plan
 
 #: The simulation replaces methods of the members' classes, which compiled code does not allow.
 pytestmark = [pytest.mark.plain, pytest.mark.slow]
-
-_SEEDS = 30
 
 
 def etcd_is_mistaken_for_dualmode(process: MemberProcess) -> None:
@@ -84,7 +82,7 @@ def write_plan(seed: int) -> Plan:
         (etcd_is_mistaken_for_dualmode, partial(lease_plan, etcd_members=1), "was promised until"),
         (shorten_leases_on_renewal, partial(lease_plan, etcd_members=0), "was promised until"),
         (forwarded_writes_fail_early, write_plan, "was applied after it had failed"),
-        (deletions_take_any_waiting_proposal, deletion_plan, "after a client had seen"),
+        (deletions_take_any_waiting_proposal, deletion_plan, "the model has"),
     ],
     ids=[
         "etcd is mistaken for dualmode",
@@ -100,14 +98,14 @@ def test_a_broken_member_is_detected(
 
     Another invariant may report the bug first in other seeds. Each seed that fails must pass without the bug.
     """
-    for seed in range(_SEEDS):
+    for seed in SEEDS:
         found = run_plan(plan(seed), prepare=in_every_member(inject_bug)).violation
         if found is not None:
             outcome = run_plan(plan(seed))
             assert outcome.violation is None, describe_failure(outcome)
             if violation in found:
                 return
-    pytest.fail(f"{_SEEDS} runs did not report {violation!r}")
+    pytest.fail(f"{len(SEEDS)} runs did not report {violation!r}")
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -8,8 +8,8 @@ import pytest
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
-from tests.sim.ledger import Ledger
-from tests.sim.trace import Trace, Violation
+from tests.judge.store import Store
+from tests.sim.trace import Violation
 from tests.sim.watch_check import WatchCheck
 
 
@@ -20,11 +20,11 @@ def kv(key: bytes, revision: int) -> Any:
 @pytest.fixture
 def check() -> WatchCheck:
     """Revisions 2 to 6 put k1, except 4, which puts k1 and k2 and x."""
-    ledger = Ledger(Trace())
+    store = Store()
     for revision in range(2, 7):
         keys = (b"k1", b"k2", b"x") if revision == 4 else (b"k1",)
-        ledger.commits[revision] = tuple((key, False, kv(key, revision).SerializeToString()) for key in keys)
-    return WatchCheck(ledger, b"k", b"l", 2, ())
+        store.append(tuple((key, False, kv(key, revision).SerializeToString()) for key in keys))
+    return WatchCheck(store, b"k", b"l", 2, ())
 
 
 def response(revision: int, *events: tuple[bytes, int], **fields: Any) -> Any:

@@ -2,32 +2,64 @@
 
 from __future__ import annotations
 
+import random
+from collections.abc import Sequence
 from itertools import count
+from typing import Any
 
 import trio
 
 from dualmode.api import etcdserverpb as pb
+from tests.sim.leases import LEASED
+from tests.sim.reference.calls import brief
+from tests.sim.reference.oracle import Oracle
 from tests.sim.streams import ClientStream
 from tests.sim.trace import Violation
 from tests.sim.watch_check import WatchCheck
 from tests.sim.world import World
-from tests.sim.writers import KEYS, any_voter
 
-_INTERVALS = ((b"k", b"l"), (KEYS[0], b""), (KEYS[1], KEYS[3]), (b"l/", b"l0"))
+_FILTERS = ((), (), (), (pb.WatchCreateRequest.NODELETE,), (pb.WatchCreateRequest.NOPUT,))
 _FIRST_REVISION = 2
 _ALL = -1
 
 
-class WatchClient:
-    """One client with two watches on one stream."""
+class RandomWatch(WatchCheck):
+    """A watch with a random range and random options, whose previous values are checked too."""
 
-    def __init__(self, world: World, name: str) -> None:
+    def __init__(self, oracle: Oracle, rng: random.Random, keys: Sequence[bytes]) -> None:
+        low, high = sorted(rng.sample(keys, 2))
+        ranges = ((b"\0", b"\0"), (low, b"\0"), (low, b""), (low, high), (LEASED, b"l0"))
+        super().__init__(oracle, *rng.choice(ranges), _FIRST_REVISION, rng.choice(_FILTERS))
+        self._oracle = oracle
+        self._wants_previous = rng.random() < 0.5
+
+    def request(self, watch_id: int) -> Any:
+        """Return the request that resumes the watch."""
+        request = super().request(watch_id)
+        request.create_request.prev_kv = self._wants_previous
+        return request
+
+    def take(self, response: Any) -> None:
+        """Check one response. Raises Violation."""
+        super().take(response)
+        for event in response.events:
+            revision = event.kv.mod_revision
+            is_creation = event.kv.create_revision == revision
+            found = event.prev_kv if event.HasField("prev_kv") else None
+            expected = self._oracle.model.history[revision - 1].get(event.kv.key)
+            if not self._wants_previous or is_creation:
+                expected = None
+            if found != expected and not (found is None and revision <= self._oracle.state.compacted):
+                raise Violation(f"{self}: received {brief(event)}, expected the previous value {brief(expected)}")
+
+
+class WatchClient:
+    """One client with a few watches on one stream."""
+
+    def __init__(self, world: World, name: str, keys: Sequence[bytes]) -> None:
         self._world = world
         self._rng = world.fork(name)
-        filters = self._rng.choice(((), (), (pb.WatchCreateRequest.NODELETE,), (pb.WatchCreateRequest.NOPUT,)))
-        self.checks = [
-            WatchCheck(world.ledger, *self._rng.choice(_INTERVALS), _FIRST_REVISION, one) for one in ((), filters)
-        ]
+        self.checks = [RandomWatch(world.oracle, self._rng, keys) for _ in range(self._rng.randint(1, 4))]
         self._stream: ClientStream | None = None
         #: The watches by ID: those requested, and those confirmed as created.
         self._requested: dict[int, WatchCheck] = {}
@@ -37,13 +69,13 @@ class WatchClient:
     async def run(self) -> None:
         """Watch until cancelled, reconnecting when the connection is lost and occasionally at random."""
         while True:
-            process = await any_voter(self._world, self._rng)
+            process = await self._world.any_voter(self._rng)
             stream = self._stream = ClientStream(process, self._on_response)
             self._requested, self._active = {}, {}
             for check in self.checks:
                 self._watch(stream, check)
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(stream.serve, process.member.watch.watch)
+                nursery.start_soon(stream.serve, "Watch")
                 nursery.start_soon(self._stall_or_disconnect, stream)
                 await stream.closed.wait()
                 nursery.cancel_scope.cancel()
@@ -60,8 +92,11 @@ class WatchClient:
                 stream.resume_reading()
             elif choice < 0.5:
                 stream.request(pb.WatchRequest(progress_request={}))
-            elif choice < 0.6:
+            elif choice < 0.7:
                 stream.disconnect()
+                if choice < 0.6:  # It reads some of the history again.
+                    check = rng.choice(self.checks)
+                    check.next_revision = rng.randint(_FIRST_REVISION, check.next_revision)
 
     def _watch(self, stream: ClientStream, check: WatchCheck) -> None:
         watch_id = next(self._ids)
@@ -90,7 +125,7 @@ class WatchClient:
 
         The client leaves a member without a leader, which may have been removed without ever learning of it.
         """
-        due = self._world.ledger.revision
+        due = self._world.oracle.revision
         with trio.move_on_after(30):
             while any(check.next_revision <= due for check in self.checks):
                 if self._stream is not None and not self._stream.has_leader:

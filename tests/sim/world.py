@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 from pathlib import Path
 
@@ -14,8 +15,11 @@ from tests.sim.loop import Clock
 from tests.sim.network import Network
 from tests.sim.node import MemberProcess, Node, bootstrap_id
 from tests.sim.plan import Plan
+from tests.sim.reference.oracle import Oracle
 from tests.sim.trace import Trace
 
+#: The prefix of locks and elections, whose keys the members write on behalf of clients.
+QUEUES = b"q/"
 _DOWN_SECONDS = (0.01, 0.1, 0.3, 1.0)
 
 
@@ -26,7 +30,9 @@ class World:
         self.plan = plan
         self.trace = trace
         self.rng = random.Random(f"world {plan.seed}")
-        self.ledger = Ledger(trace)
+        minimum_ttl_seconds = math.ceil(1.5 * plan.election_ticks / 10)
+        self.oracle = Oracle(trace, minimum_ttl_seconds=minimum_ttl_seconds, unrecorded_prefixes=(QUEUES,))
+        self.ledger = Ledger(trace, self.oracle)
         self.network = Network(clock, self.fork("network"), trace, self.ledger.on_sent)
         self.nodes: dict[str, Node] = {}
         #: A real directory, because snapshots in transit are memory-mapped.
@@ -75,6 +81,12 @@ class World:
         """The member that considers itself the leader in the highest term."""
         leading = [process for process in self.processes if process.member.replica.is_leader]
         return max(leading, key=lambda process: process.member.replica.node.term, default=None)
+
+    async def any_voter(self, rng: random.Random) -> MemberProcess:
+        """Wait for a running voter and return it."""
+        while not (voters := [one for one in self.processes if not one.member.replica.is_learner]):  # noqa: ASYNC110 - the clock is simulated
+            await trio.sleep(0.05)
+        return rng.choice(voters)
 
     def _start_again(self, node: Node) -> None:
         """Restart a member after a random delay, as a service manager would."""

@@ -1,0 +1,156 @@
+"""Calls of the fast mode's clients, which go straight to a member's handlers."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+import trio
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import Code, RpcError
+from dualmode.rpc.local_calls import LocalCall
+from tests.differential.methods import METHODS
+from tests.sim.credentials import AS_ROOT, credentials_of
+from tests.sim.node import MemberProcess
+from tests.sim.reference.accounts import Identity
+from tests.sim.reference.oracle import Oracle
+from tests.sim.streams import ClientStream
+from tests.sim.trace import Violation
+
+#: Below the members' request timeout.
+_TIMEOUT_SECONDS: Final = 2.0
+
+
+class _Task:
+    """The current task, which must end with its process even while it is shielded from cancellation."""
+
+    def __init__(self, scope: trio.CancelScope) -> None:
+        self._scope = scope
+        self._task: Any = trio.lowlevel.current_task()
+
+    def disconnect(self) -> None:
+        status = self._task._cancel_status
+        while status._scope is not self._scope:
+            status._scope.shield, status = False, status.parent
+        self._scope.cancel()
+
+
+class _Call(LocalCall):
+    """A unary call whose tasks are cancelled when its client leaves, and fail the run if they crash."""
+
+    def __init__(self, process: MemberProcess, identity: Identity) -> None:
+        super().__init__(*credentials_of(identity))
+        self._process = process
+        self._scopes: list[trio.CancelScope] = []
+        self._on_disconnect: Callable[[], None] = lambda: None
+
+    def reply(self, message: bytes) -> None:
+        if self.is_over:
+            raise Violation(f"{self._process.node.name} responded twice to one call")
+        super().reply(message)
+
+    def on_disconnect(self, callback: Callable[[], None]) -> None:
+        self._on_disconnect = callback
+
+    def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
+        scope = trio.CancelScope()
+        self._scopes.append(scope)
+        if not self.is_awaited:
+            scope.cancel()
+        self._process.node.nursery.start_soon(self._run, scope, function, args)
+
+    async def _run(self, scope: trio.CancelScope, function: Callable[..., Awaitable[Any]], args: Any) -> None:
+        task = _Task(scope)
+        self._process.calls[task] = None
+        try:
+            with scope:
+                if not self._process.is_alive:
+                    return
+                await function(*args)
+                if not self.is_over:
+                    raise Violation(f"{function} returned without a response")
+        except* RpcError as group:
+            self.fail(group.exceptions[0])
+        except* Exception:
+            if self._process.is_alive:  # Otherwise this step has outlived its process.
+                raise
+        finally:
+            del self._process.calls[task]
+
+    def disconnect(self) -> None:
+        self.is_awaited = False
+        if not self.is_over and self._process.is_alive:
+            self._on_disconnect()
+        for scope in self._scopes:
+            scope.cancel()
+
+
+async def call_member(
+    process: MemberProcess,
+    method: str,
+    request: Any,
+    identity: Identity = AS_ROOT,
+    timeout_seconds: float = _TIMEOUT_SECONDS,
+) -> Any:
+    """Call an RPC and return its response. Raises its `RpcError`, or `ConnectionError` if the outcome is unknown."""
+    network = process.node.network
+    await trio.sleep(network.delay_seconds)
+    if not process.is_alive:
+        raise ConnectionError
+    send = _call_stream if method in ("RangeStream", "LeaseKeepAlive") else _call_unary
+    with trio.move_on_after(timeout_seconds) as scope:
+        try:
+            result = await send(process, method, request, identity)
+        except RpcError as error:
+            result = error
+        await trio.sleep(network.delay_seconds)
+    if scope.cancelled_caught and process.is_alive:
+        process.node.trace.note("client timeout", f"{process.node.name} {method}")
+    if scope.cancelled_caught or not process.is_alive:  # A response from a process that has died meanwhile is lost.
+        raise ConnectionError
+    if not isinstance(result, RpcError):
+        return result
+    if result.code is Code.INTERNAL:
+        raise Violation(f"{process.node.name} fails {method} with {result}")
+    raise result
+
+
+async def _call_unary(process: MemberProcess, method: str, request: Any, identity: Identity) -> Any:
+    call = _Call(process, identity)
+    process.calls[call] = None
+    try:
+        process.read(lambda: process.handlers[method](call, request.SerializeToString()))
+        return METHODS[method].response.FromString(await call.result())
+    finally:
+        del process.calls[call]
+        call.disconnect()
+
+
+async def _call_stream(process: MemberProcess, method: str, request: Any, identity: Identity) -> Any:
+    """Send one request on a stream, and return all its responses merged into one."""
+    messages: list[bytes] = []
+    stream = ClientStream(process, messages.append, identity)
+    stream.request(request)
+    stream.half_close()
+    await stream.serve(method)
+    if stream.error is not None:
+        raise stream.error
+    if method == "RangeStream":
+        return pb.RangeStreamResponse.FromString(b"".join(messages)).range_response
+    return METHODS[method].response.FromString(b"".join(messages))
+
+
+async def checked_call(
+    oracle: Oracle,
+    process: MemberProcess,
+    method: str,
+    request: Any,
+    identity: Identity = AS_ROOT,
+    timeout_seconds: float = _TIMEOUT_SECONDS,
+) -> Any:
+    """Make a call that the oracle checks. Return its response or `RpcError`, or None if the outcome is unknown."""
+    return await oracle.check(
+        lambda: call_member(process, method, request, identity, timeout_seconds),
+        oracle.begin(method, request, identity, process.member.store.applied_index),
+    )

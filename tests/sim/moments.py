@@ -1,0 +1,54 @@
+"""The moments in a member's life at which a fault is most likely to expose a bug.
+
+Each lasts a few milliseconds, so evenly spread faults would hardly ever hit one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from dualmode.raft import Entry, EntryType, Message, MessageType
+
+MOMENTS: Final = (
+    "campaign",
+    "vote",
+    "election",
+    "hand-over",
+    "forwarded write",
+    "read index",
+    "rejected append",
+    "snapshot sent",
+    "snapshot received",
+    "membership change logged",
+    "membership change applied",
+    "compaction",
+    "deletion",
+    "lease revocation",
+    "start",
+)
+_BY_MESSAGE: Final = {
+    (MessageType.VOTE, False): "campaign",
+    (MessageType.VOTE_RESPONSE, False): "vote",
+    (MessageType.TIMEOUT_NOW, False): "hand-over",
+    (MessageType.PROPOSAL, False): "forwarded write",
+    (MessageType.READ_INDEX, False): "read index",
+    (MessageType.APPEND_RESPONSE, True): "rejected append",
+    (MessageType.SNAPSHOT, False): "snapshot sent",
+}
+#: The tags of the fields of an InternalRaftRequest.
+_BY_FIRST_BYTE: Final = {b"\x2a": "deletion", b"\x3a": "compaction", b"\x4a": "lease revocation"}
+
+
+def moment_of_message(message: Message) -> str | None:
+    """Return the moment that a member is at when it sends `message`, if any."""
+    return _BY_MESSAGE.get((message.type, bool(message.reject)))
+
+
+def moments_of_entries(entries: Sequence[Entry], stage: str) -> Iterator[str]:
+    """Yield the moments that a member is at when `entries` are "logged" or "applied"."""
+    for entry in entries:
+        if entry.type != EntryType.NORMAL:
+            yield f"membership change {stage}"
+        elif entry.data[:1] in _BY_FIRST_BYTE:
+            yield _BY_FIRST_BYTE[entry.data[:1]]
