@@ -1,29 +1,22 @@
-"""Backups in Amazon S3 or a compatible server, Google Cloud Storage or Azure Blob Storage, through obstore.
-
-The large providers show an object only when it is complete. A server that stores objects as files can be left with half
-of one, and may even report the final size while it is still writing. So an empty `uploading` marker precedes each
-upload, and hides the backup until the server has confirmed it. The marker is then deleted or, if the credentials may
-not delete, overruled by an `uploaded` marker. Backups that another tool has copied into the bucket need no marker.
-"""
+"""Backups in Amazon S3 or a compatible server, Google Cloud Storage or Azure Blob Storage, through obstore."""
 
 from __future__ import annotations
 
 import os
 import re
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final
 
 from obstore.exceptions import BaseError
 from obstore.store import AzureStore, GCSStore, S3Store
 
-from dualmode.backups.bucket_errors import check_variables, explain
+from dualmode.backups.bucket_errors import NOT_AN_OBJECT_STORE, check_variables, explain
 from dualmode.backups.errors import LocationError
-from dualmode.backups.interface import ABANDONED_SECONDS, Progress
-from dualmode.backups.names import parse_name
+from dualmode.backups.interface import Progress
 from dualmode.errors import StartError
 
 if TYPE_CHECKING:
@@ -47,17 +40,9 @@ _DOWNLOAD_CHUNK_BYTES: Final = 1 << 20
 _TIMEOUTS: Final[Any] = {"timeout": "24h", "read_timeout": "60s"}
 #: A server can be silent for minutes while it joins the parts of an upload, and a repeated request would then fail.
 _UPLOAD_TIMEOUTS: Final[Any] = _TIMEOUTS | {"read_timeout": "10min"}
-_MARKER: Final = re.compile(r"upload(?:ing|ed)-([0-9]+)-bytes-(.+)")
-
-
-def _marker(state: Literal["uploading", "uploaded"], size_bytes: int, name: str) -> str:
-    return f"{state}-{size_bytes}-bytes-{name}"
-
-
-def _unconfirmed(objects: Iterable[str]) -> set[str]:
-    """Return the names of the backups that have an `uploading` marker and no `uploaded` marker."""
-    markers = list(filter(None, map(_MARKER.fullmatch, objects)))
-    return {marker[2] for marker in markers} - {marker[2] for marker in markers if marker[0].startswith("uploaded")}
+#: An object that never exists, and the error codes with which the providers refuse a request for it.
+_PROBE: Final = "dualmode-probe"
+_PROBE_REFUSED: Final = re.compile("<Code>(NoSuchKey|BlobNotFound|AccessDenied|AuthorizationPermissionMismatch)</Code>")
 
 
 class Bucket:
@@ -85,14 +70,23 @@ class Bucket:
         return f"{self}/{name}"
 
     def sizes(self) -> dict[str, int]:
-        sizes = self._objects()
-        hidden = _unconfirmed(sizes)
-        return {name: size for name, size in sizes.items() if parse_name(name) and name not in hidden}
-
-    def _objects(self) -> dict[str, int]:
         with self._translated(f"list the backups in {self}"):
             # obstore requests every page of the listing.
-            return {found["path"]: found["size"] for found in self._store.list_with_delimiter()["objects"]}
+            sizes = {found["path"]: found["size"] for found in self._store.list_with_delimiter()["objects"]}
+            if not sizes:
+                self._check_is_object_store()
+        return sizes
+
+    def _check_is_object_store(self) -> None:
+        """Raise unless the server responds like an object store. obstore reads any web page as an empty listing."""
+        try:
+            self._store.get(_PROBE)
+        except (BaseError, OSError) as error:
+            if _PROBE_REFUSED.search(str(error)):
+                return
+            if "HttpError" in str(error):
+                raise
+        raise ValueError(NOT_AN_OBJECT_STORE)
 
     def read_start(self, name: str, size_bytes: int) -> bytes:
         with self._translated(f"read {self.address_of(name)}"):
@@ -116,44 +110,25 @@ class Bucket:
     def store(self, source: Path, name: str, progress: Progress) -> None:
         size_bytes = source.stat().st_size
         part_bytes = max(_PART_BYTES, -(-size_bytes // _MAX_PARTS))
-        operation = f"upload {self.address_of(name)}"
-        with open(source, "rb") as file, self._translated(operation):
+        with open(source, "rb") as file, self._translated(f"upload {self.address_of(name)}"):
 
             def parts() -> Iterator[bytes]:
                 while part := file.read(part_bytes):
                     yield part
                     progress("bytes uploaded", file.tell())
 
-            self._store.put(_marker("uploading", size_bytes, name), b"")
             self._upload_store.put(name, parts(), chunk_size=part_bytes, max_concurrency=_CONCURRENT_PARTS)
-        objects = self._objects()
-        if objects.get(name) != size_bytes:
-            raise LocationError(f"cannot {operation}: the server accepted it but does not list it; check the server")
-        try:
-            # An interrupted attempt at the same name may have declared another size.
-            for marker in filter(None, map(_MARKER.fullmatch, objects)):
-                if marker[2] == name:
-                    self.delete(marker[0])
-        except LocationError:
-            with self._translated(operation):
-                self._store.put(_marker("uploaded", size_bytes, name), b"")
+
+    def mark(self, name: str) -> None:
+        with self._translated(f"upload {self.address_of(name)}"):
+            self._store.put(name, b"")
 
     def delete(self, name: str) -> None:
-        with self._translated(f"delete {self.address_of(name)}"):
+        with self._translated(f"delete {self.address_of(name)}"), suppress(FileNotFoundError):
             self._store.delete(name)
 
-    def remove_abandoned(self, now: float) -> None:
-        with suppress(LocationError):
-            sizes = self._objects()
-            unconfirmed = _unconfirmed(sizes)
-            # In this order `uploaded` markers go last, so that an interruption hides no backup.
-            for marker in filter(None, map(_MARKER.fullmatch, sorted(sizes, reverse=True))):
-                declared_bytes, name = int(marker[1]), marker[2]
-                parsed = parse_name(name)
-                if parsed and not parsed.extra_suffix and now - parsed.taken_at > ABANDONED_SECONDS:
-                    if name in unconfirmed and sizes.get(name, declared_bytes) != declared_bytes:
-                        self.delete(name)
-                    self.delete(marker[0])
+    def remove_scratch(self, now: float) -> None:
+        """Do nothing: temporary files are in TMPDIR."""
 
     @contextmanager
     def _translated(self, operation: str) -> Iterator[None]:

@@ -22,8 +22,11 @@ _SETTINGS: Final = {
     "gs": _Settings("GOOGLE_APPLICATION_CREDENTIALS", "the URL"),
     "az": _Settings("AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_ACCOUNT_NAME"),
 }
+NOT_AN_OBJECT_STORE: Final = "the response does not come from an object store"
 #: The first pattern that matches selects the explanation.
 _EXPLANATIONS: Final = (
+    (NOT_AN_OBJECT_STORE, NOT_AN_OBJECT_STORE + "; check that the server is up, and {endpoint}"),
+    ("Object Lock", "the bucket uses Object Lock; for uploads, set AWS_CHECKSUM_ALGORITHM=sha256"),
     ("NoSuchBucket|ContainerNotFound", "the bucket does not exist; create it, or correct its name"),
     (
         "InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|InvalidToken|AuthenticationFailed|401 Unauthorized",

@@ -1,84 +1,69 @@
-"""List, select and prune the backups in a location. Every function raises LocationError if it cannot be used."""
+"""Carry out the decisions of `histories.py` and `remains.py`. Every function can raise LocationError."""
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
 
-from dualmode.backups.errors import DamagedBackupError, NoBackupsError
-from dualmode.backups.interface import Location
-from dualmode.backups.names import ENCRYPTED_SUFFIX, parse_name
-from dualmode.backups.retention import KeepRule
+from dualmode.backups.errors import LocationError
+from dualmode.backups.histories import Histories
+from dualmode.backups.interface import Location, Progress
+from dualmode.backups.listing import Backup, Listing, read_listing
+from dualmode.backups.names import Upload
+from dualmode.backups.remains import late_confirmations, remains
 
 
-class Backup(NamedTuple):
-    """A backup file, described by its name and size. `str()` returns its path or URL."""
+def _listing(location: Location) -> Listing:
+    return read_listing(location, location.sizes())
 
-    location: Location
-    name: str
-    taken_at: float  # Unix time.
-    revision: int
-    size_bytes: int
 
-    def __str__(self) -> str:
-        return self.location.address_of(self.name)
-
-    @property
-    def is_encrypted(self) -> bool:
-        return self.name.endswith(ENCRYPTED_SUFFIX)
+def read_histories(location: Location) -> Histories:
+    """Return the histories that `location` has now."""
+    return Histories(_listing(location))
 
 
 def list_backups(location: Location) -> list[Backup]:
-    """Return the backups in `location`, newest first. Other files are ignored."""
-    return _scan(location)[0]
+    """Return the backups in `location`, latest first by the times in their names. Other files are ignored."""
+    return _listing(location).backups[::-1]
 
 
-def newest_backup(location: Location) -> Backup:
-    """Return the newest backup, without verifying it.
+def newest_backup(location: Location, candidate: str = "") -> Backup:
+    """Return the newest backup, without verifying it. See `Histories.newest` for the argument and the errors."""
+    return read_histories(location).newest(candidate)
 
-    Raises NoBackupsError if there is none, and DamagedBackupError if the newest exists only under a name with an extra
-    suffix, because it has been compressed or is still being copied.
-    """
-    backups, renamed = _scan(location)
-    if renamed and (not backups or _order(renamed[0]) > _order(backups[0])):
-        other = f", or restore {backups[0]} by name" if backups else ""
-        raise DamagedBackupError(
-            f"{renamed[0]} is the newest backup, but it is compressed or incomplete: decompress it, or wait for the "
-            f"copy to finish{other}"
+
+def publish(location: Location, source: Path, name: str, progress: Progress) -> None:
+    """Store the file `source`, possibly by moving it, so that it is listed as a backup only once it is complete."""
+    if location.path is not None:  # A rename is atomic.
+        location.store(source, name, progress)
+        return
+    size_bytes = source.stat().st_size
+    location.mark(Upload(name, size_bytes, False).file_name)
+    location.store(source, name, progress)
+    if location.sizes().get(name) != size_bytes:
+        raise LocationError(
+            f"cannot upload {location.address_of(name)}: the server accepted it but does not list it with its size; "
+            "check the server"
         )
-    if not backups:
-        raise NoBackupsError(f"{location} has no backups")
-    return backups[0]
+    location.mark(Upload(name, size_bytes, True).file_name)
 
 
-def next_timestamp(location: Location, now: float) -> float:
-    """Return the timestamp for a new backup: `now`, or just after the newest backup if the clock has gone back.
-
-    Otherwise an older backup would appear to be the newest and would be restored.
-    """
-    backups = list_backups(location)
-    return max(now, backups[0].taken_at + 1) if backups else now
-
-
-def prune(location: Location, rule: KeepRule) -> list[Backup]:
-    """Delete the backups that `rule` does not keep, and return them."""
-    backups = list_backups(location)
-    kept = rule.kept(backup.taken_at for backup in backups)
-    dropped = [backup for backup in backups if backup.taken_at not in kept]
-    for backup in dropped:
-        location.delete(backup.name)
-    return dropped
+def accept(location: Location, name: str, now: float) -> None:
+    """Make the history of the backup `name` the current one. Raises NoBackupsError if there is no such backup."""
+    histories = read_histories(location)
+    markers = histories.accept(name, now)
+    for record in histories.missing_records():
+        location.mark(record.file_name)
+    for marker in markers:
+        location.mark(marker.file_name)
 
 
-def _scan(location: Location) -> tuple[list[Backup], list[Backup]]:
-    """Return the backups, and the files named like a backup with an extra suffix, each newest first."""
-    backups: list[Backup] = []
-    renamed: list[Backup] = []
-    for name, size_bytes in sorted(location.sizes().items()):
-        if parsed := parse_name(name):
-            found = Backup(location, name, parsed.taken_at, parsed.revision, size_bytes)
-            (renamed if parsed.extra_suffix else backups).append(found)
-    return sorted(backups, key=_order, reverse=True), sorted(renamed, key=_order, reverse=True)
-
-
-def _order(backup: Backup) -> tuple[float, int]:
-    return backup.taken_at, backup.revision
+def tidy(location: Location, now: float, pruned: Collection[str] = ()) -> None:
+    """Deal with the remains of interrupted and deleted backups, as far as the credentials allow. Raises nothing."""
+    with suppress(LocationError):
+        listing = _listing(location)
+        for upload in late_confirmations(listing, now):
+            location.mark(upload.file_name)
+        for name in remains(listing, now, pruned):
+            location.delete(name)

@@ -33,7 +33,14 @@ class Directory:
 
     def sizes(self) -> dict[str, int]:
         with _translated(f"list the backups in {self}"):
-            return {path.name: path.stat().st_size for path in self._path.iterdir() if parse_name(path.name)}
+            sizes = {}
+            for path in self._path.iterdir():
+                try:
+                    sizes[path.name] = path.stat().st_size if parse_name(path.name) else 0
+                except FileNotFoundError:  # Another job may just have pruned it.
+                    if path.is_symlink():
+                        raise
+            return sizes
 
     def read_start(self, name: str, size_bytes: int) -> bytes:
         with _translated(f"read {self.address_of(name)}"), open(self._path / name, "rb") as file:
@@ -49,11 +56,16 @@ class Directory:
             source.replace(self._path / name)
             sync_directory(self._path)
 
+    def mark(self, name: str) -> None:
+        with _translated(f"write {self.address_of(name)}"):
+            (self._path / name).write_bytes(b"")
+            sync_directory(self._path)
+
     def delete(self, name: str) -> None:
         with _translated(f"delete {self.address_of(name)}"):
-            (self._path / name).unlink()
+            (self._path / name).unlink(missing_ok=True)
 
-    def remove_abandoned(self, now: float) -> None:
+    def remove_scratch(self, now: float) -> None:
         for path in self._path.glob(f"{SCRATCH_PREFIX}*"):
             with suppress(OSError):
                 if now - path.stat().st_mtime > ABANDONED_SECONDS:

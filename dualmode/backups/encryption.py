@@ -96,8 +96,17 @@ def _words_in(path: Path) -> Iterator[tuple[int, str]]:
 
 
 def encrypt(source: Path, target: Path, recipients: Sequence[Any]) -> None:
-    """Encrypt `source` into `target`, so that the secret key of any one recipient decrypts it."""
-    _pyrage().encrypt_file(str(source), str(target), list(recipients))
+    """Encrypt `source` into `target`, so that any one recipient's secret key decrypts it. Raises StorageError."""
+    pyrage = _pyrage()
+    try:
+        pyrage.encrypt_file(str(source), str(target), list(recipients))
+        with open(target, "rb") as file:
+            head = file.read(_MAX_KEY_FILE_BYTES * 2)
+    except (OSError, pyrage.EncryptError) as error:
+        raise StorageError(f"cannot encrypt the backup into {target}: {error}") from None
+    # pyrage loses the error of its last, buffered write.
+    if plaintext_size(head, target.stat().st_size) != source.stat().st_size:
+        raise StorageError(f"cannot encrypt the backup into {target}: the file is incomplete; free some disk space")
 
 
 def plaintext_size(head: bytes, size_bytes: int) -> int | None:

@@ -13,6 +13,10 @@ class NoBackupsError(StorageError):
     """The location was listed, and it does not have the requested backup."""
 
 
+class AmbiguousBackupsError(StorageError):
+    """Several backups could be the newest, or the newest is doubtful, so an operator must choose."""
+
+
 class DamagedBackupError(StorageError):
     """A backup is truncated, corrupt or not what its name declares."""
 

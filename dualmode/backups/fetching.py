@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from dualmode.backups.catalogue import Backup
 from dualmode.backups.encryption import decrypt
 from dualmode.backups.errors import DamagedBackupError, WrongKeyError
 from dualmode.backups.interface import Location, Progress, no_progress
+from dualmode.backups.listing import Backup
 from dualmode.backups.names import ENCRYPTED_SUFFIX
 from dualmode.backups.verification import verify_backup
 

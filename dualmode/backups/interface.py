@@ -28,7 +28,7 @@ class Location(Protocol):
         """Return the path or URL of the file `name`, for messages."""
 
     def sizes(self) -> dict[str, int]:
-        """Return the size in bytes of each complete file whose name starts like a backup's."""
+        """Return the names of the files directly in the location, with their sizes in bytes if they are backups."""
 
     def read_start(self, name: str, size_bytes: int) -> bytes:
         """Return the first `size_bytes` of a file."""
@@ -37,10 +37,13 @@ class Location(Protocol):
         """Provide the file `name` on disk. A download is kept in the directory `scratch` until the block ends."""
 
     def store(self, source: Path, name: str, progress: Progress) -> None:
-        """Store the file `source` durably, possibly by moving it. `sizes` lists it only when it is complete."""
+        """Store the file `source` durably, possibly by moving it."""
+
+    def mark(self, name: str) -> None:
+        """Create the empty file `name` durably."""
 
     def delete(self, name: str) -> None:
-        """Delete the file `name`."""
+        """Delete the file `name`, if it exists."""
 
-    def remove_abandoned(self, now: float) -> None:
-        """Delete the remains of backups that were interrupted long before the Unix time `now`, if possible."""
+    def remove_scratch(self, now: float) -> None:
+        """Delete the temporary files of backups that were interrupted long before the Unix time `now`, if possible."""

@@ -1,23 +1,112 @@
-"""The names of backups: `20261220T013000Z-r1234.db`, with the suffix `.age` if the backup is encrypted."""
+"""The names of the files in a location.
+
+A backup is `STEM.db`, or `STEM.db.age` if it is encrypted, with a stem such as `20261220T013000Z-r1234`. All other
+files are empty markers. Their facts are in their names, because a backup job may list and write but need not read:
+
+    uploading-SIZE-bytes-BACKUP     The upload has started. It hides the backup.
+    uploaded-SIZE-bytes-BACKUP      The server has confirmed the upload. It overrules `uploading`.
+    .record_STEM_HISTORY_HEALTH_CLUSTER_REVISION_SAMPLES_CRC       See `Record`.
+    .superseded_STEM_HISTORY_NUMBER_CRC                            See `Supersession`.
+"""
 
 from __future__ import annotations
 
 import re
 from datetime import UTC, datetime
+from enum import StrEnum
 from typing import Final, NamedTuple
+from zlib import crc32
 
 ENCRYPTED_SUFFIX: Final = ".age"
-_NAME: Final = re.compile(r"([0-9]{8}T[0-9]{6}Z)-r([0-9]+)\.db(?:\.age)?(.*)", re.DOTALL)
+_STEM: Final = "[0-9]{8}T[0-9]{6}Z-r[0-9]+"
+_NAME: Final = re.compile(r"(([0-9]{8}T[0-9]{6}Z)-r([0-9]+))\.db(?:\.age)?(.*)", re.DOTALL)
 _TIME: Final = "%Y%m%dT%H%M%SZ"
+_UPLOAD: Final = re.compile(r"upload(ing|ed)-([0-9]+)-bytes-(.+)")
+_SAMPLE: Final = r"([0-9a-f]+)\.([0-9a-f]+)\.([0-9a-f]+)-"
+_RECORD: Final = re.compile(
+    rf"\.record_({_STEM})_({_STEM})_(sound|isolated|corrupt|unknown)_([0-9a-f]+)_([0-9]+)_((?:{_SAMPLE})*)_[0-9a-f]+"
+)
+_SUPERSESSION: Final = re.compile(rf"\.superseded_({_STEM})_({_STEM})_([0-9]+)_[0-9a-f]+")
 
 
 class ParsedName(NamedTuple):
     """The parts of a file name that starts like a backup's."""
 
+    stem: str
     taken_at: float  # Unix time.
     revision: int
     #: Any text after the backup's name, such as `.gz`.
     extra_suffix: str
+
+
+class Health(StrEnum):
+    """The state of the member that supplied a backup."""
+
+    SOUND = "sound"
+    #: No quorum confirmed that it was up to date. Its data is right, but may lack recent writes.
+    ISOLATED = "isolated"
+    #: It had the CORRUPT alarm.
+    CORRUPT = "corrupt"
+    #: The backup was taken by an earlier release or copied by another tool.
+    UNKNOWN = "unknown"
+
+
+class Sample(NamedTuple):
+    """One write in a snapshot, by which a later snapshot shows that it has the same past."""
+
+    revision: int
+    sub_revision: int
+    digest: int
+
+
+class Record(NamedTuple):
+    """What is known about the backup `stem`. It is written first, so that no new backup is listed without it."""
+
+    stem: str
+    #: The stem of the first backup of its history.
+    history: str
+    health: Health
+    #: 0 if it is unknown.
+    cluster_id: int
+    #: The store's revision. The one in the stem is lower if the last deletions have been compacted.
+    revision: int
+    #: Oldest first. The last one is the snapshot's last write.
+    samples: tuple[Sample, ...] = ()
+
+    @property
+    def file_name(self) -> str:
+        samples = "".join("{:x}.{:x}.{:x}-".format(*sample) for sample in self.samples)
+        return _sealed(
+            f".record_{self.stem}_{self.history}_{self.health}_{self.cluster_id:x}_{self.revision}_{samples}"
+        )
+
+
+class Supersession(NamedTuple):
+    """A statement that the history `by` takes precedence over the backup `stem`. Later ones have higher numbers."""
+
+    stem: str
+    by: str
+    number: int
+
+    @property
+    def file_name(self) -> str:
+        return _sealed(f".superseded_{self.stem}_{self.by}_{self.number}")
+
+
+class Upload(NamedTuple):
+    """The start or the confirmation of the upload of the backup `name`."""
+
+    name: str
+    size_bytes: int
+    is_confirmed: bool
+
+    @property
+    def file_name(self) -> str:
+        return f"{'uploaded' if self.is_confirmed else 'uploading'}-{self.size_bytes}-bytes-{self.name}"
+
+
+def _sealed(text: str) -> str:
+    return f"{text}_{crc32(text.encode()):08x}"
 
 
 def backup_name(taken_at: float, revision: int, is_encrypted: bool) -> str:
@@ -26,13 +115,39 @@ def backup_name(taken_at: float, revision: int, is_encrypted: bool) -> str:
     return f"{timestamp}-r{revision}.db{ENCRYPTED_SUFFIX if is_encrypted else ''}"
 
 
+def stem_of(name: str) -> str:
+    """Return the stem of a backup's name."""
+    return name.partition(".")[0]
+
+
 def parse_name(name: str) -> ParsedName | None:
     """Return the parts of `name`, or None if it does not start with the name of a backup."""
     match = _NAME.fullmatch(name)
     if match is None:
         return None
     try:
-        taken_at = datetime.strptime(match[1], _TIME).replace(tzinfo=UTC).timestamp()
+        taken_at = datetime.strptime(match[2], _TIME).replace(tzinfo=UTC).timestamp()
     except ValueError:
         return None
-    return ParsedName(taken_at, int(match[2]), match[3])
+    return ParsedName(match[1], taken_at, int(match[3]), match[4])
+
+
+def parse_stem(stem: str) -> ParsedName | None:
+    """Return the parts of `stem`, or None if it is not the stem of a backup."""
+    return parse_name(f"{stem}.db")
+
+
+def parse_marker(name: str) -> Record | Supersession | Upload | None:
+    """Return the marker that the file `name` is, or None if it is another file or its checksum is wrong."""
+    marker: Record | Supersession | Upload
+    if match := _UPLOAD.fullmatch(name):
+        marker, parsed = Upload(match[3], int(match[2]), match[1] == "ed"), parse_name(match[3])
+    elif match := _RECORD.fullmatch(name):
+        samples = tuple(Sample(*(int(part, 16) for part in parts)) for parts in re.findall(_SAMPLE, match[6]))
+        marker = Record(match[1], match[2], Health(match[3]), int(match[4], 16), int(match[5]), samples)
+        parsed = parse_stem(marker.stem)
+    elif match := _SUPERSESSION.fullmatch(name):
+        marker, parsed = Supersession(match[1], match[2], int(match[3])), parse_stem(match[1])
+    else:
+        return None
+    return marker if parsed and not parsed.extra_suffix and marker.file_name == name else None

@@ -1,7 +1,8 @@
 """Take one backup: download a snapshot, verify it, encrypt it, and store it.
 
 A backup succeeds once its hash and structure are verified and it has reached its destinations: the location, a command
-that exits with status 0, or both. Older backups are deleted only after that.
+that exits with status 0, or both. Older backups are deleted only after that, and
+only as far as `histories.py` finds that the new one replaces them.
 """
 
 from __future__ import annotations
@@ -15,22 +16,22 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
-from dualmode.backups.catalogue import next_timestamp, prune
+from dualmode.backups.catalogue import publish, read_histories, tidy
 from dualmode.backups.directory import SCRATCH_PREFIX
 from dualmode.backups.encryption import encrypt
-from dualmode.backups.errors import LocationError
+from dualmode.backups.errors import LocationError, NoBackupsError
+from dualmode.backups.histories import Histories, Origin, describe_doubt
 from dualmode.backups.interface import Location, Progress, no_progress
-from dualmode.backups.names import backup_name
+from dualmode.backups.lineage import read_lineage
+from dualmode.backups.names import Health, backup_name
 from dualmode.backups.retention import KeepRule
 from dualmode.backups.verification import verify_snapshot
 from dualmode.errors import StorageError
 
-METRICS_FILE_NAME: Final = "backup.prom"
-
-#: Saves a snapshot of a running member to the given path.
-Save = Callable[[Path], object]
+#: Saves a snapshot of a running member to the given path, and describes that member.
+Save = Callable[[Path], Origin]
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +48,7 @@ class Plan:
 
 @dataclass(frozen=True, slots=True)
 class BackupResult:
-    """The result of a successful backup."""
+    """The result of a backup that has been stored."""
 
     name: str
     revision: int
@@ -55,6 +56,8 @@ class BackupResult:
     took_seconds: float
     #: Why older backups could not be deleted, or "".
     pruning_error: str = ""
+    #: Why the backup does not count as a success, and what an operator must do.
+    problems: Sequence[str] = ()
 
 
 def take(plan: Plan, save: Save, progress: Progress = no_progress) -> BackupResult:
@@ -63,11 +66,13 @@ def take(plan: Plan, save: Save, progress: Progress = no_progress) -> BackupResu
     Raises StorageError or the errors of `save`; existing backups are then kept.
     """
     taken_at, started = time.time(), time.monotonic()
-    directory = None
-    if plan.location is not None:
-        directory = plan.location.path
-        taken_at = next_timestamp(plan.location, taken_at)
-        plan.location.remove_abandoned(time.time())
+    location, directory, histories = plan.location, None, None
+    if location is not None:
+        directory = location.path
+        location.remove_scratch(taken_at)
+        # Listed before the snapshot, or a concurrent job's later backup would make the revision seem to go back.
+        histories = read_histories(location)
+        taken_at = histories.timestamp(taken_at)
     with ExitStack() as scratches:
 
         def scratch(parent: Path | None) -> Path:
@@ -75,9 +80,10 @@ def take(plan: Plan, save: Save, progress: Progress = no_progress) -> BackupResu
 
         # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
         snapshot = scratch(None if plan.recipients else directory) / "snapshot"
-        save(snapshot)
+        origin = save(snapshot)
         revision = verify_snapshot(snapshot, progress)
         name = backup_name(taken_at, revision, bool(plan.recipients))
+        markers = _markers(histories, name, origin, snapshot, progress) if histories else []
         if plan.recipients:
             encrypted = scratch(directory) / "encrypted"
             encrypt(snapshot, encrypted, plan.recipients)
@@ -86,20 +92,41 @@ def take(plan: Plan, save: Save, progress: Progress = no_progress) -> BackupResu
         size_bytes = snapshot.stat().st_size
         if plan.command:
             _pipe_to(snapshot, plan.command)
-        if plan.location is not None:
-            plan.location.store(snapshot, name, progress)
-    pruning_error = _prune(plan)
-    return BackupResult(name, revision, size_bytes, time.monotonic() - started, pruning_error)
+        if location is not None:
+            for count, marker in enumerate(markers):
+                progress("records written", count)
+                location.mark(marker)
+            publish(location, snapshot, name, progress)
+    if location is not None:
+        pruning_error, problems = _prune(location, name, plan.keep)
+    else:
+        pruning_error, problems = "", [describe_doubt(name, origin.health)] if origin.health is not Health.SOUND else []
+    return BackupResult(name, revision, size_bytes, time.monotonic() - started, pruning_error, problems)
 
 
-def _prune(plan: Plan) -> str:
-    """Prune older backups, and return an error message or "". A failure does not invalidate the new backup."""
-    if plan.location is not None:
-        try:
-            prune(plan.location, plan.keep)
-        except LocationError as error:
-            return str(error)
-    return ""
+def _markers(histories: Histories, name: str, origin: Origin, snapshot: Path, progress: Progress) -> list[str]:
+    """Return the names of the markers that must precede the backup `name`."""
+    markers = histories.place(name, origin, read_lineage(snapshot, histories.samples(), progress))
+    return [record.file_name for record in histories.missing_records()] + [marker.file_name for marker in markers]
+
+
+def _prune(location: Location, name: str, rule: KeepRule) -> tuple[str, list[str]]:
+    """Delete what the stored backup `name` replaces. Return an error message or "", and the location's problems."""
+    now = time.time()
+    try:
+        histories = read_histories(location)
+        prunable = histories.prunable(name, rule, now)
+    except (LocationError, NoBackupsError) as error:
+        return "", [str(error)]
+    error_text, pruned = "", set()
+    try:
+        for backup in prunable:  # oldest first, because a bucket may lock recent objects
+            location.delete(backup.name)
+            pruned.add(backup.stem)
+    except LocationError as error:
+        error_text = str(error)
+    tidy(location, now, pruned)
+    return error_text, histories.problems(now, name)
 
 
 def command_line(text: str) -> str:
@@ -123,24 +150,3 @@ def _pipe_to(snapshot: Path, command: str) -> None:
         raise StorageError(
             f"--to-command did not store the backup: {command} read only {read_bytes} of {size_bytes} bytes"
         )
-
-
-def metrics_text(taken: BackupResult, at: float) -> str:
-    """Return the metrics of a backup for the textfile collector of Prometheus' node exporter.
-
-    Alert on `time() - dualmode_backup_last_success_timestamp_seconds`.
-    """
-    rows = (
-        ("last_success_timestamp_seconds", "Unix time of the last successful backup.", round(at, 3)),
-        ("last_revision", "Revision of the last successful backup.", taken.revision),
-        ("last_size_bytes", "Size of the last successful backup.", taken.size_bytes),
-        (
-            "last_duration_seconds",
-            "Time spent taking and verifying the last successful backup.",
-            round(taken.took_seconds, 3),
-        ),
-    )
-    return "".join(
-        f"# HELP dualmode_backup_{name} {text}\n# TYPE dualmode_backup_{name} gauge\ndualmode_backup_{name} {value}\n"
-        for name, text, value in rows
-    )

@@ -6,10 +6,10 @@ from collections import deque
 from pathlib import Path
 from typing import Final
 
-from dualmode.backups.catalogue import Backup
 from dualmode.backups.encryption import plaintext_size
 from dualmode.backups.errors import DamagedBackupError, LocationError
 from dualmode.backups.interface import Progress, no_progress
+from dualmode.backups.listing import Backup
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import HASH_BYTES, has_hash, open_mapped

@@ -11,9 +11,11 @@ from google.protobuf.message import DecodeError
 
 from dualmode.api import mvccpb
 from dualmode.api.key_range import TO_THE_END
-from dualmode.backups.catalogue import Backup, newest_backup
+from dualmode.backups.catalogue import newest_backup
+from dualmode.backups.errors import AmbiguousBackupsError
 from dualmode.backups.fetching import plaintext
 from dualmode.backups.interface import Location
+from dualmode.backups.listing import Backup
 from dualmode.backups.locations import open_location, single_file
 from dualmode.backups.names import ENCRYPTED_SUFFIX
 from dualmode.backups.verification import check_name, newest_revision_in
@@ -49,7 +51,10 @@ def select_source(text: str) -> Source:
     """Return the file that `text` names, or the newest backup in the location that it names. Raises DualmodeError."""
     if file := single_file(text):
         return Source(*file)
-    newest = newest_backup(open_location(text))
+    try:
+        newest = newest_backup(open_location(text))
+    except AmbiguousBackupsError as error:
+        raise AmbiguousBackupsError(f"{error}. Specify the path or URL of one") from None
     return Source(newest.location, newest.name, newest)
 
 

@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+import http.server
 import random
+import threading
 import time
 
 import pytest
 
 import dualmode
-from dualmode.backups.catalogue import list_backups, newest_backup, prune
-from dualmode.backups.errors import DamagedBackupError, LocationError, NoBackupsError, WrongKeyError
+from dualmode.backups.catalogue import list_backups, newest_backup, publish, tidy
+from dualmode.backups.errors import (
+    AmbiguousBackupsError,
+    DamagedBackupError,
+    LocationError,
+    NoBackupsError,
+    WrongKeyError,
+)
 from dualmode.backups.fetching import fetched
 from dualmode.backups.interface import no_progress
 from dualmode.backups.locations import open_location
 from dualmode.backups.names import backup_name
-from dualmode.backups.retention import KeepRule
 from tests.backups.commands import run_backup
 
 pytestmark = pytest.mark.slow
@@ -25,7 +32,7 @@ def test_an_encrypted_backup_is_listed_checked_and_restored(s3, member, tmp_path
     key = tmp_path / "key"
     key.write_text(str(secret))
     assert run_backup("take", s3.url, "--encrypt-for", secret.to_public(), "--endpoints", member.url) == 0
-    (stored,) = s3.files.iterdir()
+    (stored,) = s3.files.glob("2*")
     assert stored.read_bytes().startswith(b"age-encryption.org")
     capsys.readouterr()
     assert run_backup("list", f"{s3.url}/") == 0
@@ -112,23 +119,25 @@ def test_a_multipart_upload_round_trips_under_a_prefix_with_special_characters(s
         assert path.read_bytes() == data
 
 
-def test_pruning_reads_every_page_and_deletes_only_backups(s3):
-    """Of four hourly backups the newest two are kept. S3 lists at most 1,000 objects per page."""
+def test_pruning_reads_every_page_and_deletes_only_backups(s3, member):
+    """Of four hourly backups and a new one, the newest three are kept. S3 lists at most 1,000 objects per page."""
     others = [f"1-{number}" for number in range(1100)]  # They sort before the backups and fill the first page.
     others += [f"{backup_name(0, 1, False)}.sha256", f"nested/{backup_name(0, 1, False)}"]
-    names = [backup_name(1e9 + 3600 * hour, hour, False) for hour in range(4)]
+    names = [backup_name(1e9 + 3600 * hour, 1, False) for hour in range(4)]
     (s3.files / "nested").mkdir()
     for name in others + names:
         (s3.files / name).write_bytes(b"x")
-    assert [pruned.name for pruned in prune(open_location(s3.url), KeepRule(hours=2))] == [names[1], names[0]]
+    assert run_backup("take", s3.url, "--keep", "3h", "--endpoints", member.url) == 0
     remaining = {str(path.relative_to(s3.files)) for path in s3.files.rglob("*") if path.is_file()}
-    assert remaining == {*others, *names[2:]}
+    new = newest_backup(open_location(s3.url))
+    expected = {*others, *names[2:], new.name, f"uploaded-{new.size_bytes}-bytes-{new.name}"}
+    assert {name for name in remaining if not name.startswith(".record")} == expected
 
 
 def test_an_interrupted_upload_is_hidden_and_removed_a_day_later(s3, tmp_path):
     """An interrupted upload leaves a marker object that records the expected size and hides the backup.
 
-    After a day, `remove_abandoned(now)` deletes the marker, and also the backup if its size is wrong.
+    After a day, `tidy` deletes the backup if its size is wrong, and otherwise confirms it.
     """
 
     def interrupt(stage, count):
@@ -139,17 +148,18 @@ def test_an_interrupted_upload_is_hidden_and_removed_a_day_later(s3, tmp_path):
     (tmp_path / "source").write_bytes(b"0123456789")
     for name, stored in ((partial, b"01234"), (complete, b"0123456789")):
         with pytest.raises(KeyboardInterrupt):
-            location.store(tmp_path / "source", name, interrupt)
+            publish(location, tmp_path / "source", name, interrupt)
         (s3.files / name).write_bytes(stored)  # What a server may have written before it was killed.
     assert list_backups(location) == []  # A server can report the final size before it has written everything.
-    location.remove_abandoned(now + 3600)
+    tidy(location, now + 3600)
     assert (s3.files / partial).exists()
-    location.remove_abandoned(now + 25 * 3600)
-    assert [path.name for path in s3.files.iterdir()] == [complete]
+    tidy(location, now + 25 * 3600)
+    assert [backup.name for backup in list_backups(location)] == [complete]
+    assert not list(s3.files.glob(f"*{partial}"))
 
 
 def test_a_backup_is_listed_although_the_credentials_may_not_delete(s3, tmp_path, monkeypatch):
-    """An `uploading-*` marker hides a backup. If `store` cannot delete it, it adds a marker that confirms it."""
+    """An `uploading-*` marker hides a backup. Another marker confirms it, so nothing needs deleting."""
 
     def refuse(name):
         raise LocationError("access denied")
@@ -158,10 +168,11 @@ def test_a_backup_is_listed_although_the_credentials_may_not_delete(s3, tmp_path
     (s3.files / f"uploading-99-bytes-{name}").touch()  # left by an interrupted attempt
     (tmp_path / "source").write_bytes(b"0123456789")
     monkeypatch.setattr(location, "delete", refuse)
-    location.store(tmp_path / "source", name, no_progress)
+    publish(location, tmp_path / "source", name, no_progress)
+    tidy(location, time.time())
     assert newest_backup(location).name == name
-    open_location(s3.url).remove_abandoned(time.time())
-    assert [path.name for path in s3.files.iterdir()] == [name]
+    tidy(open_location(s3.url), time.time())
+    assert {path.name for path in s3.files.iterdir()} == {name, f"uploaded-10-bytes-{name}"}
 
 
 def test_a_confirmed_backup_that_is_truncated_later_is_neither_hidden_nor_removed(s3):
@@ -171,8 +182,8 @@ def test_a_confirmed_backup_that_is_truncated_later_is_neither_hidden_nor_remove
         (s3.files / f"{state}-10-bytes-{name}").touch()
     (s3.files / name).write_bytes(b"01234")
     assert [backup.name for backup in list_backups(location)] == [name]
-    location.remove_abandoned(time.time())
-    assert [path.name for path in s3.files.iterdir()] == [name]
+    tidy(location, time.time())
+    assert [backup.name for backup in list_backups(location)] == [name]
 
 
 def test_an_interrupted_upload_does_not_hide_a_later_one_with_the_same_name(s3, tmp_path):
@@ -180,6 +191,42 @@ def test_an_interrupted_upload_does_not_hide_a_later_one_with_the_same_name(s3, 
     location, name = open_location(s3.url), backup_name(0, 1, False)
     (s3.files / f"uploading-99-bytes-{name}").touch()
     (tmp_path / "source").write_bytes(b"0123456789")
-    location.store(tmp_path / "source", name, no_progress)
-    location.remove_abandoned(time.time())
+    publish(location, tmp_path / "source", name, no_progress)
+    tidy(location, time.time())
     assert newest_backup(location).size_bytes == 10
+
+
+def test_a_replica_that_has_only_the_markers_of_release_08eb9d1_offers_a_candidate(s3):
+    """That release confirmed an upload by deleting its marker, and replication does not copy deletions."""
+    location, names = open_location(s3.url), [backup_name(1e9 + hour * 3600, hour, False) for hour in range(2)]
+    (s3.files / f"uploading-1-bytes-{names[0]}").touch()
+    with pytest.raises(DamagedBackupError, match="shows that one was taken"):
+        newest_backup(location)
+    for name in names:
+        (s3.files / f"uploading-1-bytes-{name}").touch()
+        (s3.files / name).write_bytes(b"x")
+    with pytest.raises(AmbiguousBackupsError, match=rf"{names[1]} \(its upload is not confirmed\)"):
+        newest_backup(location)
+    assert newest_backup(location, names[1]).name == names[1]
+
+
+@pytest.mark.parametrize("status_of_objects", [200, 403, 404])
+def test_a_web_page_is_not_an_empty_listing(s3, monkeypatch, status_of_objects):
+    """The server responds to a listing with a page and status 200, as a load balancer or a console does."""
+
+    class Maintenance(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            page = b"<!DOCTYPE html><html><body><h1>We will be back soon</h1></body></html>"
+            self.send_response(200 if "list-type" in self.path else status_of_objects)
+            self.send_header("Content-Length", str(len(page)))
+            self.end_headers()
+            self.wfile.write(page)
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Maintenance) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        try:
+            monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
+            with pytest.raises(LocationError, match="does not come from an object store; check"):
+                newest_backup(open_location(s3.url))
+        finally:
+            server.shutdown()

@@ -11,13 +11,12 @@ import time
 import pytest
 
 import dualmode
-from dualmode.backups.catalogue import list_backups, prune
+from dualmode.backups.catalogue import list_backups
 from dualmode.backups.directory import Directory
 from dualmode.backups.errors import LocationError
 from dualmode.backups.names import backup_name
 from dualmode.backups.retention import KeepRule
 from dualmode.backups.taking import Plan, take
-from dualmode.ctl.snapshot_save import save
 from dualmode.errors import StorageError
 from tests.backups.commands import run_backup
 
@@ -153,35 +152,15 @@ def test_a_new_backup_is_the_newest_despite_clock_skew(member, tmp_path, capsys)
 
 
 def test_a_backup_is_kept_even_if_pruning_fails(member, tmp_path, capsys, monkeypatch):
-    def refuse(location, rule):
-        raise LocationError(f"cannot delete {location}/old: Operation not permitted")
+    def refuse(location, name):
+        raise LocationError(f"cannot delete {location}/{name}: Operation not permitted")
 
-    monkeypatch.setattr("dualmode.backups.taking.prune", refuse)
+    (tmp_path / backup_name(0, 1, False)).write_bytes(b"x")
+    monkeypatch.setattr(Directory, "delete", refuse)
     assert run_backup("take", tmp_path, "--keep", "1h", "--endpoints", member.url) == 1
     assert "the backup was taken, but" in capsys.readouterr().err
-    assert len(backups_in(tmp_path)) == 1
-    assert (tmp_path / "backup.prom").exists()
-
-
-@pytest.mark.parametrize(
-    ("with_leader", "expected", "warns"),
-    [(("b", "c"), ["b"], False), (("a", "b"), ["a"], False), ((), ["a"], True)],
-    ids=["a partitioned member is skipped", "the first has a leader", "none has a leader"],
-)
-def test_a_backup_uses_the_first_endpoint_with_a_leader_or_warns_if_there_is_none(
-    member, tmp_path, capsys, monkeypatch, with_leader, expected, warns
-):
-    tried = []
-
-    def save_from(options, path, endpoint):
-        tried.append(endpoint)
-        save(options, path, member.url)
-
-    monkeypatch.setattr("dualmode.ctl.commands.backups._has_leader", lambda session, endpoint: endpoint in with_leader)
-    monkeypatch.setattr("dualmode.ctl.commands.backups.save", save_from)
-    assert run_backup("take", tmp_path, "--endpoints", "a,b,c") == 0
-    assert tried == expected
-    assert ("has no leader" in capsys.readouterr().err) == warns
+    assert len(backups_in(tmp_path)) == 2
+    assert "dualmode_backup_last_revision 2\n" in (tmp_path / "backup.prom").read_text()
 
 
 @pytest.mark.slow
@@ -218,13 +197,14 @@ def test_a_damaged_backup_is_discarded_and_nothing_is_pruned(tmp_path):
     assert [path.name for path in tmp_path.iterdir()] == [old.name]
 
 
-def test_old_backups_are_pruned(tmp_path):
-    """Of five hourly backups, with revisions 0 to 4, the newest two are kept. Other files are left alone."""
+def test_backups_without_a_record_are_pruned(member, tmp_path):
+    """Of five hourly backups from release 08eb9d1 and a new one, the newest two are kept. Other files stay."""
     for hour in range(5):
-        (tmp_path / backup_name(3600.0 * hour, hour, False)).write_bytes(b"x")
+        (tmp_path / backup_name(3600.0 * hour, hour // 2, False)).write_bytes(b"x")
     (tmp_path / "notes.txt").write_text("not a backup")
-    assert len(prune(Directory(tmp_path), KeepRule(hours=2))) == 3
-    assert [entry.revision for entry in backups_in(tmp_path)] == [4, 3]
+    assert run_backup("take", tmp_path, "--keep", "2h", "--endpoints", member.url) == 0
+    assert [entry.taken_at for entry in backups_in(tmp_path)][1:] == [4 * 3600]
+    assert len(list(tmp_path.glob(".record*"))) == 2
     assert (tmp_path / "notes.txt").exists()
 
 

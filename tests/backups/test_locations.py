@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 
 import pytest
 
 from dualmode.backups.catalogue import list_backups
 from dualmode.backups.errors import LocationError
-from dualmode.backups.locations import open_location
+from dualmode.backups.locations import open_location, single_file
 from dualmode.errors import StartError
 from dualmode.main import main
 
@@ -27,6 +28,24 @@ def test_an_unusable_url_is_refused(monkeypatch, text, expected):
     with pytest.raises(StartError, match=expected) as raised:
         open_location(text)
     assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    "text", ["s3:/b/etcd", "s3:b/etcd", "S3//b", "s3;//b", " s3://b", '"gs://b"', "az:", "remote:b", "root@my-host:/b"]
+)
+def test_a_mistyped_url_is_not_taken_for_a_directory(tmp_path, monkeypatch, text):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "s3:" / "b" / "etcd").mkdir(parents=True)  # as release 08eb9d1 created it
+    for interpret in (open_location, single_file):
+        with pytest.raises(StartError, match="looks like a mistyped URL"):
+            interpret(text)
+
+
+@pytest.mark.parametrize("text", ["./s3:/b", "s3", "s3/b", "azure-backups", "backups-12:00", "/mnt/a:b", "existing:b"])
+def test_a_local_path_may_resemble_a_url(tmp_path, monkeypatch, text):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "existing:b").mkdir()
+    assert open_location(text).path == Path(text)
 
 
 def test_listing_a_missing_directory_fails_instead_of_finding_no_backups(tmp_path):

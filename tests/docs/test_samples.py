@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dualmode.backups.taking import BackupResult, metrics_text
+from dualmode.backups.metrics import metrics_text
+from dualmode.backups.taking import BackupResult
 from dualmode.status.catalogue import FAMILIES
 from tools import metrics_page
 

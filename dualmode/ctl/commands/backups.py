@@ -1,25 +1,27 @@
-"""The commands `backup take`, `list`, `check`, `copy` and `restore`."""
+"""The commands `backup take`, `list`, `check`, `accept`, `copy` and `restore`."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from dualmode.api import etcdserverpb as pb
 from dualmode.backups import encryption
-from dualmode.backups.catalogue import Backup, list_backups, newest_backup
-from dualmode.backups.errors import DamagedBackupError
+from dualmode.backups.catalogue import accept, read_histories
+from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError
 from dualmode.backups.fetching import fetched, newest_intact, plaintext
+from dualmode.backups.histories import MAX_CLOCK_SKEW_SECONDS
 from dualmode.backups.interface import Location
+from dualmode.backups.listing import Backup
 from dualmode.backups.locations import open_location, single_file
+from dualmode.backups.metrics import write_metrics
 from dualmode.backups.retention import KeepRule, parse_rule
-from dualmode.backups.taking import METRICS_FILE_NAME, BackupResult, Plan, command_line, metrics_text, take
+from dualmode.backups.taking import BackupResult, Plan, command_line, take
 from dualmode.backups.verification import check_name, check_not_truncated, newest_revision_in, verify_backup
-from dualmode.client.core.link import finish
-from dualmode.client.status import CallError
 from dualmode.config.durations import SECOND, format_duration
+from dualmode.ctl.backup_endpoints import save_from_healthiest
 from dualmode.ctl.backup_source import IDENTITY, require_identity
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
@@ -30,17 +32,12 @@ from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.reply import table
 from dualmode.ctl.progress import Progress, print_status
-from dualmode.ctl.session import BLOCKING_LINK, Session
-from dualmode.ctl.snapshot_save import save
+from dualmode.ctl.session import Session
 from dualmode.ctl.termination import clean_up_on_signal
 from dualmode.errors import DualmodeError, StorageError
-from dualmode.runtime.directories import write_durably
 
 #: The delay before a failed backup is retried, unless the next one is due sooner.
 _RETRY_SECONDS: Final = 60.0
-#: A backup dated further in the future than this does not show that backups are still being taken.
-_MAX_CLOCK_SKEW_SECONDS: Final = 3600.0
-_STATUS: Final = "/etcdserverpb.Maintenance/Status"
 
 
 def _location(words: Sequence[str]) -> Location:
@@ -63,54 +60,30 @@ def _take(call: Call, words: tuple[str, ...], to_command: str, every: float, kee
         started = time.monotonic()
         pause_seconds = every
         try:
-            taken = take(plan, lambda path: _save(session, path), Progress())
-        except (DualmodeError, OSError) as error:
+            taken = take(plan, lambda path: save_from_healthiest(session, path), Progress())
+        except Exception as error:  # A scheduled job must outlive any failure of one run.
+            with suppress(OSError):
+                _write_metrics(None, directory)
             if not every:
                 raise
-            session.warn(f"the backup failed and will be retried: {error}")
+            cause = error if isinstance(error, DualmodeError | OSError) else repr(error)
+            problem: CommandError | None = CommandError(f"the backup failed and will be retried: {cause}")
             pause_seconds = min(every, _RETRY_SECONDS)
         else:
-            if problem := _report(taken, directory):
-                if not every:
-                    raise problem
-                session.warn(str(problem))
+            problem = _report(taken, directory)
         if not every:
+            if problem:
+                raise problem
             return
+        if problem:
+            with suppress(OSError):  # The log may be on the disk that is full.
+                session.warn(str(problem))
         time.sleep(max(0.0, started + pause_seconds - time.monotonic()))
 
 
-def _save(session: Session, path: Path) -> None:
-    """Save a snapshot from the first endpoint that provides one.
-
-    Endpoints without a leader are tried last, because they may have been partitioned for a long time.
-    """
-    with_leader = [endpoint for endpoint in session.endpoints if _has_leader(session, endpoint)]
-    without_leader = [endpoint for endpoint in session.endpoints if endpoint not in with_leader]
-    endpoints = with_leader + without_leader
-    for endpoint in endpoints:
-        try:
-            save(session.options, path, endpoint)
-        except DualmodeError:
-            if endpoint == endpoints[-1]:
-                raise
-        else:
-            if endpoint in without_leader:
-                session.warn(f"warning: {endpoint} has no leader, so the backup may lack recent writes")
-            return
-
-
-def _has_leader(session: Session, endpoint: str) -> bool:
-    """Return whether the member at `endpoint` reports a leader. One that fails to report may still give a snapshot."""
-    call = session.cluster(BLOCKING_LINK, endpoint).call(_STATUS, pb.StatusRequest(), pb.StatusResponse)
-    try:
-        return bool(finish(call).leader)
-    except CallError:
-        return False
-
-
 def _report(taken: BackupResult, directory: Path | None) -> CommandError | None:
-    """Write the metrics file and print the result. Return any secondary error; the backup itself has succeeded."""
-    problems, code = [], Exit.ERROR
+    """Write the metrics file and print the result. Return what else went wrong; the backup itself is stored."""
+    problems, code = list(taken.problems), Exit.ERROR
     if taken.pruning_error:
         problems.append(f"an older backup could not be deleted: {taken.pruning_error}")
     for report in (_write_metrics, _print_taken):
@@ -127,19 +100,31 @@ def _print_taken(taken: BackupResult, directory: Path | None) -> None:
     print(f"{taken.name}: revision {taken.revision}, {format_size(taken.size_bytes)}, verified, in {took}", flush=True)
 
 
-def _write_metrics(taken: BackupResult, directory: Path | None) -> None:
+def _write_metrics(taken: BackupResult | None, directory: Path | None) -> None:
     if directory is not None:
-        write_durably(directory / METRICS_FILE_NAME, metrics_text(taken, time.time()))
+        write_metrics(directory, taken, time.time())
 
 
 def _list(call: Call, words: tuple[str, ...]) -> None:
     location = _location(words)
-    backups = list_backups(location)
-    if not backups:
+    notes = read_histories(location).notes()
+    if not notes:
         print(f"{location} has no backups.")
         return
-    rows = [[backup.name, str(backup.revision), format_size(backup.size_bytes), _age(backup)] for backup in backups]
-    print(table(("NAME", "REVISION", "SIZE", "AGE"), rows))
+    columns = ("NAME", "REVISION", "SIZE", "AGE", "NOTE")[: 5 if any(notes.values()) else 4]
+    rows = [
+        [backup.name, str(backup.revision), format_size(backup.size_bytes), _age(backup), note][: len(columns)]
+        for backup, note in reversed(notes.items())
+    ]
+    print(table(columns, rows))
+
+
+def _accept(call: Call, words: tuple[str, ...]) -> None:
+    if len(words) != 2:
+        raise UsageError("backup accept takes two arguments: the LOCATION, and the NAME of a backup in it")
+    location = open_location(words[0])
+    accept(location, words[1], time.time())
+    print(f"{location} now continues the history of {words[1]}. The newest backup of every other history is kept.")
 
 
 def _age(backup: Backup) -> str:
@@ -149,16 +134,17 @@ def _age(backup: Backup) -> str:
 @clean_up_on_signal()
 def _check(call: Call, words: tuple[str, ...], max_age: float, read_all: bool, identity: Path | None) -> None:
     location = _location(words)
-    backups = list_backups(location) if location.path is None or location.path.is_dir() else []
-    if not backups:
+    if location.path is not None and not location.path.is_dir():
         raise CommandError(f"{location} has no backups")
-    newest = backups[0]
+    histories = read_histories(location)
+    if problems := histories.problems(time.time()):
+        raise CommandError("; ".join(problems))
+    newest = histories.current[0].tip.backup if histories.current else histories.newest()
     if time.time() - newest.taken_at > max_age:
         raise CommandError(f"the newest backup is {_age(newest)} old: {newest.name}")
-    if newest.taken_at - time.time() > _MAX_CLOCK_SKEW_SECONDS:
+    if newest.taken_at - time.time() > MAX_CLOCK_SKEW_SECONDS:
         raise CommandError(
-            f"{newest.name} is dated ahead of this machine's clock, so its age is unknown. Correct the "
-            "clock, or rename the file to the time at which it was taken"
+            f"{newest.name} is dated ahead of this machine's clock, so its age is unknown: take a backup"
         )
     if read_all and newest.is_encrypted and identity is None:
         raise bad_arguments(f"{newest.name} is encrypted: --read-all needs the secret key file, given with --identity")
@@ -173,21 +159,26 @@ def _check(call: Call, words: tuple[str, ...], max_age: float, read_all: bool, i
 
 
 @clean_up_on_signal()
-def _restore(call: Call, words: tuple[str, ...], identity: Path | None, **flags: Any) -> None:
+def _restore(call: Call, words: tuple[str, ...], identity: Path | None, candidate: str, **flags: Any) -> None:
     if len(words) != 1:
         raise UsageError("backup restore takes one argument: a backup directory, URL or file")
     if file := single_file(words[0]):
+        if candidate:
+            raise bad_arguments("--candidate selects a backup in a location: remove it, or name the location")
         _restore_file(call, *file, identity, **flags)
         return
     location = open_location(words[0])
-    newest = newest_backup(location)
+    histories = read_histories(location)
+    try:
+        newest = histories.newest(candidate)
+    except AmbiguousBackupsError as error:
+        raise CommandError(f"{error}. Select one with --candidate NAME") from None
     try:
         _restore_file(call, location, newest.name, identity, newest, **flags)
     except DamagedBackupError as error:
-        older = [backup for backup in list_backups(location) if backup.name != newest.name]
-        intact = newest_intact(older, identity, Progress())
+        intact = newest_intact(histories.fallbacks(newest), identity, Progress())
         if intact is None:
-            raise CommandError(f"{newest} is damaged ({error}), and {location} has no intact backup") from None
+            raise CommandError(f"{newest} is damaged ({error}), and its history has no intact backup") from None
         raise CommandError(
             f"{newest} is damaged ({error}). The newest intact backup is {intact}, {_age(intact)} old: "
             "restore all members from that file"
@@ -247,12 +238,20 @@ BACKUP: Final = Command(
             "check",
             _check,
             "LOCATION",
-            help="Fail if the newest backup in LOCATION is missing, too old or truncated. Intended for monitoring.",
+            help="Fail if the newest backup in LOCATION is missing, too old, truncated, ambiguous or from an "
+            "unhealthy member. Intended for monitoring.",
             flags=[
                 duration("max-age", "Maximum age of the newest backup.", 26 * 3600.0),
                 boolean("read-all", "Read the newest backup completely and verify its hash."),
                 path("identity", "File with the age secret key, needed by --read-all for an encrypted backup."),
             ],
+        ),
+        Command(
+            "accept",
+            _accept,
+            "LOCATION NAME",
+            help="Choose the history of the backup NAME as the one that LOCATION continues and restores. Deletes "
+            "nothing.",
         ),
         copy_command("copy"),
         Command(
@@ -261,7 +260,11 @@ BACKUP: Final = Command(
             "LOCATION|FILE",
             help="Create a data dir from the newest backup in LOCATION, or from FILE. Accepts the flags of "
             "`dualmode snapshot restore`.",
-            flags=[IDENTITY, *restore_command().flags],
+            flags=[
+                IDENTITY,
+                text("candidate", "Name of the backup to restore if LOCATION has several candidates for the newest."),
+                *restore_command().flags,
+            ],
         ),
     ],
 )

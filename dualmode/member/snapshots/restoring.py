@@ -55,6 +55,7 @@ class RestorePlan:
     wal_dir: Path | None = None
     skip_hash_check: bool = False
     bump_revision: int = 0
+    keeps_alarms: bool = True
 
 
 def restore_snapshot(source: Path, plan: RestorePlan, progress: ProgressCallback = lambda stage, count: None) -> Loaded:
@@ -76,7 +77,7 @@ def restore_snapshot(source: Path, plan: RestorePlan, progress: ProgressCallback
             members = {name: tuple(urls) for name, urls in plan.initial_cluster.items()}
             opened = open_member(member_dir, wal_dir, Bootstrap(plan.name, members, plan.cluster_token))
             try:
-                loaded = _fill(opened, mapped, records, plan.bump_revision)
+                loaded = _fill(opened, mapped, records, plan)
                 write_record(member_dir, new_record(loaded.state.revision, is_fresh=True))
                 return loaded
             finally:
@@ -153,8 +154,8 @@ def write_records(mapped: MappedFile, member_dir: Path, stage: str, progress: Pr
     return runs
 
 
-def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], bump_revision: int) -> Loaded:
-    loaded = load(mapped.bbolt, opened.backend, records, bump_revision)
+def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], plan: RestorePlan) -> Loaded:
+    loaded = load(mapped.bbolt, opened.backend, records, plan.bump_revision)
     log = opened.raft_storage
     entries = log.entries(log.first_index(), log.last_index() + 1)
     index, term = entries[-1].index, entries[-1].term
@@ -162,6 +163,9 @@ def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], bump
     store = Store(opened.backend)
     store.begin_batch()
     _keep_cluster_state(store, mapped)
+    if not plan.keeps_alarms:
+        for key, _ in mapped.bbolt.items(b"alarm"):
+            store.bucket_delete(b"alarm", key)
     membership = Membership(store)
     for entry in entries:
         membership.put(Member.from_json(json.loads(decode_change(entry).context)))

@@ -14,7 +14,7 @@ from typing import Final
 import trio
 
 from dualmode.backups.catalogue import newest_backup
-from dualmode.backups.errors import NoBackupsError
+from dualmode.backups.errors import AmbiguousBackupsError, NoBackupsError
 from dualmode.backups.fetching import fetched
 from dualmode.backups.locations import open_location, single_file
 from dualmode.backups.names import ENCRYPTED_SUFFIX
@@ -58,6 +58,7 @@ class Restorer:
             )
         self._settings = settings
         self._location = open_location(unattended.restore_from)
+        self._candidate = unattended.restore_candidate
         self._identity = unattended.restore_identity
         self._staging = settings.data_dir / RESTORING
         self._staged_member = self._staging / "data" / "member"
@@ -80,7 +81,11 @@ class Restorer:
         none although `needs_backup` is set.
         """
         try:
-            backup = await trio.to_thread.run_sync(newest_backup, self._location, abandon_on_cancel=True)
+            backup = await trio.to_thread.run_sync(
+                newest_backup, self._location, self._candidate, abandon_on_cancel=True
+            )
+        except AmbiguousBackupsError as error:
+            raise AmbiguousBackupsError(f"{error}. Select one with --restore-candidate NAME") from None
         except NoBackupsError as error:
             if needs_backup:
                 raise NoBackupsError(
@@ -92,7 +97,9 @@ class Restorer:
         _log.info("restoring the newest backup", backup=str(backup), revision=backup.revision)
         name, members, token = bootstrap.name, bootstrap.members, bootstrap.cluster_token
         bump = revision_bump(time.time() - backup.taken_at)
-        plan = RestorePlan(self._staged_member.parent, name, members, token, members[name], bump_revision=bump)
+        # The alarms are about members that no longer exist. One whose cause remains is raised again.
+        data_dir = self._staged_member.parent
+        plan = RestorePlan(data_dir, name, members, token, members[name], bump_revision=bump, keeps_alarms=False)
 
         def restore() -> None:
             self.discard()

@@ -1,0 +1,71 @@
+"""Take the snapshot for a backup from the healthiest endpoint."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.backups.histories import Origin
+from dualmode.backups.names import Health
+from dualmode.client.core.link import finish
+from dualmode.client.status import CallError
+from dualmode.ctl.session import BLOCKING_LINK, Session
+from dualmode.ctl.snapshot_save import save
+from dualmode.errors import DualmodeError
+
+_STATUS: Final = "/etcdserverpb.Maintenance/Status"
+_ALARM: Final = "/etcdserverpb.Maintenance/Alarm"
+#: The CORRUPT alarm among the errors in a member's status.
+_CORRUPT: Final = re.compile(r"(?:memberID:\s*([0-9]+)\s+)?alarm:\s*CORRUPT")
+_BEST_FIRST: Final = (Health.SOUND, Health.ISOLATED, Health.CORRUPT)
+
+
+def save_from_healthiest(session: Session, path: Path) -> Origin:
+    """Save a snapshot to `path`, and describe the member that supplied it. Raises DualmodeError if none does."""
+    failure: DualmodeError | None = None
+    doubtful: dict[str, Origin] = {}
+    for endpoint in session.endpoints:
+        origin = examine(session, endpoint)
+        if origin.health is not Health.SOUND:
+            doubtful[endpoint] = origin
+            continue
+        try:
+            return _save(session, endpoint, origin, path)
+        except DualmodeError as error:
+            failure = error
+    for endpoint, origin in sorted(doubtful.items(), key=lambda item: _BEST_FIRST.index(item[1].health)):
+        try:
+            return _save(session, endpoint, origin, path)
+        except DualmodeError as error:
+            failure = failure or error
+    raise failure or DualmodeError("no endpoint given; set --endpoints")
+
+
+def _save(session: Session, endpoint: str, origin: Origin, path: Path) -> Origin:
+    save(session.options, path, endpoint)
+    # A download can take long enough for the alarm to be raised meanwhile. Losing the quorum by then does no harm.
+    if origin.health is not Health.CORRUPT and examine(session, endpoint, needs_quorum=False).health is Health.CORRUPT:
+        return origin._replace(health=Health.CORRUPT)
+    return origin
+
+
+def examine(session: Session, endpoint: str, needs_quorum: bool = True) -> Origin:
+    """Return the cluster and the health of the member at `endpoint`. One that does not respond counts as isolated."""
+    cluster = session.cluster(BLOCKING_LINK, endpoint)
+    header, alarmed, has_leader, is_current = pb.ResponseHeader(), set(), True, False
+    with suppress(CallError):
+        status = finish(cluster.call(_STATUS, pb.StatusRequest(), pb.StatusResponse, repeatable=True))
+        header, has_leader = status.header, bool(status.leader)
+        alarmed = {int(match[1] or 0) for match in map(_CORRUPT.search, status.errors) if match}
+    if needs_quorum and has_leader:
+        # Listing the alarms goes through the Raft log, so a member that responds has applied every earlier write.
+        with suppress(CallError):
+            listed = finish(cluster.call(_ALARM, pb.AlarmRequest(), pb.AlarmResponse, repeatable=True))
+            header, is_current = header if header.cluster_id else listed.header, True
+            alarmed = {alarm.memberID for alarm in listed.alarms if alarm.alarm == pb.CORRUPT}
+    if alarmed & {header.member_id, 0}:  # An alarm for member 0 means that the members differ and none has a majority.
+        return Origin(header.cluster_id, Health.CORRUPT)
+    return Origin(header.cluster_id, Health.SOUND if is_current else Health.ISOLATED)

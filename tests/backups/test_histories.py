@@ -1,0 +1,237 @@
+"""What the backup commands and `--restore-from` do when a real cluster is wiped, restored, isolated or corrupt."""
+
+from __future__ import annotations
+
+import resource
+import subprocess
+import sys
+import time
+
+import pytest
+
+import dualmode
+from dualmode.api import etcdserverpb as pb
+from dualmode.backups.catalogue import list_backups
+from dualmode.backups.directory import Directory
+from dualmode.backups.histories import Origin
+from dualmode.backups.names import Health, backup_name
+from dualmode.ctl import backup_endpoints
+from dualmode.ctl.snapshot_save import save
+from tests.backups.commands import run_backup
+from tests.interop.grpc_client import Client
+from tests.interop.processes import free_port
+
+pytestmark = pytest.mark.slow
+
+
+def names_in(directory):
+    return [backup.name for backup in list_backups(Directory(directory))]
+
+
+def take(member, directory, *flags):
+    return run_backup("take", directory, "--keep", "1h", "--endpoints", member.url, *flags)
+
+
+def put(member, **pairs):
+    with member.client() as etcd:
+        for key, value in pairs.items():
+            etcd.put(key, value)
+
+
+def connect(member):
+    return Client(member.url.removeprefix("http://"), None)
+
+
+def raise_alarm(member, member_id, alarm=pb.CORRUPT):
+    with connect(member) as client:
+        client.Alarm(action=pb.AlarmRequest.ACTIVATE, memberID=member_id, alarm=alarm)
+
+
+def unattended(directory, **options):
+    url = f"http://127.0.0.1:{free_port()}"
+    return dualmode.Member(
+        listen_peer_urls=url,
+        initial_advertise_peer_urls=url,
+        cluster_hosts=url.removeprefix("http://"),
+        cluster_size=1,
+        cluster_allow_insecure_peers=True,
+        cluster_forbid_empty=True,
+        restore_from=str(directory),
+        **options,
+    )
+
+
+@pytest.mark.parametrize("writes", [0, 5], ids=["empty", "overtaken"])
+def test_a_wiped_cluster_replaces_no_backup_until_its_history_is_accepted(tmp_path, capsys, writes):
+    directory = tmp_path / "b"
+    with dualmode.Member() as lost:
+        put(lost, a="1", b="2")
+        assert take(lost, directory) == 0
+    (good,) = names_in(directory)
+    success = (directory / "backup.prom").read_text()
+    with dualmode.Member() as wiped:
+        put(wiped, **{f"other{number}": "x" for number in range(writes)})
+        assert [take(wiped, directory) for _ in range(2)] == [1, 1]
+        new, _ = names_in(directory)
+        assert (directory / "backup.prom").read_text() == success.replace("run_failed 0", "run_failed 1")
+        for command in (["check"], ["restore", "--data-dir", tmp_path / "r"]):
+            capsys.readouterr()
+            assert run_backup(*command, directory) == 1
+            error = capsys.readouterr().err
+            assert good in error
+            assert new in error
+        assert run_backup("restore", directory, "--candidate", good, "--data-dir", tmp_path / "r") == 0
+        with unattended(directory, restore_candidate=good) as restored, restored.client() as etcd:
+            assert etcd.get("b").text == "2"
+        assert run_backup("accept", directory, new) == 0
+        assert take(wiped, directory) == 0
+    assert run_backup("check", directory) == 0
+    assert names_in(directory)[1:] == [good]
+    assert run_backup("list", directory) == 0
+    assert "history 1 (superseded)" in capsys.readouterr().out
+    assert run_backup("restore", directory, "--candidate", good, "--data-dir", tmp_path / "stale") == 1
+    assert "is not a candidate" in capsys.readouterr().err
+
+
+def test_a_restored_cluster_continues_the_backups_without_the_alarms(tmp_path):
+    with dualmode.Member() as lost:
+        put(lost, a="1", b="2")
+        raise_alarm(lost, 4711)
+        raise_alarm(lost, 4711, pb.NOSPACE)
+        assert take(lost, tmp_path) == 0
+    with unattended(tmp_path) as restored:
+        put(restored, c="3")
+        assert take(restored, tmp_path) == 0
+    assert len(names_in(tmp_path)) == 1
+    assert run_backup("check", tmp_path) == 0
+
+
+def test_a_rollback_keeps_the_newest_backup_from_before_it(tmp_path):
+    """The restored member has the same cluster ID and a higher revision, but not the write of `b`."""
+    directory, url = tmp_path / "b", f"http://127.0.0.1:{free_port()}"
+    peers = {"name": "m", "listen_peer_urls": url, "initial_advertise_peer_urls": url, "initial_cluster": f"m={url}"}
+    with dualmode.Member(**peers) as original:
+        put(original, a="1")
+        assert take(original, tmp_path / "early") == 0
+        put(original, b="2")
+        assert take(original, directory) == 0
+    (before,) = names_in(directory)
+    flags = ["--name", "m", "--initial-advertise-peer-urls", url, "--initial-cluster", f"m={url}"]
+    flags += ["--bump-revision", "1000", "--mark-compacted", "--data-dir", tmp_path / "r"]
+    assert run_backup("restore", tmp_path / "early", *flags) == 0
+    with dualmode.Member(data_dir=tmp_path / "r", **peers) as restored:
+        assert [take(restored, directory) for _ in range(2)] == [0, 0]
+    assert names_in(directory)[1:] == [before]
+
+
+def test_a_backup_of_a_corrupt_member_is_stored_but_replaces_nothing(tmp_path, capsys):
+    with dualmode.Member() as member:
+        assert take(member, tmp_path / "b") == 0
+        with connect(member) as client:
+            member_id = client.Status().header.member_id
+        raise_alarm(member, member_id)
+        assert take(member, tmp_path / "b") == 1
+    assert len(names_in(tmp_path / "b")) == 2
+    for command in (["check"], ["restore", "--data-dir", tmp_path / "r"]):
+        capsys.readouterr()
+        assert run_backup(*command, tmp_path / "b") == 1
+        assert "its member had the CORRUPT alarm" in capsys.readouterr().err
+
+
+def test_the_backup_of_a_member_without_quorum_replaces_nothing_but_can_be_restored(tmp_path, capsys):
+    with dualmode.Cluster(2) as cluster:
+        first, second = cluster.members
+        put(first, a="1")
+        assert take(first, tmp_path / "b") == 0
+        put(first, a="2")
+        second.stop()
+        assert take(first, tmp_path / "b", "--command-timeout", "300ms") == 1
+    assert "had no quorum" in capsys.readouterr().err
+    newest, _ = names_in(tmp_path / "b")
+    assert run_backup("restore", tmp_path / "b", "--data-dir", tmp_path / "r") == 0
+    assert newest in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("health", "expected", "status"),
+    [("corrupt isolated sound", "c", 0), ("sound sound sound", "a", 0), ("corrupt isolated isolated", "b", 1)],
+)
+def test_the_healthiest_endpoint_supplies_the_backup(member, tmp_path, monkeypatch, health, expected, status):
+    tried, origins = [], {name: Origin(1, Health(word)) for name, word in zip("abc", health.split(), strict=True)}
+
+    def save_from(options, path, endpoint):
+        tried.append(endpoint)
+        save(options, path, member.url)
+
+    monkeypatch.setattr(backup_endpoints, "examine", lambda session, endpoint, **_: origins[endpoint])
+    monkeypatch.setattr(backup_endpoints, "save", save_from)
+    assert run_backup("take", tmp_path, "--endpoints", "a,b,c") == status
+    assert tried == [expected]
+
+
+def test_a_backup_dated_in_the_future_is_reported_until_it_is_accepted(member, tmp_path, capsys):
+    future = backup_name(time.time() + 365 * 86400, 2, False)
+    (tmp_path / future).write_bytes(b"x")
+    assert [take(member, tmp_path) for _ in range(2)] == [1, 1]
+    assert f"{future} is dated ahead of this machine's clock" in capsys.readouterr().err
+    assert len(names_in(tmp_path)) == 3
+    assert run_backup("accept", tmp_path, future) == 0
+    assert take(member, tmp_path) == 0
+    assert len(names_in(tmp_path)) == 2
+    assert run_backup("check", tmp_path, "--max-age", "10m", "--read-all") == 0
+
+
+def test_backups_without_records_are_ambiguous_if_their_revision_goes_back(tmp_path, capsys):
+    names = [backup_name(1e9 + 3600 * hour, revision, False) for hour, revision in enumerate([5, 9, 1, 20])]
+    for name in names:
+        (tmp_path / name).write_bytes(b"x")
+    assert run_backup("restore", tmp_path, "--data-dir", tmp_path / "r") == 1
+    assert f"are: {names[1]} (revision 9); {names[3]} (revision 20). Select one" in capsys.readouterr().err
+
+
+def test_a_backup_whose_record_has_expired_stays_in_its_history(member, tmp_path):
+    for _ in range(2):
+        assert run_backup("take", tmp_path, "--endpoints", member.url) == 0
+    min(tmp_path.glob(".record*")).unlink()
+    assert run_backup("check", tmp_path) == 0
+
+
+@pytest.mark.parametrize("spare_bytes", [0, 100, -20_000])
+def test_an_encrypted_backup_that_does_not_fit_on_the_disk_replaces_nothing(member, tmp_path, spare_bytes):
+    """A limit on the file size stands in for the full disk. It is `spare_bytes` above the size of the plaintext."""
+    recipient = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'").x25519.Identity.generate()
+    assert take(member, tmp_path) == 0
+    (good,) = list_backups(Directory(tmp_path))
+    limit = good.size_bytes + spare_bytes
+    command = [sys.executable, "-m", "dualmode", "backup", "take", tmp_path, "--keep=1h", f"--endpoints={member.url}"]
+    result = subprocess.run(
+        [*command, f"--encrypt-for={recipient.to_public()}"],
+        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (limit, limit)),
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
+    assert result.returncode != 0
+    assert "Traceback" not in result.stderr
+    assert names_in(tmp_path) == [good.name]
+
+
+def test_a_scheduled_job_survives_an_unexpected_error(member, tmp_path, monkeypatch, capsys):
+    failures, pauses = [RuntimeError("unforeseen")], []
+
+    def fail_once(*arguments):
+        if failures:
+            raise failures.pop()
+        save(*arguments)
+
+    def sleep(seconds):
+        pauses.append((tmp_path / "backup.prom").read_text().splitlines()[-1])
+        if len(pauses) == 2:
+            raise SystemExit(0)
+
+    monkeypatch.setattr(backup_endpoints, "save", fail_once)
+    monkeypatch.setattr("dualmode.ctl.commands.backups.time.sleep", sleep)
+    with pytest.raises(SystemExit):
+        take(member, tmp_path, "--every", "1h")
+    assert "will be retried: RuntimeError('unforeseen')" in capsys.readouterr().err
+    assert pauses == ["dualmode_backup_last_run_failed 1", "dualmode_backup_last_run_failed 0"]
