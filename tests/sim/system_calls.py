@@ -253,6 +253,10 @@ class _Stream(io.RawIOBase):
         self._offset += _pwrite(self._descriptor, bytes(data), self._offset)
         return len(data)
 
+    def truncate(self, size: int | None = None) -> int:
+        _ftruncate(self._descriptor, size := self._offset if size is None else size)
+        return size
+
     def close(self) -> None:
         if not self.closed:
             super().close()

@@ -1,0 +1,53 @@
+"""What every task of an application has: a client, random numbers and the state of the checks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+import trio
+
+from dualmode.client.status import CallError
+from tests.sim.program.history import History
+from tests.sim.program.system.kernel import KERNEL
+from tests.sim.program.world import World
+
+
+@dataclass
+class Shared:
+    """The state that the checks of all applications share."""
+
+    world: World
+    history: History
+    is_over: bool = False
+    #: The periods in which clients believed that they held a lock.
+    holdings: list[Any] = field(default_factory=list)
+
+
+class Application:
+    """One task's view of the run. Its client usually goes through the proxy, if there is one."""
+
+    def __init__(self, shared: Shared, name: str) -> None:
+        self.shared, self.world, self.history, self.name = shared, shared.world, shared.history, name
+        world = self.world
+        self.rng = world.plan.fork(name)
+        if world.proxy is not None and (world.plan.namespace or self.rng.random() < 0.8):
+            self.urls = [world.proxy.url]
+        else:
+            self.urls = self.rng.sample(world.endpoints, len(world.endpoints))
+        self.client = world.client(*self.urls, user="app", auto_sync_interval=self.rng.choice((None, None, 5.0)))
+
+    async def pause(self, factor: float = 1.0) -> None:
+        await trio.sleep(self.rng.expovariate(1 / (self.world.plan.pause_seconds * factor)))
+
+    @contextmanager
+    def may_fail(self, what: str) -> Iterator[None]:
+        """Suppress a failed call that a fault explains, and raise Violation for any other."""
+        began_at = KERNEL.now
+        try:
+            yield
+        except CallError as error:
+            self.world.trace.note("failure", f"{self.name}: {what}: {error.message}")
+            self.history.check_error(error, began_at, f"{self.name}: {what}")

@@ -1,0 +1,137 @@
+"""Clients that read and write keys, over gRPC and JSON."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+import httpx
+import trio
+from google.protobuf import json_format
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.client.status import CallError
+from dualmode.errors import Code
+from tests.judge.operations import Outcome
+from tests.judge.traffic import Keys, Traffic
+from tests.sim.program.applications.application import Application
+from tests.sim.program.history import CHECKED
+from tests.sim.program.world import PASSWORD
+from tests.sim.trace import Violation
+
+FEW: Final = Keys(tuple(CHECKED + b"a%d" % number for number in range(5)), CHECKED + b"a", CHECKED + b"b")
+MANY: Final = Keys(tuple(CHECKED + b"b%02d" % number for number in range(40)), CHECKED, CHECKED + b"c")
+_LARGE_KEY: Final = CHECKED + b"large"
+_LARGE_BYTES: Final = (70_000, 300_000, 1_100_000)
+_BURST_REQUESTS: Final = 150
+_METHODS: Final = {
+    pb.PutRequest: ("Put", "put", pb.PutResponse),
+    pb.DeleteRangeRequest: ("DeleteRange", "deleterange", pb.DeleteRangeResponse),
+    pb.TxnRequest: ("Txn", "txn", pb.TxnResponse),
+    pb.RangeRequest: ("Range", "range", pb.RangeResponse),
+    pb.CompactionRequest: ("Compact", "compaction", pb.CompactionResponse),
+}
+
+
+async def write(app: Application) -> None:
+    """Send random requests over gRPC."""
+
+    async def send(request: Any) -> Any:
+        method, _, response_class = _METHODS[type(request)]
+        is_read = isinstance(request, pb.RangeRequest)
+        return await app.client.cluster.call(
+            f"/etcdserverpb.KV/{method}",
+            request,
+            response_class,
+            repeatable=is_read,
+            needs_leader=app.rng.random() < 0.7,
+        )
+
+    await _send_requests(app, send)
+
+
+async def write_json(app: Application) -> None:
+    """Send random requests to the JSON API."""
+    async with httpx.AsyncClient(verify=False, trust_env=False, timeout=5) as http:
+
+        async def post(path: str, body: str, token: str = "") -> str:
+            try:
+                response = await http.post(
+                    app.urls[0] + path, content=body, headers={"Authorization": token} if token else {}
+                )
+            except httpx.TransportError as error:
+                app.urls = app.urls[1:] + app.urls[:1]
+                raise CallError(Code.UNAVAILABLE, repr(error)) from None
+            if response.status_code == 200:
+                return response.text
+            fields = response.json() if response.text.startswith("{") else {}
+            raise CallError(Code(fields.get("code", Code.UNAVAILABLE)), fields.get("message", response.text))
+
+        async def send(request: Any) -> Any:
+            _, path, response_class = _METHODS[type(request)]
+            token = ""
+            if app.world.has_auth:
+                login = await post("/v3/auth/authenticate", json.dumps({"name": "app", "password": PASSWORD}))
+                token = json.loads(login)["token"]
+            return json_format.Parse(
+                await post(f"/v3/kv/{path}", json_format.MessageToJson(request), token), response_class()
+            )
+
+        await _send_requests(app, send, has_bursts=False)
+
+
+async def _send_requests(app: Application, send: Callable[[Any], Awaitable[Any]], has_bursts: bool = True) -> None:
+    history, rng, large_values = app.history, app.rng, app.world.plan.large_values
+    # A restored cluster has no revisions before its first.
+    traffic = Traffic(rng, FEW, MANY, lambda: history.store.revision, 20, 0.02)
+
+    def draw(number: int) -> Any:
+        request = traffic.draw(number)
+        if 0 < getattr(request, "revision", 0) < history.first_revision:
+            request.revision = history.first_revision
+        return request
+
+    def put_large(number: int) -> Any:
+        return pb.PutRequest(key=_LARGE_KEY, value=b"%d " % number + b"x" * rng.choice(_LARGE_BYTES))
+
+    def get_large(_: int) -> Any:
+        return pb.RangeRequest(key=_LARGE_KEY)
+
+    while not app.shared.is_over:
+        is_large = rng.random() < large_values * app.world.plan.pause_seconds
+        operation = await history.call(send, rng.choice((put_large, get_large)) if is_large else draw)
+        if operation.outcome is Outcome.DONE:
+            traffic.learn(operation.response)
+        if has_bursts and rng.random() < 0.02:
+            async with trio.open_nursery() as burst:
+                for _ in range(rng.randrange(2, 20)):
+                    burst.start_soon(history.call, send, draw)
+        await app.pause()
+    last = put_large if large_values else lambda number: pb.PutRequest(key=FEW.keys[0], value=b"%d " % number)
+    while (await history.call(send, last)).outcome is not Outcome.DONE:
+        await app.pause()
+    if has_bursts and large_values and rng.random() < 0.1:
+        async with trio.open_nursery() as burst:
+            for _ in range(_BURST_REQUESTS):
+                burst.start_soon(history.call, send, get_large)
+
+
+async def count(app: Application) -> None:
+    """Increment a counter that all applications share, in optimistic transactions. Its value must equal its version."""
+
+    async def increment(stm: Any) -> None:
+        found = await stm.get("counter")
+        if found is not None and int(found.value) != found.version:
+            raise Violation(f"an update was lost or repeated: {found}")
+        stm.put("counter", str(1 if found is None else int(found.value) + 1))
+
+    while True:
+        with app.may_fail("an increment"):
+            try:
+                await app.client.run_transaction(increment)
+            except TimeoutError:
+                continue
+            if app.shared.is_over:
+                return
+        await app.pause()

@@ -1,0 +1,81 @@
+"""The requests of monitoring systems and administrators, which must not disturb anything else."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+import httpx
+import trio
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.client.status import CallError
+from tests.sim.program.applications.application import Application
+from tests.sim.program.system.kernel import KERNEL
+from tests.sim.trace import Violation
+
+_MEMBER_PAGES: Final = (
+    ":2381/metrics",
+    ":2381/readyz",
+    ":2381/livez",
+    ":2379/health",
+    ":2379/version",
+    ":2380/members",
+)
+_PROXY_PAGES: Final = (":2379/proxy/metrics", ":2379/proxy/health", ":2379/proxy/endpoints", ":2379/health")
+
+
+async def monitor(app: Application) -> None:
+    """Request health checks and metrics, which succeed in a healthy cluster."""
+    world, limits = app.world, httpx.Limits(max_keepalive_connections=0)
+    async with httpx.AsyncClient(verify=False, trust_env=False, timeout=5, limits=limits) as http:
+        while not app.shared.is_over:
+            machine, began_at = app.rng.choice(world.servers), KERNEL.now
+            has_own_pages = machine is world.proxy and world.plan.proxy_command[0] != "gateway"
+            pages = _PROXY_PAGES if has_own_pages else (":2379/health",) if machine is world.proxy else _MEMBER_PAGES
+            url = f"http://{machine.name}{app.rng.choice(pages)}"
+            try:
+                status: object = (await http.get(url)).status_code
+            except httpx.TransportError as error:
+                status = repr(error)
+            world.trace.note("page", f"{url} {status}")
+            if status == 500 or (status != 200 and app.history.is_settled(began_at)):
+                raise Violation(f"{url} returned {status}")
+            await trio.sleep(app.rng.expovariate(1))
+
+
+async def maintain(app: Application) -> None:
+    """Move the leadership, defragment, hash, save snapshots and manage leases and users."""
+    world, rng = app.world, app.rng
+    while not app.shared.is_over:
+        await trio.sleep(rng.expovariate(1 / 2))
+        # Several of these are refused by a follower or in a race with another administrator.
+        with suppress(CallError):
+            async with world.client(rng.choice(world.members).url) as client:
+                action, name = rng.randrange(6), f"guest{rng.randrange(2)}"
+                if action == 0 and not app.history.is_settled(KERNEL.now + 10):
+                    world.disturb()
+                    await client.move_leader(rng.choice(await client.members()))
+                elif action == 1:
+                    await client.defragment(5)
+                elif action == 2:
+                    await client.call("/etcdserverpb.Maintenance/HashKV", pb.HashKVRequest(), pb.HashKVResponse)
+                    await client.call("/etcdserverpb.Maintenance/Hash", pb.HashRequest(), pb.HashResponse)
+                elif action == 3:
+                    await client.snapshot(f"{world.scratch}/{app.name}")
+                elif action == 4:
+                    for lease in (await client.leases())[:2]:
+                        await client.lease_info(lease)
+                elif name in await client.users.names():
+                    await client.users.change_password(name, "other")
+                    await client.users.roles_of(name)
+                    await client.users.remove(name)
+                    await client.users.remove_role(name)
+                else:
+                    await client.users.add(name, "guest")
+                    await client.users.add_role(name)
+                    await client.users.grant_permission(name, name)
+                    await client.users.grant_role(name, name)
+                    await client.users.permissions_of(name)
+                    await client.users.revoke_permission(name, name)
+                    await client.users.revoke_role(name, name)

@@ -1,0 +1,173 @@
+"""Failures of machines, disks and the network. None of them loses synced data.
+
+Some strike at random times. Others aim at a moment: a server logs when it does something rare, such as voting,
+installing a snapshot or starting a repair, so a message that is new in this run may trigger a fault.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import Counter
+from collections.abc import Iterable
+from itertools import product
+from typing import Final
+
+from tests.sim.program.system.kernel import KERNEL
+from tests.sim.program.world import Machine, World
+
+_AIMED: Final = ("kill", "power_cut", "crash_at_file_operation", "crash_at_file_operation", "isolate", "pause", "stop")
+#: A message counts as new this many times.
+_NEW_TIMES: Final = 2
+_VARIABLE_PARTS: Final = re.compile(r"\w*\d\w*")
+
+
+class Faults:
+    """Injects the plan's faults between `begin` and `end`. Each fault is a method that takes its victim."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._rng = world.plan.fork("faults")
+        self._is_active = False
+        self._logged: Counter[str] = Counter()
+
+    def begin(self) -> None:
+        self._is_active, self._world.on_log = True, self._aim
+        if self._world.plan.faults:
+            self._schedule()
+
+    def end(self) -> None:
+        """Inject no further faults, and make the current ones last until they are repaired."""
+        self._is_active = False
+        for machine in self._world.servers:
+            for owner, name in ((machine, "down_until"), (machine, "paused_until"), (machine.volume, "stalled_until")):
+                if getattr(owner, name) > KERNEL.now:
+                    setattr(owner, name, math.inf)
+        blocked = self._world.network.blocked_until
+        blocked.update({link: math.inf for link, until in blocked.items() if until > KERNEL.now})
+
+    def repair(self, machines: Iterable[Machine]) -> None:
+        """End the faults of these machines and of the links among them."""
+        machines = list(machines)
+        for machine in machines:
+            machine.repair()
+        for source, target in product(machines, machines):
+            self._world.network.blocked_until.pop((source.name, target.name), None)
+
+    def repair_all(self) -> None:
+        world = self._world
+        self.repair(world.all_members + world.servers)
+        world.network.blocked_until.clear()
+
+    def _schedule(self) -> None:
+        def strike() -> None:
+            if self._is_active:
+                self._schedule()
+                self._inject(self._rng.choice(self._world.plan.faults), self._rng.choice(self._world.servers))
+
+        KERNEL.after(self._rng.expovariate(1 / self._world.plan.seconds_between_faults), strike)
+
+    def _aim(self, message: str) -> None:
+        rng, servers = self._rng, self._world.servers
+        self._logged[kind := _VARIABLE_PARTS.sub("", message)] += 1
+        if not self._is_active or self._logged[kind] > _NEW_TIMES or rng.random() >= self._world.plan.aimed_faults:
+            return
+        own = [one for one in servers if one.process is KERNEL.running.process]
+        fault, victim = rng.choice(_AIMED), rng.choice(own if own and rng.random() < 0.7 else servers)
+        self._world.trace.note("aimed fault", f"{fault} {victim.name}")
+        # The process continues until its next system call that waits, or a little longer.
+        KERNEL.after(rng.choice((0, 0, 0.002, 0.02)), lambda: self._is_active and self._inject(fault, victim))
+
+    def _inject(self, fault: str, victim: Machine) -> None:
+        seconds = self._rng.choice((0.3, 1.0, 2.5, 5.0, 10.0))
+        self._world.trace.note("fault", f"{fault} {victim.name} for {seconds:g} s")
+        self._world.disturb(seconds)
+        getattr(self, f"_{fault}")(victim, KERNEL.now + seconds)
+
+    # --- Machines -----------------------------------------------------------------------------------------------
+
+    def _kill(self, victim: Machine, until: float) -> None:
+        victim.crash(is_power_cut=False)
+        victim.down_until = until
+
+    def _power_cut(self, victim: Machine, until: float) -> None:
+        victim.crash(is_power_cut=True)
+        victim.down_until = until
+
+    def _stop(self, victim: Machine, until: float) -> None:
+        victim.terminate()
+        victim.down_until = until
+
+    def _crash_at_file_operation(self, victim: Machine, _: float) -> None:
+        remaining, is_power_cut = int(self._rng.expovariate(1 / 6)), self._rng.random() < 0.6
+
+        def count_down() -> None:
+            nonlocal remaining
+            if self._is_active and KERNEL.running.process is victim.process and (remaining := remaining - 1) < 0:
+                victim.crash(is_power_cut)
+
+        victim.volume.files.before_change = count_down
+
+    def _crash_all(self, _: Machine, __: float) -> None:
+        for machine in self._world.members:
+            machine.crash(is_power_cut=True)
+
+    def _reschedule(self, victim: Machine, until: float) -> None:
+        """Move the pod to another node, where it gets a new address."""
+        if victim.process is not None:
+            self._power_cut(victim, until)
+            victim.host.change_address()
+
+    def _pause(self, victim: Machine, until: float) -> None:
+        applications = self._world.applications
+        if applications and self._rng.random() < 0.3:
+            process = self._rng.choice(applications)
+            process.stop()
+            KERNEL.after(until - KERNEL.now, process.resume)
+        elif victim.process is not None:
+            victim.process.stop()
+            victim.paused_until = until
+
+    def _set_date(self, victim: Machine, _: float) -> None:
+        victim.host.date_offset_seconds = self._rng.uniform(-3600, 3600)
+
+    # --- Disks --------------------------------------------------------------------------------------------------
+
+    def _stall_disk(self, victim: Machine, until: float) -> None:
+        victim.volume.stalled_until = until
+
+    def _fail_sync(self, victim: Machine, _: float) -> None:
+        victim.volume.files.failing_syncs = 1
+
+    # --- The network --------------------------------------------------------------------------------------------
+
+    def _hosts(self) -> list[str]:
+        return [one.name for one in self._world.servers] + [one.host.name for one in self._world.applications]
+
+    def _block(self, sources: Iterable[str], targets: Iterable[str], until: float) -> None:
+        for source, target in product(sources, targets):
+            if source != target:
+                self._world.network.blocked_until[source, target] = until
+
+    def _isolate(self, victim: Machine, until: float) -> None:
+        others = self._hosts() if self._rng.random() < 0.5 else [one.name for one in self._world.members]
+        self._block([victim.name], others, until)
+        self._block(others, [victim.name], until)
+
+    def _partition(self, _: Machine, until: float) -> None:
+        side = [name for name in self._hosts() if self._rng.random() < 0.5]
+        other = [name for name in self._hosts() if name not in side]
+        self._block(side, other, until)
+        self._block(other, side, until)
+
+    def _block_link(self, victim: Machine, until: float) -> None:
+        ends = [victim.name], [self._rng.choice(self._hosts())]
+        self._block(*self._rng.sample(ends, 2), until)
+
+    def _reset_connections(self, victim: Machine, _: float) -> None:
+        for endpoint in list(victim.host.endpoints):
+            if self._rng.random() < 0.5:
+                endpoint.reset()
+
+    def _lose_dns(self, victim: Machine, until: float) -> None:
+        victim.host.no_dns_until = until

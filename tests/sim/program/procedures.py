@@ -1,0 +1,359 @@
+"""What an operator does to a cluster, as the manual describes it, and what happens to volumes.
+
+No protocol survives the loss of every copy of a write. A procedure therefore begins only when the cluster is whole,
+and affects one volume unless it is meant to lose the cluster. Faults continue meanwhile.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+import trio
+
+from dualmode import AsyncClient
+from dualmode.client.status import CallError
+from tests.sim.files import Directory, File
+from tests.sim.program.faults import Faults
+from tests.sim.program.history import CHECKED, History
+from tests.sim.program.liveness import RECOVERY_SECONDS, NotYetError, keep_trying, read_whole_cluster
+from tests.sim.program.world import MOST_MEMBERS, PASSWORD, Machine, World, until
+from tests.sim.trace import Violation
+
+_EXISTING: Final = "--initial-cluster-state=existing"
+#: How long the operator watches a state in which a second cluster could appear.
+_OBSERVATION_SECONDS: Final = 10.0
+
+
+class Operator:
+    """Forms the cluster and runs the plan's procedures. Each procedure is a method."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._plan = world.plan
+        self._rng = world.plan.fork("operator")
+        #: Whether to begin no further procedure.
+        self.is_done = False
+        self._is_busy = False
+        #: The IDs of the members that have no reason to be replaced.
+        self._ids: dict[str, int] = {}
+        #: A revision that the backup must include, or 0 if there is no backup.
+        self._backed_up = 0
+        self._faults: Faults
+
+    # --- The phases of a run ------------------------------------------------------------------------------------
+
+    async def form_cluster(self, faults: Faults) -> None:
+        """Start the members, in some runs under faults, and enable authentication."""
+        world, self._faults = self._world, faults
+        self._start(world.members)
+        if self._plan.forms_under_faults:
+            faults.begin()
+            await trio.sleep(5)
+            faults.end()
+            faults.repair_all()
+        await self._wait_until_whole()
+        if self._plan.has_auth:
+            async with world.client(world.members[0].url) as client:
+                for user in ("root", "app"):
+                    await client.users.add(user, PASSWORD)
+                    await client.users.add_role(user)
+                    await client.users.grant_role(user, user)
+            async with AsyncClient(world.members[0].url) as client:
+                await client.users.grant_permission("app", "", prefix=True)
+                await client.users.enable()
+            world.has_auth = True
+        if world.proxy is not None:
+            world.proxy.is_wanted = True
+        world.disturb()
+
+    async def work(self) -> None:
+        """Run procedures, one at a time, until `is_done`. The last one is completed."""
+        procedures = [one for one in self._plan.procedures if one != "start_afresh"]
+        while procedures:
+            await trio.sleep(self._rng.uniform(0.5, 5))
+            if self.is_done:
+                return
+            try:
+                await read_whole_cluster(self._world)
+            except (CallError, NotYetError):
+                continue
+            if not self.is_done:
+                await self._run(self._rng.choice(procedures))
+
+    def choose_quorum(self) -> list[Machine]:
+        """Return a random majority of the members, or nothing while a procedure makes it uncertain who they are."""
+        members = self._world.members
+        if self._is_busy:
+            return []
+        quorum = self._rng.sample(members, len(members) // 2 + 1)
+        # An unattended member that restarts waits for witnesses, which the manual lists as an exception.
+        return [] if self._plan.is_unattended and not all(one.is_ready for one in quorum) else quorum
+
+    async def check_cluster(self, history: History) -> None:
+        """Raise Violation unless the cluster becomes whole, and every member has exactly the keys of the history."""
+        for response in await self._wait_until_whole():
+            history.check_header(response.header)
+            await history.reach(response.header.revision)
+            history.check_list("a member's keys", response.kvs, b"", b"\xff", response.header.revision)
+
+    async def read_everything(self) -> tuple[int, list[Any]]:
+        """Return the cluster's revision and keys."""
+        response = (await self._wait_until_whole())[-1]
+        return response.header.revision, list(response.kvs)
+
+    async def replace_cluster(self, history: History) -> bool:
+        """Lose the cluster and start another, if the plan says so. Return whether it did."""
+        world = self._world
+        if not self._backed_up and "start_afresh" not in self._plan.procedures:
+            return False
+        with world.disturbed():
+            for machine in world.all_members:
+                machine.is_wanted = False
+                machine.crash(is_power_cut=False)
+            self._ids.clear()
+            await (self._start_from_backup(history) if self._backed_up else self._start_afresh())
+            if world.proxy is not None and self._plan.proxy_command[0] == "proxy":
+                world.proxy.terminate()  # Only `grpc-proxy start` switches to another cluster without a restart.
+        return True
+
+    async def _run(self, procedure: str) -> None:
+        self._world.trace.note("procedure", procedure)
+        self._is_busy = True
+        with self._world.disturbed():
+            await getattr(self, f"_{procedure}")()
+            await self._wait_until_whole()
+        self._is_busy = False
+
+    async def _wait_until_whole(self) -> list[Any]:
+        """Return each member's list of all keys. Raises Violation if a member was replaced without a cause."""
+        limit_seconds = RECOVERY_SECONDS + self._plan.fault_seconds
+        ids, lists = await keep_trying(
+            "the cluster is not whole", limit_seconds, lambda: read_whole_cluster(self._world)
+        )
+        if replaced := [name for name, before in self._ids.items() if ids.get(name, before) != before]:
+            raise Violation(f"{replaced} had intact data, but got new member IDs")
+        self._ids = ids
+        return lists
+
+    def _start(self, machines: list[Machine], *flags: str) -> None:
+        for machine in machines:
+            machine.flags, machine.is_wanted = [*self._world.membership_flags(machines), *flags], True
+
+    def _victim(self) -> Machine:
+        """Return a member that may get a new ID."""
+        victim = self._rng.choice(self._world.members)
+        self._ids.pop(victim.name, None)
+        return victim
+
+    # --- Membership ---------------------------------------------------------------------------------------------
+
+    async def _change(self, what: str, attempt: Callable[[AsyncClient, list[Any]], Awaitable[None]]) -> None:
+        """Repeat `attempt`, which gets a client and the current members, until it succeeds."""
+
+        async def once() -> None:
+            async with self._world.client(*(one.url for one in self._world.all_members if one.is_wanted)) as client:
+                await attempt(client, await client.members())
+
+        await keep_trying(f"cannot {what}", RECOVERY_SECONDS + self._plan.fault_seconds, once)
+
+    async def _remove(self, machine: Machine) -> None:
+        async def remove(client: AsyncClient, members: list[Any]) -> None:
+            for member in members:
+                if machine.peer_url in member.peer_urls:
+                    await client.remove_member(member)
+
+        await self._change(f"remove {machine.name}", remove)
+        await machine.retire()
+
+    async def _add(self, machine: Machine) -> None:
+        """Add an empty member to a manual cluster as a learner, start it and promote it."""
+        world = self._world
+
+        async def add(client: AsyncClient, members: list[Any]) -> None:
+            if not any(machine.peer_url in one.peer_urls for one in members):
+                await client.add_member(machine.peer_url, learner=True)
+            listed = [one for one in world.all_members if one is machine or one.is_wanted]
+            machine.flags = [*world.membership_flags(listed), _EXISTING]
+
+        async def promote(client: AsyncClient, members: list[Any]) -> None:
+            for member in members:
+                if member.is_learner:
+                    await client.promote_member(member)
+
+        machine.erase()
+        await self._change(f"add {machine.name}", add)
+        machine.is_wanted = True
+        await self._change(f"promote {machine.name}", promote)
+
+    async def _restart(self, machine: Machine) -> None:
+        await machine.retire()
+        machine.is_wanted = True
+        await until(lambda: machine.is_ready, 15)
+
+    async def _restart_all(self) -> None:
+        for machine in self._world.members:
+            await self._restart(machine)
+
+    async def _resize(self) -> None:
+        world = self._world
+        before, world.size = world.size, 3 if world.size != 3 else MOST_MEMBERS
+        added, surplus = world.all_members[before : world.size], world.all_members[world.size : before]
+        if not self._plan.is_unattended:
+            for machine in added:
+                await self._add(machine)
+            for machine in surplus:
+                await self._remove(machine)
+            return
+        for machine in surplus:
+            await machine.retire()
+        self._start(world.members)
+        for machine in world.members[:before]:
+            await self._restart(machine)
+
+    # --- Volumes ------------------------------------------------------------------------------------------------
+
+    async def _replace(self) -> None:
+        """Lose one volume."""
+        world = self._world
+        if world.size < 3:
+            return
+        victim = self._victim()
+        victim.crash(is_power_cut=self._rng.random() < 0.5)
+        victim.erase()
+        if self._plan.is_unattended:
+            return
+        # With authentication, the flag needs mutual TLS.
+        if not world.has_auth and self._rng.random() < 0.5:
+            victim.flags = [*world.membership_flags(world.members), _EXISTING, "--replace-lost-member"]
+        else:
+            victim.is_wanted = False
+            await self._remove(victim)
+            await self._add(victim)
+
+    async def _roll_back(self) -> None:
+        """Replace one volume with an older copy of itself."""
+        victim = self._victim()
+        copy = victim.volume.files.after_kill().after_power_cut()
+        await trio.sleep(self._rng.choice((0.05, 0.5, 3.0)))
+        if self._rng.random() < 0.3:  # The others then have no memory of it but their disks.
+            for machine in self._world.members:
+                machine.crash(is_power_cut=True)
+        victim.crash(is_power_cut=True)
+        victim.volume.mount(copy)
+
+    async def _damage(self) -> None:
+        """Flip one bit in one file of a stopped member."""
+        victim = self._victim()
+        victim.crash(is_power_cut=True)
+        files = [(path, file) for path, file in _files_under(victim.volume.files.root, "") if any(file.data[:64])]
+        path, file = self._rng.choice([one for one in files if "member.old" not in one[0]])
+        at = self._rng.randrange(len(file.data.rstrip(b"\0")))
+        self._world.trace.note("damage", f"{victim.name} {path} at {at} of {bytes(file.data[:200])}")
+        file.disk[at] = file.data[at] = file.data[at] ^ 1 << self._rng.randrange(8)
+
+    async def _copy_volumes(self) -> None:
+        """Run copies of all volumes as another environment, with its own names. It must leave the original alone."""
+        world, number = self._world, self._world.trace.counts["procedure"]
+        copies = [world.add_member(f"copy{number}-{one.name}") for one in world.members]
+        for copy, original in zip(copies, world.members, strict=True):
+            copy.volume.mount(original.volume.files.after_kill().after_power_cut())
+        self._start(copies, "--initial-cluster-token=copy")
+        await trio.sleep(_OBSERVATION_SECONDS)
+        await self._wait_until_whole()
+        for copy in copies:
+            copy.is_wanted = False
+            copy.crash(is_power_cut=False)
+
+    # --- Losing the quorum or the cluster -----------------------------------------------------------------------
+
+    async def _force(self) -> None:
+        """Lose all members but the leader, which has every acknowledged write, and force a new cluster on it."""
+        world = self._world
+        self._faults.end()
+        self._faults.repair_all()
+        await self._wait_until_whole()
+        async with world.client(world.members[0].url) as client:
+            leader_id = (await keep_trying("no status", RECOVERY_SECONDS, client.status)).leader
+        if not (leaders := [one for one in world.members if self._ids[one.name] == leader_id]):
+            return
+        survivor, lost = leaders[0], [one for one in world.members if one is not leaders[0]]
+        for machine in lost:
+            machine.is_wanted = False
+            machine.crash(is_power_cut=True)
+            machine.erase()
+            del self._ids[machine.name]
+        await survivor.retire()
+        survivor.flags.append("--force-new-cluster")
+        survivor.is_wanted = True
+        if not self.is_done:
+            self._faults.begin()
+        for machine in lost:
+            if self._plan.is_unattended:
+                machine.is_wanted = True
+            else:
+                await self._add(machine)
+        await self._wait_until_whole()
+        survivor.flags.remove("--force-new-cluster")
+
+    async def _restore(self) -> None:
+        """Take the backup from which `replace_cluster` will restore."""
+        world, source = self._world, self._rng.choice(self._world.members)
+        user = [f"--user=root:{PASSWORD}"] if world.has_auth else []
+        with suppress(CallError):
+            async with world.client(source.url) as client:
+                revision = (await client.get_prefix(CHECKED, limit=1)).revision
+            if not await world.run_command("backup", "take", f"--endpoints={source.url}", *user, world.backups):
+                self._backed_up = revision
+
+    async def _start_from_backup(self, history: History) -> None:
+        world = self._world
+        newest = f"{world.backups}/{max(name for name in os.listdir(world.backups) if not name.startswith('.'))}"
+        for machine in world.members:
+            machine.erase()
+        if self._plan.is_unattended:
+            self._start(world.members, f"--restore-from={world.backups}")
+            self._faults.begin()
+            await trio.sleep(5)
+            self._faults.end()
+            self._faults.repair_all()
+        else:
+            flags = [*world.membership_flags(world.members), "--initial-cluster-token=restored"]
+            for machine in world.members:
+                own = (f"--name={machine.name}", f"--initial-advertise-peer-urls={machine.peer_url}")
+                if await world.run_command(
+                    "ctl", "snapshot", "restore", newest, f"--data-dir={machine.data_dir}", *own, *flags
+                ):
+                    raise Violation(f"the backup cannot be restored on {machine.name}")
+            self._start(world.members)
+        restored = [kv for kv in (await self.read_everything())[1] if kv.key.startswith(CHECKED)]
+        revisions = range(self._backed_up, history.store.revision + 1)
+        if not any(history.store.between(CHECKED, CHECKED + b"\xff", one) == restored for one in revisions):
+            raise Violation(f"the restored keys match no revision from {self._backed_up} on")
+
+    async def _start_afresh(self) -> None:
+        """Found a cluster of one, and grow it with machines that still have the old cluster's data."""
+        world = self._world
+        first, *others = world.members
+        first.erase()
+        self._start([first])
+        if not await until(lambda: first.is_ready, RECOVERY_SECONDS):
+            raise Violation("an empty member does not found a cluster of one")
+        world.has_auth = False
+        self._start(world.members)
+        await self._restart(first)
+        if await until(lambda: any(one.is_ready for one in others), _OBSERVATION_SECONDS):
+            raise Violation("two clusters: a member of the old cluster serves beside the new one")
+        for machine in others:
+            machine.crash(is_power_cut=False)
+            machine.erase()
+
+
+def _files_under(directory: Directory, path: str) -> Iterator[tuple[str, File]]:
+    for name, inode in directory.names.items():
+        if isinstance(inode, File):
+            yield f"{path}/{name}", inode
+        else:
+            yield from _files_under(inode, f"{path}/{name}")

@@ -1,0 +1,99 @@
+"""One run: form a cluster, load it under faults and procedures, check that it recovers, and perhaps restore it."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, Final
+
+import trio
+
+from tests.sim.program import liveness
+from tests.sim.program.applications import Applications
+from tests.sim.program.faults import Faults
+from tests.sim.program.history import SETTLING_SECONDS, History
+from tests.sim.program.plan import make_plan
+from tests.sim.program.procedures import Operator
+from tests.sim.program.system.install import seed_system
+from tests.sim.program.system.kernel import KERNEL
+from tests.sim.program.world import World, spawn, until
+from tests.sim.thresholds import shrunk
+from tests.sim.trace import Trace, Violation
+
+_LONGEST_RUN_SECONDS: Final = 900.0
+_CALM_SECONDS: Final = 6.0
+
+
+def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | None) -> dict[str, Any]:
+    """Run the plan for `seed`, and return the fields of its `Outcome`. A process can do this once."""
+    seed_system(seed)
+    plan, trace, violation = replace(make_plan(seed), **changes), Trace(echo, lambda: KERNEL.now), None
+    trace.note("plan", str(plan))
+    KERNEL.tick_seconds = plan.tick_seconds
+    try:
+        world = World(plan, trace)
+        # Megabytes would take too long through thresholds of a few bytes.
+        with shrunk(seed, 0.0 if plan.large_values else None):
+            KERNEL.run(spawn("operator", world.operator_host, lambda: _run(world)))
+    except (Exception, BaseExceptionGroup) as error:
+        violation = "\n".join(_describe(error))
+    return {
+        "digest": trace.digest,
+        "simulated_seconds": KERNEL.now,
+        "counts": dict(trace.counts),
+        "violation": violation,
+        "last_lines": tuple(trace.last_lines),
+    }
+
+
+async def _run(world: World) -> None:
+    with trio.fail_after(_LONGEST_RUN_SECONDS):
+        operator, faults = Operator(world), Faults(world)
+        await operator.form_cluster(faults)
+        history = History(world, *await operator.read_everything())
+        await _use(world, history, operator, faults)
+        if await operator.replace_cluster(history):
+            await _use(world, History(world, *await operator.read_everything()), operator, None)
+
+
+async def _use(world: World, history: History, operator: Operator, faults: Faults | None) -> None:
+    """Run the applications on one cluster, and check its history."""
+    async with trio.open_nursery() as followers:
+        for machine in world.all_members:
+            followers.start_soon(history.follow, machine)
+        applications = Applications(world, history)
+        if faults is not None:
+            await _disturb(world, operator, faults)
+        else:
+            await trio.sleep(_CALM_SECONDS)
+        await operator.check_cluster(history)
+        if world.plan.settles:
+            await until(lambda: history.is_settled(KERNEL.now - _CALM_SECONDS), 2 * SETTLING_SECONDS)
+        await applications.finish()
+        await operator.check_cluster(history)
+        history.checker.finish()
+        followers.cancel_scope.cancel()
+
+
+async def _disturb(world: World, operator: Operator, faults: Faults) -> None:
+    """Inject faults and run procedures. Then repair a quorum, check that it serves, and repair the rest."""
+    async with trio.open_nursery() as nursery:
+        faults.begin()
+        nursery.start_soon(operator.work)
+        await trio.sleep(world.plan.fault_seconds)
+        faults.end()
+        operator.is_done = True
+        if (world.plan.faults or world.plan.aimed_faults) and (quorum := operator.choose_quorum()):
+            with world.disturbed():
+                faults.repair(quorum)
+                await liveness.check_quorum_serves(world, quorum)
+        faults.repair_all()
+
+
+def _describe(error: BaseException) -> list[str]:
+    if isinstance(error, BaseExceptionGroup):
+        return [line for one in error.exceptions for line in _describe(one)]
+    if isinstance(error, Violation):
+        return [str(error)]
+    return ["".join(traceback.format_exception(error))]

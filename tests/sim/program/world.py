@@ -1,0 +1,281 @@
+"""The machines of a run, and the processes that their supervisors keep running."""
+
+from __future__ import annotations
+
+import math
+import signal
+import traceback
+from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
+from contextlib import contextmanager
+from typing import Any, Final
+
+import structlog
+import trio
+
+from dualmode import AsyncClient, start
+from dualmode.config.load import load
+from dualmode.errors import StartError, StorageError
+from dualmode.main import main as dualmode_main
+from tests.sim.files import FileSystem
+from tests.sim.program.plan import Plan
+from tests.sim.program.system.disks import Volume
+from tests.sim.program.system.kernel import KERNEL, Process
+from tests.sim.program.system.network import Balancer, Host, Network
+from tests.sim.trace import Trace, Violation
+
+PASSWORD: Final = "secret"
+MOST_MEMBERS: Final = 5
+_SUPERVISION_SECONDS: Final = 0.1
+_RESTART_SECONDS: Final = 1.0
+_LONGEST_RESTART_SECONDS: Final = 10
+#: How long Kubernetes waits after SIGTERM before it kills a process.
+_GRACE_SECONDS: Final = 30.0
+
+
+class Machine:
+    """A host with a volume, whose supervisor runs the dualmode command `command()` while `is_wanted`."""
+
+    def __init__(self, world: World, name: str, command: Callable[[Machine], Sequence[str]]) -> None:
+        self._world = world
+        self.name = name
+        self.host = world.add_host(name)
+        self.volume = Volume(name, world.plan.sync_seconds)
+        self.url, self.peer_url = f"http://{name}:2379", f"http://{name}:2380"
+        self._command = command
+        #: The flags that the operator has added for this machine.
+        self.flags: list[str] = []
+        self.is_wanted = False
+        self.process: Process | None = None
+        self.is_ready = False
+        self.started_at = self.down_until = self.paused_until = 0.0
+        self._stopping_since = math.inf
+        self._refused_starts = 0
+        self._supervise()
+
+    @property
+    def data_dir(self) -> str:
+        return f"{self.volume.path}/data"
+
+    def _supervise(self) -> None:
+        KERNEL.after(_SUPERVISION_SECONDS, self._supervise)
+        if self.process is None:
+            if KERNEL.now >= self.down_until:
+                self.host.is_up = True
+                if self.is_wanted:
+                    self._start()
+        elif not self.process.is_alive:
+            self._note_exit(self.process.exit_code)
+        elif KERNEL.now > self._stopping_since + _GRACE_SECONDS:
+            if self._world.is_calm_since(self._stopping_since):
+                raise Violation(f"{self.name} has not exited {_GRACE_SECONDS:g} s after SIGTERM")
+            self.crash(is_power_cut=False)
+        elif KERNEL.now >= self.paused_until:
+            self.process.resume()
+
+    def _start(self) -> None:
+        command, *flags = " ".join((*self._command(self), f"--data-dir={self.data_dir}", *self.flags)).split()
+        self._world.trace.note("start", f"{self.name} {' '.join(self.flags)}")
+
+        def note_ready() -> None:
+            self.is_ready = True
+
+        def main() -> int:
+            try:
+                settings = start.choose(load(command, flags[1:] if flags[0] == "start" else flags, {})).settings
+            except (StartError, StorageError) as error:
+                self._world.trace.note("refused start", f"{self.name} {error}")
+                return 1
+            return start.run(settings, note_ready)
+
+        self.process, self.started_at = Process(self.name, self.host, main), KERNEL.now
+
+    def _note_exit(self, code: int | None) -> None:
+        self._world.trace.note("exit", f"{self.name} {code}")
+        # A start may be refused, for example without peers. If that never ends, the cluster does not recover.
+        if code and self.is_ready and not self.volume.files.failed_syncs:
+            raise Violation(f"{self.name} exited with status {code}, although its disk had not failed")
+        self._refused_starts = 0 if self.is_ready or not code else self._refused_starts + 1
+        self.down_until = max(self.down_until, KERNEL.now + min(self._refused_starts, _LONGEST_RESTART_SECONDS))
+        self._world.disturb()
+        self._end(self.volume.files.after_kill())
+
+    def _end(self, files: FileSystem) -> None:
+        self.volume.mount(files)
+        self.process, self.is_ready, self.paused_until, self._stopping_since = None, False, 0.0, math.inf
+        self.down_until = max(self.down_until, KERNEL.now + _RESTART_SECONDS * KERNEL.rng.random())
+
+    def crash(self, is_power_cut: bool) -> None:
+        """Kill the process or cut the power. This does not return if the process itself calls it."""
+        if (process := self.process) is None:
+            return
+        self._world.trace.note("power cut" if is_power_cut else "kill", self.name)
+        self._world.disturb()
+        if is_power_cut:
+            self.host.lose_power()
+        self._end(self.volume.files.after_power_cut() if is_power_cut else self.volume.files.after_kill())
+        process.kill()
+
+    def terminate(self) -> None:
+        """Send SIGTERM, unless the process is already shutting down."""
+        if self.process is not None and self._stopping_since == math.inf:
+            self._world.trace.note("stop", self.name)
+            self._world.disturb()
+            self._stopping_since = KERNEL.now
+            self.process.signal(signal.SIGTERM)
+
+    async def retire(self) -> None:
+        """Shut the process down, and keep it from being restarted."""
+        self.is_wanted = False
+        self.terminate()
+        await until(lambda: self.process is None)
+
+    def erase(self) -> None:
+        """Replace the volume of the stopped machine with an empty one."""
+        assert self.process is None
+        self._world.trace.note("volume deleted", self.name)
+        self.volume.mount(FileSystem(KERNEL.rng))
+
+    def repair(self) -> None:
+        """End the faults of the machine itself."""
+        self.down_until = self.paused_until = self.volume.stalled_until = self.host.no_dns_until = 0.0
+        self.volume.files.failing_syncs, self.volume.files.before_change = 0, None
+
+
+class World:
+    """Everything that exists in a run."""
+
+    def __init__(self, plan: Plan, trace: Trace) -> None:
+        self.plan = plan
+        self.trace = trace
+        self.network = Network(plan.latency_seconds, plan.window_bytes, plan.splits)
+        #: The host of the operator and of the checks, which no fault affects.
+        self.operator_host = self.add_host("operator")
+        self.backups = Volume("storage").path + "/backups"
+        self.scratch = Volume("scratch").path
+        #: The number of members that the operator wants.
+        self.size = plan.size
+        self.all_members = [self.add_member(f"m{number + 1}") for number in range(MOST_MEMBERS)]
+        self.proxy = Machine(self, "proxy", self._proxy_command) if plan.proxy_command else None
+        #: The processes of the applications.
+        self.applications: list[Process] = []
+        self.has_auth = False
+        #: Called in a server's own thread with each message that it logs.
+        self.on_log: Callable[[str], None] = lambda _: None
+        self._disturbed_until = 0.0
+        self._disturbances = 0
+        if plan.balancer_idle_seconds:
+            balancer = Balancer(self.network, self._ready_hosts, plan.balancer_idle_seconds)
+            self.network.names["balancer"] = lambda: [balancer.address]
+        structlog.configure(processors=[self._note_log], wrapper_class=structlog.make_filtering_bound_logger("info"))
+
+    @property
+    def members(self) -> list[Machine]:
+        """The machines that should be members."""
+        return self.all_members[: self.size]
+
+    @property
+    def servers(self) -> list[Machine]:
+        return self.members + ([self.proxy] if self.proxy else [])
+
+    def add_host(self, name: str) -> Host:
+        host = Host(self.network, name)
+        self.network.names[name] = lambda: [host.address]
+        return host
+
+    def add_member(self, name: str) -> Machine:
+        return Machine(self, name, self._member_command)
+
+    def membership_flags(self, machines: Sequence[Machine]) -> list[str]:
+        """Return the flags with which these machines form a cluster."""
+        if self.plan.is_unattended:
+            hosts = ",".join(one.name for one in machines)
+            return [f"--cluster-hosts={hosts}", f"--cluster-size={len(machines)}", "--cluster-allow-insecure-peers"]
+        return ["--initial-cluster=" + ",".join(f"{one.name}={one.peer_url}" for one in machines)]
+
+    def _member_command(self, machine: Machine) -> Sequence[str]:
+        return (
+            f"member --name={machine.name} --bcrypt-cost=4 --wal-segment-bytes=4000000",
+            f"--listen-client-urls=http://0.0.0.0:2379 --advertise-client-urls={machine.url}",
+            f"--listen-peer-urls=http://0.0.0.0:2380 --initial-advertise-peer-urls={machine.peer_url}",
+            "--listen-metrics-urls=http://0.0.0.0:2381",
+            *self.plan.member_flags,
+        )
+
+    def _proxy_command(self, _: Machine) -> Sequence[str]:
+        plan = self.plan
+        flags = [*plan.proxy_command, "--listen-addr=0.0.0.0:2379", f"--endpoints={','.join(self.endpoints)}"]
+        if plan.namespace:
+            flags.append(f"--namespace={plan.namespace.decode()}")
+        if plan.has_auth and plan.proxy_command[0] != "gateway":
+            flags.append(f"--proxy-user=root:{PASSWORD}")
+        return flags
+
+    def _ready_hosts(self) -> list[Host]:
+        return [one.host for one in self.all_members if one.is_ready]
+
+    @property
+    def endpoints(self) -> list[str]:
+        """The members' URLs as applications and the proxy are configured with them."""
+        if self.plan.balancer_idle_seconds:
+            return ["http://balancer:2379"]
+        return [one.url for one in self.all_members[: self.plan.size]]
+
+    def client(self, *urls: str, user: str = "root", **options: Any) -> AsyncClient:
+        """Return a client that sees the proxy's namespace, whether or not it uses the proxy."""
+        if self.has_auth:
+            options |= {"user": user, "password": PASSWORD}
+        if self.proxy is None or self.proxy.url not in urls:
+            options["namespace"] = self.plan.namespace
+        return AsyncClient(*urls, **options)
+
+    def disturb(self, seconds: float = 0.0) -> None:
+        """Record that requests may fail now, and for that long."""
+        self._disturbed_until = max(self._disturbed_until, KERNEL.now + seconds)
+
+    @contextmanager
+    def disturbed(self) -> Iterator[None]:
+        """Record that requests may fail during the block."""
+        self._disturbances += 1
+        yield
+        self._disturbances -= 1
+        self.disturb()
+
+    def is_calm_since(self, moment: float) -> bool:
+        """Return whether no fault has been in effect after `moment`."""
+        return not self._disturbances and self._disturbed_until <= moment
+
+    async def run_command(self, *arguments: str) -> int:
+        """Run a dualmode command on the operator's host, and return its exit status."""
+        process = Process("command", self.operator_host, lambda: dualmode_main(arguments, {}))
+        await until(lambda: not process.is_alive)
+        self.trace.note("command", f"{' '.join(arguments)}: {process.exit_code}")
+        return process.exit_code
+
+    def _note_log(self, _: Any, level: str, event: MutableMapping[str, Any]) -> Any:
+        name, message = KERNEL.running.process.name, str(event.pop("event"))
+        if failure := event.pop("exc_info", None):
+            text = "".join(traceback.format_exception(failure)) if failure is not True else traceback.format_exc()
+            if "Input/output error" not in text:
+                KERNEL.abort(Violation(f"{name} logged a traceback: {message}\n{text}"))
+        # The monitor of the event loop is a global, so it confuses the processes' loops.
+        if message != "call" and not message.startswith("the event loop was blocked"):
+            fields = " ".join(f"{key}={str(value)[:400]}" for key, value in event.items())
+            self.trace.note("log", f"{name} {level}: {message} {fields}")
+            self.on_log(message)
+        raise structlog.DropEvent
+
+
+def spawn(name: str, host: Host, main: Callable[[], Awaitable[None]]) -> Process:
+    """Start a process that runs `main` on its own event loop."""
+    return Process(name, host, lambda: trio.run(main))
+
+
+async def until(is_true: Callable[[], object], timeout_seconds: float = math.inf) -> bool:
+    """Poll a condition that another process changes, and return whether it became true in time."""
+    deadline, pause_seconds = KERNEL.now + timeout_seconds, 0.005
+    while not is_true():
+        if KERNEL.now > deadline:
+            return False
+        await trio.sleep(pause_seconds)
+        pause_seconds = min(2 * pause_seconds, 0.2)
+    return True
