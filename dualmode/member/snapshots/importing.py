@@ -7,18 +7,21 @@ remaining entries, as after any crash. They are decoded during the import, so th
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from google.protobuf.message import DecodeError
 from google_crc32c import value as crc32c
 
-from dualmode.api import raftpb, snappb
+from dualmode.api import membershippb, raftpb, snappb
 from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
 from dualmode.member.replica import store_directories
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
+from dualmode.member.snapshots import v2_store
 from dualmode.member.snapshots.conf_state import decode_conf_state
 from dualmode.member.snapshots.copying import copy_files
 from dualmode.member.snapshots.restoring import (
@@ -31,7 +34,8 @@ from dualmode.member.snapshots.restoring import (
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.codec import conf_state_of
-from dualmode.raft import ConfState, EntryType
+from dualmode.peer.member import Member
+from dualmode.raft import EntryType
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.load import EtcdMeta, Loaded, load
@@ -85,6 +89,7 @@ def import_data_dir(
             # The bootstrap settings are unused because a log exists.
             opened = open_member(member_dir, wal_dir, Bootstrap("", {}, ""))
             try:
+                _recover_attributes(opened, _members_at(snap_dir, base))
                 members = len(Membership(opened.store))
                 return Imported(loaded, members, opened.member_id, opened.cluster_id, check_entries(opened, index))
             finally:
@@ -100,26 +105,63 @@ def find_base(snap_dir: Path, wal_dir: Path, consistent_index: int) -> LogSnapsh
     for index, term in sorted(recorded, reverse=True):
         if not index:
             return LogSnapshot()
-        path = snap_dir / f"{term:016x}-{index:016x}.snap"
-        if path.exists():
-            return LogSnapshot(index, term, read_conf_state(path, index, term))
+        if _snap_file(snap_dir, index, term).exists():
+            return LogSnapshot(index, term, conf_state_of(_read_snap(snap_dir, index, term).metadata.conf_state))
     raise StorageError(f"{wal_dir}: no log snapshot at or before the applied index {consistent_index}")
 
 
-def read_conf_state(path: Path, index: int, term: int) -> ConfState:
-    """Read the Raft configuration from one of etcd's `.snap` files. Raises StorageError if the file is damaged."""
+def _snap_file(snap_dir: Path, index: int, term: int) -> Path:
+    return snap_dir / f"{term:016x}-{index:016x}.snap"
+
+
+def _read_snap(snap_dir: Path, index: int, term: int) -> raftpb.Snapshot:
+    """Read one of etcd's `.snap` files. Raises StorageError if the file is damaged."""
+    path = _snap_file(snap_dir, index, term)
     try:
         outer = snappb.snapshot.FromString(path.read_bytes())
         if crc32c(outer.data) != outer.crc:
             raise StorageError(f"{path}: checksum mismatch")
-        metadata = raftpb.Snapshot.FromString(outer.data).metadata
+        snapshot = raftpb.Snapshot.FromString(outer.data)
     except OSError as error:
         raise StorageError(f"cannot read {path}: {error.strerror}") from error
     except DecodeError:
         raise StorageError(f"{path}: not an etcd snapshot file") from None
+    metadata = snapshot.metadata
     if (metadata.index, metadata.term) != (index, term):
         raise StorageError(f"{path}: the file name does not match its index {metadata.index} and term {metadata.term}")
-    return conf_state_of(metadata.conf_state)
+    return snapshot
+
+
+def _members_at(snap_dir: Path, base: LogSnapshot) -> Sequence[Member]:
+    """Return the members in the v2 store of a log snapshot, or none if it has no v2 store with members."""
+    data = _read_snap(snap_dir, base.index, base.term).data if base.index else b""
+    try:
+        return v2_store.decode(data).members
+    except StorageError:
+        return ()
+
+
+def _recover_attributes(opened: OpenMember, members_at_base: Sequence[Member]) -> None:
+    """Store the names and client URLs that the members had published at the consistent index.
+
+    etcd 3.5 leaves them out of its database, and recovers them from its v2 store and its log as this does.
+    """
+    store, log = opened.store, opened.raft_storage
+    membership = Membership(store)
+    store.begin_batch()
+    for member in members_at_base:
+        if member.name or member.client_urls:
+            membership.set_attributes(member.id, member.name, list(member.client_urls))
+    for index in range(log.first_index(), min(store.state.applied_index, log.last_index()) + 1):
+        [entry] = log.entries(index, index + 1)
+        if entry.type != EntryType.NORMAL or not entry.data or requests.is_key_value_request(entry.data):
+            continue
+        with suppress(DecodeError):  # etcd has applied the entry, and it is not needed again
+            request = requests.decode(entry.data).request
+            if isinstance(request, membershippb.ClusterMemberAttrSetRequest):
+                attributes = request.member_attributes
+                membership.set_attributes(request.member_ID, attributes.name, list(attributes.client_urls))
+    store.end_batch(store.state.applied_index, store.state.applied_term)
 
 
 def check_entries(opened: OpenMember, consistent_index: int) -> int:

@@ -57,7 +57,7 @@ async def test_an_imported_member_starts_with_its_identity_and_data(
         assert store.revision == 9
         members = member.replica.applier.membership.members()
         assert [(member.id, member.name) for member in members] == [(MEMBER.id, "old")]
-        assert members[0].client_urls == (("http://c:1",) if applied < 3 else ())
+        assert members[0].client_urls == ("http://c:1",)
         assert member.replica.applier.membership.cluster_version == "3.5.0"
 
 
