@@ -1,4 +1,4 @@
-"""The manual's runbooks work in order, with only the address changed and each failure injected first."""
+"""The manual's runbooks work in order, with only the addresses changed and each failure injected first."""
 
 from __future__ import annotations
 
@@ -11,6 +11,21 @@ from pathlib import Path
 import pytest
 
 from tests.week.page import FAILURES, FUNCTIONS, blocks, moved, operators_environment, own_address, runbooks
+
+ROTATION = "Rotating certificates"
+#: Repeats the rotation, which must replace everything again, keep a copy, and leave a CA that can issue certificates.
+AFTER_ROTATION = """
+cp -r certs before
+{rotation}
+for name in ca ca-key server peer proxy client-root; do
+    if cmp before/$name.pem certs/$name.pem; then exit 1; fi
+done
+[ $(ls certs.old.*/ca-key.pem | wc -l) = 2 ]
+dualmode certs create --client-cn alice
+dualmode ctl user add alice --no-password; dualmode ctl user grant-role alice root
+ETCDCTL_CERT=certs/client-alice.pem ETCDCTL_KEY=certs/client-alice-key.pem dualmode ctl user list
+kill $(cat m3.pid); wait $(cat m3.pid) || true; start m3 32; healthy
+"""
 
 
 @pytest.mark.parametrize("heading", runbooks())
@@ -27,13 +42,15 @@ def test_the_manuals_runbooks_run_in_order_and_recover_from_each_injected_failur
     After each repair, the key `hello` must still have the value `world`; the final read returns `again`.
     """
     environment = operators_environment(tmp_path)
-    steps = [commands + "dualmode ctl get hello\n" * (heading in FAILURES) for heading, commands in blocks().items()]
+    checks = dict.fromkeys(FAILURES, "dualmode ctl get hello\n")
+    checks[ROTATION] = AFTER_ROTATION.format(rotation=runbooks()[ROTATION])
+    steps = [commands + checks.get(heading, "") for heading, commands in blocks().items()]
     transcript = tmp_path / "transcript"
     with transcript.open("w") as output:  # not a pipe, which the members would keep open
         command = ["bash", "-e", "-c", moved("\n".join([*steps, "dualmode ctl get hello"]), own_address())]
         shell = subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=output, stderr=output)
     try:
-        shell.wait(timeout=300)
+        shell.wait(timeout=600)
     except subprocess.TimeoutExpired:
         shell.kill()
         logs = "\n".join(f"{log.name}: {log.read_text()[-1500:]}" for log in tmp_path.glob("*.log"))

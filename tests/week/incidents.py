@@ -36,7 +36,7 @@ INCIDENTS = (
     ),
     Incident("the leader is killed", _LEADER + "kill -9 $(cat $leader.pid); start $leader ${leader#m}2"),
     Incident("the quorum is lost", heading="Recovering from quorum loss", ends_history=True),
-    Incident("the CA is rotated", "rm -rf new", "Rotating certificates"),
+    Incident("the CA is rotated", heading="Rotating certificates"),
     Incident(
         "the disk is full for a while",
         f"cat /dev/zero >filler; sleep {_FULL_SECONDS}; rm filler",

@@ -28,6 +28,10 @@ join() {  # NAME PORT-PREFIX
     until dualmode ctl member promote $(awk '/^Member/ {print $2}' added); do sleep 1; done
 }
 """
+#: The distance between the second bytes of the members' addresses.
+_ADDRESS_STEP = 60
+#: A member's address in the manual. Its port starts with the member's number, or with the variable that holds it.
+_MEMBER_ADDRESS = re.compile(r"127\.0\.0\.1(?=:(?:([1-3])23\d\d|\$\{(\w+)\}))")
 _BACKGROUND_COMMAND = re.compile(r"^ *dualmode (?:member --config-file|backup take) ([\w$]+).* &$", re.MULTILINE)
 
 
@@ -57,13 +61,27 @@ def blocks() -> dict[str, str]:
 def own_address() -> str:
     """Return a loopback address unique to this process, so that all its ports are free."""
     pid = os.getpid()
-    return f"127.{1 + (pid >> 16)}.{pid >> 8 & 255}.{pid & 255}"
+    return f"127.{1 + (pid >> 16) % _ADDRESS_STEP}.{pid >> 8 & 255}.{pid & 255}"
+
+
+def member_address(address: str, number: int | str) -> str:
+    """Return the address of a member, derived from `own_address()`. `number` may be a shell expression."""
+    first, second, rest = address.split(".", 2)
+    if isinstance(number, int):
+        return f"{first}.{int(second) + _ADDRESS_STEP * number}.{rest}"
+    return f"{first}.$(({second} + {_ADDRESS_STEP} * {number})).{rest}"
 
 
 def moved(commands: str, address: str) -> str:
-    """Rewrite `commands` for members at `address`. Linux still connects from 127.0.0.1, so certificates name both."""
-    commands = commands.replace("127.0.0.1", address)
-    return re.sub(r"^dualmode certs create", rf"\g<0> --hosts {address},127.0.0.1", commands, flags=re.MULTILINE)
+    """Rewrite `commands` as the manual says for separate machines: each member gets its own address.
+
+    Anything else moves to `address`. Linux still connects from 127.0.0.1, so that stays in HOSTS.
+    """
+    commands = _MEMBER_ADDRESS.sub(
+        lambda found: member_address(address, int(found[1]) if found[1] else f"${{{found[2]}:0:1}}"), commands
+    )
+    hosts = ",".join(["127.0.0.1", *(member_address(address, number) for number in range(4))])
+    return commands.replace("127.0.0.1", address).replace(f"HOSTS={address}", f"HOSTS={hosts}")
 
 
 def operators_environment(directory: Path) -> dict[str, str]:

@@ -14,7 +14,7 @@ from tests.judge.threads import Threads
 from tests.week.clients import PASSWORD, PREFIX, USER, Clients
 from tests.week.incidents import INCIDENTS, Incident
 from tests.week.operator import Operator
-from tests.week.page import blocks, moved, operators_environment, own_address
+from tests.week.page import blocks, member_address, moved, operators_environment, own_address
 from tests.week.timeline import timeline
 
 SET_UP = "Setting up a secure cluster"
@@ -45,7 +45,7 @@ class Campaign:
         self._longest_pause_seconds = 0.0
         self.ledger = Ledger()
         self._threads = Threads()
-        members = [f"https://{self._address}:{port}" for port in (12379, 22379, 32379)]
+        members = [f"https://{member_address(self._address, number)}:{number}2379" for number in (1, 2, 3)]
         self._clients = Clients(directory, members, f"https://{self._address}:42379", self.ledger, self._threads)
 
     def _run_commands(self, commands: str) -> str:
