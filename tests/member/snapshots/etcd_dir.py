@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import io
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from google_crc32c import value as crc32c
 
 from dualmode.api import etcdserverpb, raftpb, snappb
+from dualmode.member.snapshots import v2_store
 from dualmode.member.snapshots.conf_state import encode_conf_state
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_member_entry
@@ -84,7 +86,8 @@ class EtcdDir:
     def write_snap(self, index: int, **changes: Any) -> Path:
         conf_state = raftpb.ConfState(voters=[MEMBER.id])
         metadata = raftpb.SnapshotMetadata(conf_state=conf_state, index=changes.get("index", index), term=2)
-        data = raftpb.Snapshot(data=b"{}", metadata=metadata).SerializeToString()
+        members = v2_store.encode([replace(MEMBER, client_urls=("http://c:1",))], (), None, index)
+        data = raftpb.Snapshot(data=members, metadata=metadata).SerializeToString()
         path = self.snap_dir / f"{2:016x}-{index:016x}.snap"
         path.write_bytes(snappb.snapshot(crc=crc32c(data), data=data).SerializeToString())
         return path
