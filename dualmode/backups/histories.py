@@ -181,10 +181,12 @@ class Histories:
         """Return the markers for the new backup `name`, which say what it continues and supersedes."""
         relations = {history.name: _relation(history, origin, lineage) for history in self._all.values()}
         joined = self._history_to_join(relations, origin, lineage)
+        if origin.health is Health.SOUND and joined not in self.current:
+            joined = None  # A superseded cluster that still runs must be noticed, whatever its revision and clock.
         superseded = self._replaced_tips(relations, joined) if origin.health is Health.SOUND else []
-        # The markers are written before the backup, which may never arrive. They must not favour a history whose tip
-        # is behind those that they supersede, so they go to a new history, which counts only once it has a backup.
-        if joined and any(tip.record.revision > joined.tip.record.revision for tip in superseded):
+        # The markers are written before the backup, which may never arrive. They must not favour an older backup over
+        # data that it lacks, so they name a new history, which counts only once it has a backup.
+        if joined and any(tip.record.revision > 1 for tip in superseded):
             superseded, joined = [*superseded, joined.tip], None
         stem = stem_of(name)
         history = joined.name if joined else stem
@@ -324,7 +326,7 @@ class Histories:
             latest = history.entries[-1]
             if latest.record.health is Health.CORRUPT and not self._is_excused(latest):
                 candidates[latest.backup] = self._describe(latest)
-        # Release 08eb9d1 confirmed an upload by deleting its marker, which a replica of the bucket does not receive.
+        # Release 0.2.0 confirmed an upload by deleting its marker, which a replica of the bucket does not receive.
         recorded = {record.stem for record in listing.records}
         later = [
             backup

@@ -17,7 +17,7 @@ def _is_old(stem: str, now: float) -> bool:
 def late_confirmations(listing: Listing, now: float) -> list[Upload]:
     """Return the markers that turn old, unconfirmed uploads of their full size into backups.
 
-    That applies only to those of release 08eb9d1. One with a record stays hidden until it is pruned, because the later
+    That applies only to those of release 0.2.0. One with a record stays hidden until it is pruned, because the later
     backups of its history were not compared with it.
     """
     recorded = {record.stem for record in listing.records}

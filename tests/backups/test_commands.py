@@ -198,7 +198,7 @@ def test_a_damaged_backup_is_discarded_and_nothing_is_pruned(tmp_path):
 
 
 def test_backups_without_a_record_are_pruned(member, tmp_path):
-    """Of five hourly backups from release 08eb9d1 and a new one, the newest two are kept. Other files stay."""
+    """Of five hourly backups from release 0.2.0 and a new one, the newest two are kept. Other files stay."""
     for hour in range(5):
         (tmp_path / backup_name(3600.0 * hour, hour // 2, False)).write_bytes(b"x")
     (tmp_path / "notes.txt").write_text("not a backup")
