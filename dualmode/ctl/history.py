@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from time import monotonic
 from typing import Final
 
@@ -29,7 +29,13 @@ _QUIET_SECONDS: Final = 0.1
 #: etcd before 3.4.31 and 3.5.13 confirms that even if it has not, so a longer silence must serve as evidence.
 _OLD_ETCD: Final = re.compile(r"3\.([0-3]\.\d+|4\.([12]?\d|30)|5\.(\d|1[0-2]))")
 _OLD_ETCD_QUIET_SECONDS: Final = 2.0
+#: etcd's grpc-proxy ignores the question, which shows as this much silence from a watch that is up to date.
+_IGNORED_SECONDS: Final = 2.0
 _MAX_SILENCE_SECONDS: Final = 120.0
+_PROXY_WARNING: Final = (
+    "warning: this endpoint does not mark the end of the history, so keys that were created and deleted again may be "
+    "missing; connect to a member instead of etcd's grpc-proxy"
+)
 
 
 class History:
@@ -84,12 +90,19 @@ class History:
         try:
             await responses.begin()
             received_at = monotonic()
+            is_ignored: bool | None = None
             while responses.next_revision <= until:
                 try:
                     events = (await responses.next(monotonic() + quiet_seconds)).events
                 except TimeoutError:
                     if monotonic() - received_at > _MAX_SILENCE_SECONDS:
                         raise CallError(Code.DEADLINE_EXCEEDED, "the server stopped sending the history") from None
+                    if monotonic() - received_at > quiet_seconds + _IGNORED_SECONDS and is_ignored is None:
+                        is_ignored = await self._ignores_progress(until)
+                        quiet_seconds = _IGNORED_SECONDS if is_ignored else quiet_seconds
+                    elif is_ignored and await self._is_unchanged(responses.next_revision - 1, until):
+                        print_status(_PROXY_WARNING)
+                        return
                     await responses.request_progress()
                     continue
                 if events and events[-1].kv.mod_revision > until:
@@ -98,6 +111,30 @@ class History:
                 received_at = monotonic()
         finally:
             responses.close()
+
+    async def _ignores_progress(self, revision: int) -> bool:
+        """Return whether the server ignores progress requests, rather than being busy with a long history."""
+        probe, deadline = Responses(self._cluster, self._key, b"", revision), monotonic() + _IGNORED_SECONDS
+        try:
+            await probe.begin()
+            while monotonic() < deadline:
+                await probe.request_progress()
+                with suppress(TimeoutError):
+                    if not (await probe.next(monotonic() + _QUIET_SECONDS)).events:
+                        return False
+            return True
+        finally:
+            probe.close()
+
+    async def _is_unchanged(self, earlier: int, later: int) -> bool:
+        """Return whether the range has the same keys and versions at both revisions."""
+        cluster, key, end = self._cluster, self._key, self._range_end
+        before = await range_of(cluster, key, range_end=end, revision=earlier, count_only=True)
+        after = await range_of(cluster, key, range_end=end, revision=later, count_only=True)
+        written = await range_of(
+            cluster, key, range_end=end, revision=later, min_mod_revision=earlier + 1, keys_only=True, limit=1
+        )
+        return before.count == after.count and not written.kvs
 
     async def _quiet_seconds(self) -> float:
         path = "/etcdserverpb.Maintenance/Status"

@@ -17,6 +17,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.ctl import undoing
 from dualmode.main import main
 from tests.interop.grpc_client import connect
+from tests.interop.test_proxy_namespace import start_etcd_proxy
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 
@@ -331,3 +332,20 @@ def test_a_missing_permission_or_wrong_password_prints_a_one_line_error(tmp_path
             assert main(["ctl", "--endpoints", member.url, "--user", user, *command.split()], {}) == status
             errors = [line for line in capsys.readouterr().err.splitlines() if not line.startswith("writing;")]
             assert [expected in line for line in errors] == [True] * bool(status), errors
+
+
+@pytest.mark.slow
+def test_changes_ends_through_etcds_proxy_which_ignores_progress_requests(server_pool, tmp_path, capsys):
+    """The last revision is outside the range, so no event marks the end of the history."""
+    proxy = start_etcd_proxy(tmp_path, server_pool.etcd(purpose="undo"))
+    try:
+        with connect(proxy) as client:
+            created = client.Put(key=b"proxied/a").header.revision
+            client.DeleteRange(key=b"proxied/a")
+            client.Put(key=b"outside")
+        assert main(["ctl", "--endpoints", proxy.url, "changes", "--prefix", "proxied/", f"--rev={created}"], {}) == 0
+    finally:
+        proxy.stop()
+    output, errors = capsys.readouterr()
+    assert f"revision {created} created proxied/a\nrevision {created + 1} deleted proxied/a\n" in output
+    assert "connect to a member instead of etcd's grpc-proxy" in errors
