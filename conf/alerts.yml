@@ -84,6 +84,13 @@ groups:
         annotations:
           summary: "The event loop of {{ $labels.instance }} is stalling, which delays all clients. Its log names the cause"
 
+      - alert: BackupFailing
+        expr: dualmode_backup_last_run_failed == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup job on {{ $labels.instance }} fails or needs an operator. Its log names the cause"
+
       - alert: NoBackup
         expr: time() - dualmode_backup_last_success_timestamp_seconds > 86400
         labels: {severity: warning}

@@ -23,6 +23,10 @@ storage:
 # volume is an older copy. A duration such as 5m limits that wait; use it only if volumes are never restored from copies.
 witnessTimeout: ""
 
+# Whether members whose volumes are all empty wait for a backup instead of founding an empty cluster. Set it to true once the
+# cluster exists.
+forbidEmptyCluster: false
+
 # Further flags for the members, such as --auto-compaction-retention=1h.
 extraArgs: []
 
@@ -48,8 +52,14 @@ backup:
   credentialsSecretName: ""
 
 restore:
-  # Whether a cluster whose volumes are all empty starts from the newest backup at backup.location.
+  # Whether a cluster whose volumes are all empty starts from the newest backup.
   enabled: false
+  # Where to restore from, if not from backup.location. It is only read, so a drill can name production's backups here.
+  location: ""
+  # A Secret with the provider's variables for restoring, if not backup.credentialsSecretName.
+  credentialsSecretName: ""
+  # The name of the backup to restore if the members report several candidates. Remove it afterwards.
+  candidate: ""
   # A Secret whose key identity.txt holds the age private key. Required with backup.encryptFor.
   identitySecretName: ""
 

@@ -35,7 +35,7 @@ def test_an_unusable_url_is_refused(monkeypatch, text, expected):
 )
 def test_a_mistyped_url_is_not_taken_for_a_directory(tmp_path, monkeypatch, text):
     monkeypatch.chdir(tmp_path)
-    (tmp_path / "s3:" / "b" / "etcd").mkdir(parents=True)  # as release 08eb9d1 created it
+    (tmp_path / "s3:" / "b" / "etcd").mkdir(parents=True)  # as release 0.2.0 created it
     for interpret in (open_location, single_file):
         with pytest.raises(StartError, match="looks like a mistyped URL"):
             interpret(text)

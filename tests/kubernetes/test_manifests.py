@@ -1,5 +1,6 @@
 """The chart's values, and its manifests as a real kube-apiserver validates them."""
 
+import json
 import secrets
 import time
 
@@ -8,6 +9,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from dualmode.main import main
 from tests.interop.processes import free_port, start_program
 from tests.interop.servers import start_dualmode
 from tests.kubernetes.chart import NAMESPACE, RELEASE, RenderError, needs, render
@@ -17,6 +19,7 @@ pytestmark = needs("helm")
 EVERYTHING = {
     "replicas": 5,
     "witnessTimeout": "5m",
+    "forbidEmptyCluster": True,
     "antiAffinity": "preferred",
     "tls": {"certManager": {"enabled": True}},
     "storage": {"className": "fast"},
@@ -35,6 +38,7 @@ EVERYTHING = {
         ({"tls": {"secretName": "a", "certManager": {"enabled": True}}}, "exactly one of"),
         ({"restore": {"enabled": True}}, "needs backup.location"),
         ({"restore": {"enabled": True}, "backup": EVERYTHING["backup"]}, "needs restore.identitySecretName"),
+        ({"restore": {"location": "s3://bucket/etcd"}}, "needs restore.enabled"),
         ({"replicaCount": 5}, "replicaCount"),
         ({"backup": {"location": "/backups"}}, "location"),
     ],
@@ -59,6 +63,16 @@ def test_pods_mount_only_secrets_that_cert_manager_creates():
     assert "commonName" not in manifests["Certificate", f"{RELEASE}-proxy"]["spec"]
 
 
+def test_a_drill_reads_its_restore_location_and_writes_no_backups():
+    restore = {"enabled": True, "location": "s3://bucket/etcd", "credentialsSecretName": "reader", "candidate": "name"}
+    manifests = render(restore=restore, forbidEmptyCluster=True)
+    (member,) = manifests["StatefulSet", RELEASE]["spec"]["template"]["spec"]["containers"]
+    flags = {"--restore-from=s3://bucket/etcd", "--restore-candidate=name", "--cluster-forbid-empty"}
+    assert flags <= set(member["args"])
+    assert member["envFrom"] == [{"secretRef": {"name": "reader"}}]
+    assert "CronJob" not in {kind for kind, _ in manifests}
+
+
 def pod_templates(manifests):
     specs = [manifest["spec"].get("jobTemplate", manifest)["spec"] for manifest in manifests.values()]
     return [spec["template"] for spec in specs if "template" in spec]
@@ -66,7 +80,7 @@ def pod_templates(manifests):
 
 @pytest.fixture
 def api(tmp_path):
-    """Return a client of a kube-apiserver that stores its objects in dualmode."""
+    """Return a client of a kube-apiserver. It has the dualmode `member` that stores the objects, and its `token`."""
     token, port = secrets.token_hex(), free_port()
     (tmp_path / "tokens").write_text(f"{token},admin,1,system:masters\n")
     key = ec.generate_private_key(ec.SECP256R1()).private_bytes(
@@ -90,6 +104,7 @@ def api(tmp_path):
                 assert server.poll() is None, (tmp_path / "kube-apiserver.log").read_text()[-2000:]
                 assert time.monotonic() < deadline, "kube-apiserver did not become ready"
                 time.sleep(0.2)
+            client.member, client.token = member, token
             yield client
     finally:
         server.kill()
@@ -128,3 +143,69 @@ def test_kubernetes_accepts_the_manifests_in_a_restricted_namespace(api):
             assert (response.status_code, response.headers.get("warning")) == (201, None), response.text
     unrestricted = {"containers": [{"name": "member", "image": "dualmode"}]}
     assert create(api, {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "pod"}, "spec": unrestricted}).is_error
+
+
+@pytest.fixture
+def controllers(api, tmp_path):
+    """Run the controllers that delete namespaces and release volume claims."""
+    config = {
+        "clusters": [{"name": "c", "cluster": {"server": str(api.base_url), "insecure-skip-tls-verify": True}}],
+        "users": [{"name": "u", "user": {"token": api.token}}],
+        "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
+        "current-context": "x",
+    }
+    (tmp_path / "kubeconfig").write_text(json.dumps(config))
+    flags = [f"--kubeconfig={tmp_path}/kubeconfig", "--secure-port=0", "--leader-elect=false"]
+    flags += ["--controllers=namespace,pvc-protection", f"--flex-volume-plugin-dir={tmp_path}"]
+    manager = start_program(["kube-controller-manager", *flags], tmp_path / "kube-controller-manager.log")
+    yield
+    manager.kill()
+    manager.wait()
+
+
+def wait_until_gone(api, path):
+    deadline = time.monotonic() + 120
+    while api.get(path).status_code != 404:
+        assert time.monotonic() < deadline, f"{path} was not deleted"
+        time.sleep(0.2)
+
+
+@pytest.mark.slow
+@needs("kube-apiserver", "kube-controller-manager")
+def test_the_manuals_undo_brings_back_a_deleted_namespace(api, controllers, capsys):
+    """Follows "Undoing a deletion in Kubernetes" in docs/backup.md."""
+
+    def ctl(*arguments):
+        assert main(["ctl", "--endpoints", api.member.url, *map(str, arguments)], {}) == 0
+        return capsys.readouterr().out
+
+    def create_namespace(name):
+        api.post("/api/v1/namespaces", json={"metadata": {"name": name}}).raise_for_status()
+        return f"/api/v1/namespaces/{name}"
+
+    shop, witness = create_namespace("shop"), create_namespace("witness")
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    objects = {"configmaps": {"data": {"a": "1"}}, "persistentvolumeclaims": {"spec": claim}}
+    for kind, fields in objects.items():
+        api.post(f"{shop}/{kind}", json={"metadata": {"name": "x"}} | fields).raise_for_status()
+    paths = [shop, *(f"{shop}/{kind}/x" for kind in objects)]
+    uids = [api.get(path).json()["metadata"]["uid"] for path in paths]
+    api.delete(shop).raise_for_status()
+    wait_until_gone(api, shop)
+
+    key = "/registry/namespaces/shop"
+    revisions = [change["revision"] for change in json.loads(ctl("changes", key, "-w", "json"))["changes"]]
+    assert "Terminating" in ctl("get", key, "--rev", revisions[-1] - 1, "-w", "fields")  # what must not come back
+    before = revisions[1] - 1
+    assert "Terminating" not in ctl("get", key, "--rev", before, "-w", "fields")
+    ctl("undo", key, "--rev", before, "--only-deleted", "--apply")
+    for kind in objects:
+        ctl("undo", "--prefix", f"/registry/{kind}/shop/", "--rev", before, "--only-deleted", "--apply")
+
+    # By the time the controllers have dealt with a later deletion, they have seen the restored objects.
+    api.delete(witness).raise_for_status()
+    wait_until_gone(api, witness)
+    restored = [api.get(path).json()["metadata"] for path in paths]
+    assert [(metadata.get("uid"), metadata.get("deletionTimestamp")) for metadata in restored] == [
+        (uid, None) for uid in uids
+    ]

@@ -1,9 +1,13 @@
 {{- $labels := include "dualmode.labels" (list . "member") }}
 {{- $host := printf "$(POD_NAME).%s" (include "dualmode.peers" .) }}
 {{- $restore := .Values.restore }}
-{{- if and $restore.enabled .Values.backup.encryptFor (not $restore.identitySecretName) }}
+{{- if and $restore.enabled (not $restore.location) .Values.backup.encryptFor (not $restore.identitySecretName) }}
 {{- fail "the backups are encrypted, so restore.enabled needs restore.identitySecretName" }}
 {{- end }}
+{{- if and $restore.location (not $restore.enabled) }}
+{{- fail "restore.location needs restore.enabled" }}
+{{- end }}
+{{- $credentials := $restore.credentialsSecretName | default .Values.backup.credentialsSecretName }}
 {{- $hasIdentity := and $restore.enabled $restore.identitySecretName }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -59,8 +63,15 @@ spec:
             {{- with .Values.witnessTimeout }}
             - {{ printf "--cluster-witness-timeout=%s" . | quote }}
             {{- end }}
+            {{- if .Values.forbidEmptyCluster }}
+            - --cluster-forbid-empty
+            {{- end }}
             {{- if $restore.enabled }}
-            - {{ required "restore.enabled needs backup.location" .Values.backup.location | printf "--restore-from=%s" | quote }}
+            {{- $location := $restore.location | default .Values.backup.location }}
+            - {{ required "restore.enabled needs backup.location or restore.location" $location | printf "--restore-from=%s" | quote }}
+            {{- with $restore.candidate }}
+            - {{ printf "--restore-candidate=%s" . | quote }}
+            {{- end }}
             {{- end }}
             {{- if $hasIdentity }}
             - --restore-identity=/run/restore/identity.txt
@@ -77,8 +88,8 @@ spec:
             - {name: ETCDCTL_ENDPOINTS, value: "https://{{ $host }}:2379"}
             {{- include "dualmode.rootVariables" . | nindent 12 }}
             - {name: TMPDIR, value: /var/tmp}
-          {{- if and $restore.enabled .Values.backup.credentialsSecretName }}
-          envFrom: [{secretRef: {name: {{ quote .Values.backup.credentialsSecretName }}}}]
+          {{- if and $restore.enabled $credentials }}
+          envFrom: [{secretRef: {name: {{ quote $credentials }}}}]
           {{- end }}
           ports:
             - {name: client, containerPort: 2379}
