@@ -52,7 +52,7 @@ from dualmode.member.snapshots.receiver import SnapshotReceiver
 from dualmode.member.snapshots.sender import SnapshotSender
 from dualmode.member.snapshots.service import SnapshotService
 from dualmode.member.state.alarms import Alarms
-from dualmode.member.state.applier import DEFAULT_DELETION_PACE, Applier, DeletionPace
+from dualmode.member.state.applier import Applier
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.state.identity import RequestIds
@@ -71,6 +71,7 @@ from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.waking import WakeUp
+from dualmode.storage.mvcc.budget import DEFAULT_BUDGET, ApplyBudget
 from dualmode.storage.mvcc.changes import Commit
 from dualmode.throttling.guard import RefusalLog
 
@@ -87,7 +88,7 @@ class MemberServer:
         peers: Peers | None = None,
         peer_client: PeerClient | None = None,
         watch_bounds: WatchBounds = DEFAULT_BOUNDS,
-        deletion_pace: DeletionPace = DEFAULT_DELETION_PACE,
+        apply_budget: ApplyBudget = DEFAULT_BUDGET,
     ) -> None:
         """`peers` is the transport to the other members. Without it, the member has no peers."""
         self.settings = settings
@@ -128,7 +129,7 @@ class MemberServer:
         self.space_guard = SpaceGuard(quota, self.store, alarms, opened.member_id, self._propose)
         #: None if no prefix has a quota.
         self.prefix_quotas = PrefixQuotas(settings.prefix_limits, self.store) if settings.prefix_limits else None
-        self.replica = self._make_replica(quota, alarms, deletion_pace)
+        self.replica = self._make_replica(quota, alarms, apply_budget)
         self.counters = self.replica.counters
         run_blocking = self.environment.run_blocking
         self.compactor = Compactor(
@@ -165,7 +166,7 @@ class MemberServer:
             self.peers.send_snapshot,
         )
 
-    def _make_replica(self, quota: Quota, alarms: Alarms, deletion_pace: DeletionPace) -> Replica:
+    def _make_replica(self, quota: Quota, alarms: Alarms, apply_budget: ApplyBudget) -> Replica:
         settings, opened = self.settings, self.opened
         applier = Applier(
             self.store,
@@ -176,7 +177,7 @@ class MemberServer:
             self.management,
             quota,
             self.space_guard.raise_alarm,
-            deletion_pace,
+            apply_budget,
         )
         free_space = FreeSpace(
             (settings.data_dir, opened.wal.directory),

@@ -328,7 +328,7 @@ class RawNode:
         """
         if applied is not None and entries and applied < entries[-1].index:
             first_index = entries[0].index
-            entries = [entry for entry in entries if entry.index <= applied]
+            entries = entries[: max(applied + 1 - first_index, 0)]
             self.core.log.hold(first_index - 1 + len(entries))
         if entries:
             entries_applied(self.core, entries)

@@ -14,25 +14,20 @@ class RowWriter(Protocol):
 
     def delete(self, key: bytes, /) -> None: ...
 
-    def delete_range(self, begin: bytes, end: bytes, /) -> None: ...
-
 
 class PostponedRows:
     """The changes of a batch that a full disk refused. Immutable, so any thread may read it.
 
-    `written` maps a row key to its new value, or to None for a deletion. All other rows in the half-open interval
-    `deleted` are deleted.
+    `written` maps a row key to its new value, or to None for a deletion.
     """
 
-    def __init__(self, written: Mapping[bytes, bytes | None], deleted: tuple[bytes, bytes] | None = None) -> None:
+    def __init__(self, written: Mapping[bytes, bytes | None]) -> None:
         self._written = written
         self._order = sorted(written)
-        self._deleted_range = deleted
 
     def covers(self, row: bytes) -> bool:
         """Return whether this overlay writes or deletes `row`, so that the store need not be read."""
-        deleted = self._deleted_range
-        return row in self._written or (deleted is not None and deleted[0] <= row < deleted[1])
+        return row in self._written
 
     def get(self, row: bytes) -> bytes | None:
         """Return the value of a row for which `covers` is true, or None if it is deleted."""
@@ -43,21 +38,10 @@ class PostponedRows:
     ) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the rows in [low, high), applying this overlay to those that `stored` yields."""
         changed = self._order[bisect_left(self._order, low) : bisect_left(self._order, high)]
-        return merge(self._left(low, high, stored), changed, self._written)
-
-    def _left(
-        self, low: bytes, high: bytes, stored: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]]
-    ) -> Iterator[tuple[bytes, bytes]]:
-        deleted_low, deleted_high = self._deleted_range or (high, high)
-        if low < min(deleted_low, high):
-            yield from stored(low, min(deleted_low, high))
-        if max(low, deleted_high) < high:
-            yield from stored(max(low, deleted_high), high)
+        return merge(stored(low, high), changed, self._written)
 
     def write_to(self, batch: RowWriter) -> None:
         """Add these changes to `batch`."""
-        if self._deleted_range is not None:
-            batch.delete_range(*self._deleted_range)
         for row in self._order:
             value = self._written[row]
             if value is None:

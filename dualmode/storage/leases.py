@@ -40,15 +40,15 @@ class Leases:
 
     def save(self, lease_id: int, ttl_seconds: int, remaining_seconds: int = 0) -> None:
         """Create or update a lease."""
-        self._pending.put(_row(lease_id), encode_lease(LeaseRow(lease_id, ttl_seconds, remaining_seconds)))
+        self._pending.put(lease_row(lease_id), encode_lease(LeaseRow(lease_id, ttl_seconds, remaining_seconds)))
 
     def remove(self, lease_id: int) -> None:
         """Delete a lease. The caller must first delete its keys, which detaches them."""
-        self._pending.put(_row(lease_id), None)
+        self._pending.put(lease_row(lease_id), None)
 
     def get(self, lease_id: int) -> LeaseRow | None:
         """Return the lease, or None if it does not exist."""
-        stored = self._pending.get(_row(lease_id))
+        stored = self._pending.get(lease_row(lease_id))
         return None if stored is None else decode_lease(stored)
 
     def all(self) -> list[LeaseRow]:
@@ -65,20 +65,18 @@ class Leases:
         """Detach `key` from the lease."""
         self._pending.put(rows.attachment_prefix(lease_id) + key, None)
 
-    def has_many(self, lease_id: int, count: int) -> bool:
-        """Return whether at least `count` keys were attached to the lease before the current pass."""
-        prefix = rows.attachment_prefix(lease_id)
-        attached = self._pending.backend.keys(prefix, prefix_end(prefix))
-        return sum(1 for _ in first(attached, count)) >= count
-
     def keys_of(self, lease_id: int) -> list[bytes]:
         """Return the keys attached to the lease, sorted."""
+        return self.keys_from(lease_id, b"", 0)
+
+    def keys_from(self, lease_id: int, start: bytes, limit: int) -> list[bytes]:
+        """Return the first `limit` keys (0: all) from `start` on that are attached to the lease."""
         prefix = rows.attachment_prefix(lease_id)
-        start = len(prefix)
-        return [row[start:] for row, _ in self._pending.rows(prefix, prefix_end(prefix))]
+        return [row[len(prefix) :] for row, _ in first(self._pending.rows(prefix + start, prefix_end(prefix)), limit)]
 
 
-def _row(lease_id: int) -> bytes:
+def lease_row(lease_id: int) -> bytes:
+    """Return the key of a lease's row."""
     return rows.bucket_prefix(b"lease") + (lease_id & _UINT64).to_bytes(8, "big")
 
 

@@ -101,7 +101,6 @@ def _check_request(data: bytes) -> None:
 
 
 def _check_entry(data: bytes) -> None:
-    requests.may_delete_many(data)
     decoded = outcome(DecodeError, requests.decode, data)
     lenient = outcome(DecodeError, lenient_decoding.read, data)
     expected = _library(pb.InternalRaftRequest, data)

@@ -21,6 +21,7 @@ from dualmode.member.server import MemberServer
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds
 from dualmode.raft import Message
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.storage.mvcc.budget import DEFAULT_BUDGET, ApplyBudget
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
 
 BOOTSTRAP = Bootstrap("default", {"default": ("http://localhost:2380",)}, "etcd-cluster")
@@ -60,6 +61,7 @@ async def running_member(
     forced_peer_urls: tuple[str, ...] | None = None,
     peers: Peers | None = None,
     watch_bounds: WatchBounds = DEFAULT_BOUNDS,
+    apply_budget: ApplyBudget = DEFAULT_BUDGET,
     **options: Any,
 ) -> AsyncIterator[MemberServer]:
     """Run a member on `directory`, yield it once it leads, and shut it down gracefully afterwards."""
@@ -69,7 +71,9 @@ async def running_member(
     )
     try:
         settings = CoreSettings(directory, free_space_bytes=0, **options)
-        member = MemberServer(settings, opened, Flusher(), environment, peers, watch_bounds=watch_bounds)
+        member = MemberServer(
+            settings, opened, Flusher(), environment, peers, watch_bounds=watch_bounds, apply_budget=apply_budget
+        )
         async with trio.open_nursery() as nursery:
             await nursery.start(member.run)
             with trio.fail_after(20):

@@ -23,8 +23,8 @@ from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.open_member import Bootstrap, open_member
 from dualmode.member.server import MemberServer
 from dualmode.member.state import identity
-from dualmode.member.state.applier import DeletionPace
 from dualmode.peer.interface import PeerIdentity
+from dualmode.storage.mvcc.budget import ApplyBudget
 from tests.sim.disk import Disk, SimulatedDiskSync, make_run_blocking
 from tests.sim.durability import SyncedLog
 from tests.sim.etcd_behaviour import behave_as_etcd
@@ -98,9 +98,9 @@ class MemberProcess:
         identity = PeerIdentity(self.opened.member_id, self.opened.cluster_id, (node.peer_url,), dualmode.ETCD_VERSION)
         self.transport: Any = SimulatedTransport(node.network, self, identity, node.snapshots)
         # Each step deletes one key and takes simulated time, so that faults can interrupt the preparation.
-        pace = DeletionPace(plan.large_deletion_keys, step_keys=1, step_seconds=0.0, pause_seconds=0.01)
+        budget = ApplyBudget(keys=plan.large_deletion_keys, pause_seconds=0.01)
         self.member = MemberServer(
-            options, self.opened, Flusher(), environment, peers=self.transport, peer_client=client, deletion_pace=pace
+            options, self.opened, Flusher(), environment, peers=self.transport, peer_client=client, apply_budget=budget
         )
         #: The RPC handlers by name, each behind its permission check.
         self.handlers: dict[str, Any] = {method.name: method.handler for method in self.member.methods()}

@@ -36,16 +36,16 @@ def forwarded_writes_fail_early(process: MemberProcess) -> None:
 
 
 def deletions_take_any_waiting_proposal(process: MemberProcess) -> None:
-    """Apply the proposal that waits at the index of a large deletion, even if it is from an earlier term."""
+    """Apply the proposal that waits at the index of an entry, even if it is from an earlier term."""
     waiting: Any = process.member.replica.pending.waiting
-    keep = type(waiting).keep
+    take = type(waiting).take
 
     class IgnoringTerms(type(waiting)):
         __slots__ = ()
 
-        def keep(self, index: int, term: int, request_id: int) -> None:
+        def take(self, index: int, term: int) -> Any:
             stale = self._by_index.get(index)
-            keep(self, index, term if stale is None else stale.term, request_id)
+            return take(self, index, term if stale is None else stale.term)
 
     waiting.__class__ = IgnoringTerms
 

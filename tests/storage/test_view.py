@@ -59,9 +59,10 @@ def test_a_limited_read_on_a_full_disk_reads_only_the_rows_that_it_returns(
 @pytest.mark.parametrize("limit_bytes", [0, 1, 200, 250, 30_000])
 def test_limited_reads_on_a_full_disk_return_every_row_once(tmp_path: Path, limit: int, limit_bytes: int) -> None:
     written = {b"a0000": None, b"a0002": None, b"a0003": b"new", b"a0004": b"", b"a0151": b"new", b"a9": b"last"}
-    remaining = {key: value for key, value in STORED.items() if not b"a0100" <= key < b"a0200"} | written
+    written |= {key: None for key in STORED if b"a0100" <= key < b"a0200" and key not in written}
+    remaining = STORED | written
     found: list[tuple[bytes, bytes]] = []
-    with view_of(CountingCursor(), PostponedRows(written, (b"a0100", b"a0200")), tmp_path) as view:
+    with view_of(CountingCursor(), PostponedRows(written), tmp_path) as view:
         while chunk := view.rows(found[-1][0] + b"\0" if found else b"a", b"b", limit, limit_bytes):
             found += chunk
     assert found == sorted((key, value) for key, value in remaining.items() if value is not None)

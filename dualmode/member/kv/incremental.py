@@ -22,9 +22,12 @@ from dualmode.api import etcdserverpb
 from dualmode.errors import LimitReached
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.state.kv import ranges, transaction_run
+from dualmode.member.state.kv.deferred_ranges import DeferredRange, DeferredRanges, Overlay
 from dualmode.member.state.kv.keys_only import without_values
 from dualmode.member.state.kv.ranges import SortOrder
 from dualmode.member.state.kv.transaction import RANGE, Compare, Operation, Transaction
+from dualmode.member.state.kv.transaction_run import DELETE_RESPONSE, RANGE_RESPONSE, TXN_RESPONSE
+from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import history, keyvalue, large_records, rows
 from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import interval
@@ -51,8 +54,6 @@ DEFAULT_BOUNDS: Final = StepBounds()
 JSON_BOUNDS: Final = StepBounds(JSON_STEP_KEYS, JSON_STEP_BYTES)
 
 
-#: Changes to apply on top of a view, in key order: (key, KeyValue), with None for a deletion.
-Overlay = list[tuple[bytes, bytes | None]]
 _key_of_change: Final = itemgetter(0)
 
 
@@ -87,6 +88,13 @@ def _in_steps(changes: Overlay, bounds: StepBounds) -> Iterator[list[bytes]]:
 def scan(view: View, key: bytes, range_end: bytes, revision: int, bounds: StepBounds) -> Iterator[list[bytes]]:
     """Yield an interval's KeyValues in key order, one possibly empty list per step. Revision 0 is the view's newest."""
     return _at_revision(view, key, range_end, revision, bounds) if revision else _newest(view, key, range_end, bounds)
+
+
+def _scan_parts(
+    view: View, parts: list[tuple[bytes, bytes]], revision: int, bounds: StepBounds
+) -> Iterator[list[bytes]]:
+    for key, range_end in parts:
+        yield from scan(view, key, range_end, revision, bounds)
 
 
 def lookup(view: View, key: bytes, revision: int, overlay: Overlay) -> bytes:
@@ -209,14 +217,17 @@ class IncrementalRange:
         bounds: StepBounds = DEFAULT_BOUNDS,
         kept_bytes: int = KEPT_BYTES,
         overlay: Overlay | None = None,
+        stored_parts: list[tuple[bytes, bytes]] | None = None,
     ) -> None:
         """Prepare to read `request` at `revision`, where 0 is the view's newest.
 
         `total` is the number of keys in the interval, needed only if the request `is_limited`. `check` is called with
-        the number and size of the records so far, and may raise to abort the read.
+        the number and size of the records so far, and may raise to abort the read. See `DeferredRange` for `overlay`
+        and `stored_parts`.
         """
         self._view = view
         self._overlay = overlay or []
+        self._parts = [(request.key, request.range_end)] if stored_parts is None else stored_parts
         self._request = request
         self._revision = revision
         self.header_field = header_field
@@ -269,12 +280,15 @@ class IncrementalRange:
             if self._limit:
                 kvs = kvs[: self._limit - sent]
             sent += len(kvs)
-            parts = ranges.elements(kvs)
-            chunk = without_values(parts) if self._request.keys_only else b"".join(parts)
+            chunk = self._field_of(kvs)
             sent_bytes += len(chunk)
             self._check(sent, sent_bytes)
             self.sent_keys, self.sent_bytes = sent, sent_bytes
             yield chunk
+
+    def _field_of(self, kvs: list[bytes]) -> bytes:
+        parts = ranges.elements(kvs)
+        return without_values(parts) if self._request.keys_only else b"".join(parts)
 
     def ending(self) -> bytes:
         """Return the `more` and `count` fields. They are only valid once `records` is exhausted."""
@@ -287,8 +301,7 @@ class IncrementalRange:
         yield self.ending()
 
     def _scan(self) -> Iterator[list[bytes]]:
-        request = self._request
-        steps = scan(self._view, request.key, request.range_end, self._revision, self._bounds)
+        steps = _scan_parts(self._view, self._parts, self._revision, self._bounds)
         return overlaid(steps, self._overlay, self._bounds) if self._overlay else steps
 
     def _counted(self) -> Iterator[bytes]:
@@ -339,31 +352,28 @@ class IncrementalRange:
         yield found
 
 
+def _unlimited(keys: int, size_bytes: int) -> None:
+    """Accept a response of any size."""
+
+
+class IncrementalDeletion(IncrementalRange):
+    """A DeleteRangeResponse whose previous values are read from a view. `fields` are its header and its count."""
+
+    def __init__(self, view: View, deferred: DeferredRange, fields: bytes, bounds: StepBounds) -> None:
+        super().__init__(
+            view, deferred.request, 0, fields, 0, _unlimited, bounds, 0, deferred.overlay, deferred.stored_parts
+        )
+
+    def _field_of(self, kvs: list[bytes]) -> bytes:
+        return b"".join([b"\x1a" + varint(len(kv)) + kv for kv in kvs])
+
+    def ending(self) -> bytes:
+        """Return nothing, because no field follows."""
+        return b""
+
+
 #: The parts of a response in order: serialized fields, and ranges that have been measured.
 _Parts = list[bytes | IncrementalRange]
-
-
-class DeferredRange:
-    """A range of a transaction that is read incrementally."""
-
-    def __init__(
-        self, request: etcdserverpb.RangeRequest, header_field: bytes, revision: int, overlay: Overlay
-    ) -> None:
-        self.request = request
-        self.header_field = header_field
-        #: The revision to read from the view, or 0 for its newest.
-        self.revision = revision
-        #: Changes that the range must see but that the view lacks.
-        self.overlay = overlay
-
-
-class DeferredRanges:
-    """The deferred ranges of one writing transaction, and the view that they read."""
-
-    def __init__(self, view: View) -> None:
-        self.view = view
-        #: Positions count all executed ranges of the transaction, including nested ones, from 0.
-        self.by_position: dict[int, DeferredRange] = {}
 
 
 class IncrementalTxn:
@@ -410,6 +420,7 @@ class IncrementalTxn:
             self._bounds,
             KEPT_BYTES - other_bytes,
             deferred.overlay,
+            deferred.stored_parts,
         )
         while not response.measure():
             yield
@@ -447,7 +458,7 @@ class IncrementalReadTxn(IncrementalTxn):
         for operation in transaction.success if has_succeeded else transaction.failure:
             inner: _Parts = []
             yield from self._add_operation(operation, inner)
-            _add_response(operation.kind == RANGE, inner, parts)
+            _add_response(RANGE_RESPONSE if operation.kind == RANGE else TXN_RESPONSE, inner, parts)
 
     def _add_operation(self, operation: Operation, parts: _Parts) -> Generator[None, None, None]:
         if operation.kind != RANGE:
@@ -475,12 +486,12 @@ class IncrementalReadTxn(IncrementalTxn):
 
 
 class IncrementalWriteTxn(IncrementalTxn):
-    """The response to a writing transaction that has been applied. In `message`, the deferred ranges are empty."""
+    """The response to a writing transaction that has been applied. In `message`, the deferred reads are empty."""
 
     def __init__(self, message: bytes, deferred: DeferredRanges, range_limit: RangeLimit, bounds: StepBounds) -> None:
         super().__init__(deferred.view, range_limit, bounds)
         self._deferred = deferred
-        self._position = -1
+        self._position = self._deletion_position = -1
         self._response = etcdserverpb.TxnResponse.FromString(message)
         self._measuring = self._add_transaction(self._response, self._parts)
 
@@ -497,13 +508,23 @@ class IncrementalWriteTxn(IncrementalTxn):
         for operation in response.responses:
             inner: _Parts = []
             is_range = operation.HasField("response_range")
+            is_deletion = operation.HasField("response_delete_range")
             self._position += is_range
+            self._deletion_position += is_deletion
             if operation.HasField("response_txn"):
                 yield from self._add_transaction(operation.response_txn, inner)
-                _add_response(False, inner, parts)
+                _add_response(TXN_RESPONSE, inner, parts)
             elif is_range and self._position in self._deferred.by_position:
                 yield from self._add_range(self._deferred.by_position[self._position], inner)
-                _add_response(True, inner, parts)
+                _add_response(RANGE_RESPONSE, inner, parts)
+            elif is_deletion and self._deletion_position in self._deferred.previous_by_position:
+                previous = self._deferred.previous_by_position[self._deletion_position]
+                fields = operation.response_delete_range.SerializeToString()
+                deletion = IncrementalDeletion(self._view, previous, fields, self._bounds)
+                while not deletion.measure():
+                    yield
+                inner.append(deletion)
+                _add_response(DELETE_RESPONSE, inner, parts)
             else:
                 self._count_inline(operation.response_range)
                 parts.append(etcdserverpb.TxnResponse(responses=[operation]).SerializeToString())
@@ -515,9 +536,8 @@ class IncrementalWriteTxn(IncrementalTxn):
         self._sent_bytes += size_bytes
 
 
-def _add_response(is_range: bool, inner: _Parts, parts: _Parts) -> None:
-    """Add a ResponseOp that consists of `inner`, which is a range or a nested transaction."""
-    tag = transaction_run.RANGE_RESPONSE if is_range else transaction_run.TXN_RESPONSE
+def _add_response(tag: bytes, inner: _Parts, parts: _Parts) -> None:
+    """Add a ResponseOp that consists of `inner`. `tag` names the kind of its operation."""
     parts.append(transaction_run.response_start(tag, _size_of(inner)))
     parts += inner
 

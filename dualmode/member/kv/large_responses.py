@@ -12,7 +12,7 @@ from dualmode.member.auth.call_access import Access
 from dualmode.member.kv.incremental import (
     DEFAULT_BOUNDS,
     JSON_BOUNDS,
-    DeferredRanges,
+    IncrementalDeletion,
     IncrementalRange,
     IncrementalReadTxn,
     IncrementalTxn,
@@ -23,6 +23,7 @@ from dualmode.member.kv.incremental import (
 from dualmode.member.kv.key_count import finish_count
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.state.kv.counts import CountIncompleteError, Counts
+from dualmode.member.state.kv.deferred_ranges import DeferredRanges
 from dualmode.member.state.kv.ranges import count_field
 from dualmode.member.state.kv.transaction import Transaction
 from dualmode.rpc.calls import ClientCall, ServerStream, UnaryCall
@@ -34,7 +35,7 @@ from dualmode.storage.mvcc.store import Store
 
 
 class LargeResponses:
-    """A member's scheduler for incremental Range, RangeStream and Txn responses."""
+    """A member's scheduler for incremental Range, RangeStream, DeleteRange and Txn responses."""
 
     def __init__(
         self,
@@ -97,6 +98,17 @@ class LargeResponses:
 
         async def begin(party: Party) -> IncrementalTxn:
             return IncrementalWriteTxn(message, deferred, self._range_limit, _bounds_for(call))
+
+        try:
+            await self._send(call, begin)
+        finally:
+            deferred.view.close()
+
+    async def deletion(self, call: UnaryCall, message: bytes, deferred: DeferredRanges) -> None:
+        """Read the previous values of an applied deletion and send the completed response."""
+
+        async def begin(party: Party) -> IncrementalRange:
+            return IncrementalDeletion(deferred.view, deferred.previous_by_position[0], message, _bounds_for(call))
 
         try:
             await self._send(call, begin)

@@ -32,7 +32,7 @@ from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.member.state.kv import fast_path, ranges
 from dualmode.member.state.kv.counts import CountIncompleteError
 from dualmode.member.state.kv.ranges import ReadTooLargeError
-from dualmode.member.state.kv.transaction import Transaction, parse_transaction
+from dualmode.member.state.kv.transaction import DeletionWithPrevious, Transaction, parse_transaction
 from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
@@ -202,7 +202,12 @@ class KvService:
         """
         request = decode(etcdserverpb.DeleteRangeRequest, message)
         checks.check_delete_range(request)
-        self._propose(request.SerializeToString(), request, call, call)
+        if not request.prev_kv:
+            self._propose(request.SerializeToString(), request, call, call)
+            return
+        reply = WriteTxnReply(call, self._store, self._range_limit, self.large_responses.deletion)
+        deletion = DeletionWithPrevious(request.key, request.range_end, reply)
+        self._propose(request.SerializeToString(), deletion, call, reply)
 
     def txn(self, call: UnaryCall, message: bytes) -> None:
         """Propose a transaction that may write, or read it locally like a range if it cannot."""

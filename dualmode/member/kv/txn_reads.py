@@ -13,9 +13,10 @@ from typing import Final
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.http.routing import PeerIdentity
-from dualmode.member.kv.incremental import STEP_BYTES, STEP_KEYS, DeferredRange, DeferredRanges
+from dualmode.member.kv.incremental import STEP_BYTES, STEP_KEYS
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.state.kv import ranges
+from dualmode.member.state.kv.deferred_ranges import DeferredRange, DeferredRanges
 from dualmode.member.state.kv.ranges import ReadTooLargeError
 from dualmode.rpc.calls import Metadata, UnaryCall
 from dualmode.storage.mvcc.store import Store
@@ -49,6 +50,11 @@ class BoundedReads:
     def current_revision(self) -> int:
         """The revision that reads see."""
         return self._store.current_revision
+
+    @property
+    def scanned_keys(self) -> int:
+        """The number of keys that have been read or counted."""
+        return self._scanned
 
     def get(self, key: bytes) -> bytes | None:
         self._check_budget()
@@ -106,7 +112,7 @@ class BoundedReads:
 
 
 class WriteTxnReply:
-    """The `RangeReader` and the `Reply` of a writing transaction on the member that responds.
+    """The `RangeReader` and the `Reply` of a writing transaction, or a deletion, on the member that responds.
 
     A range that is too large to read while the entry is applied is left empty in the response, and the state that it
     must see is pinned. `complete` then fills in those ranges and sends the response.
@@ -141,13 +147,18 @@ class WriteTxnReply:
     def read(self, request: etcdserverpb.RangeRequest, header_field: bytes) -> bytes:
         store = self._store
         self._position += 1
-        if self._reads is None:
-            # One batch can hold hundreds of transactions, so each gets only a small budget.
-            self._reads = BoundedReads(store, self._range_limit, STEP_KEYS, STEP_BYTES)
+        reads = self._reads
+        if reads is None:
+            # The batch's budget is only checked between entries, so each transaction gets a small one of its own.
+            reads = self._reads = BoundedReads(store, self._range_limit, STEP_KEYS, STEP_BYTES)
+        scanned_before = reads.scanned_keys
         try:
-            return ranges.execute(self._reads, request, header_field)
+            response = ranges.execute(reads, request, header_field)
         except ReadTooLargeError:
-            pass
+            store.meter.note(STEP_KEYS, STEP_BYTES)
+        else:
+            store.meter.note(reads.scanned_keys - scanned_before, len(response))
+            return response
         if self._deferred is None:
             self._deferred = DeferredRanges(store.backend.view(has_twin=True))
         # The view has everything up to the previous batch. Changes since then are read from the overlay.
@@ -156,6 +167,9 @@ class WriteTxnReply:
         stored_revision = revision if revision < store.state.revision else 0
         self._deferred.by_position[self._position] = DeferredRange(request, header_field, stored_revision, overlay)
         return header_field
+
+    def defer(self, deferred: DeferredRanges) -> None:
+        self._deferred = deferred
 
     @property
     def is_awaited(self) -> bool:

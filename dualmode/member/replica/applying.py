@@ -1,7 +1,8 @@
 """Applying committed entries to the store in batches, and waking the requests that wait for them.
 
 A batch's effects and its applied index reach the store atomically, so a crash always leaves the state after some entry.
-Entries whose cost grows with the data are prepared incrementally first (see `large_deletions.py`).
+A batch ends when its budget of keys and bytes is spent. An entry that exceeds a whole budget is paused: it is executed
+in steps between other work, and published in a batch of its own.
 """
 
 from __future__ import annotations
@@ -13,16 +14,17 @@ import trio
 
 from dualmode import errors
 from dualmode.edge.flusher import Flusher
-from dualmode.errors import RpcError
-from dualmode.member.replica.large_deletions import LargeDeletions
+from dualmode.errors import NoSpaceError, RpcError
 from dualmode.member.replica.log_snapshot import LogSnapshot
-from dualmode.member.replica.proposals import PROPOSALS_PER_BATCH, ProposedChanges, WaitingProposals
+from dualmode.member.replica.proposals import PROPOSALS_PER_BATCH, Proposal, ProposedChanges, WaitingProposals
 from dualmode.member.replica.reads import LinearizableReads
 from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.state import requests
 from dualmode.member.state.applier import Applier
 from dualmode.member.state.cluster.conf_changes import apply_conf_change
-from dualmode.member.state.kv.transaction import SKIP_RANGES, Transaction
+from dualmode.member.state.kv.transaction import SKIP_RANGES, DeletionWithPrevious, RangeReader, Transaction
+from dualmode.member.state.paused_entry import PausedEntry
+from dualmode.member.state.requests import Request
 from dualmode.raft import ConfState, Entry, EntryType, RawNode
 from dualmode.rpc.calls import Reply
 from dualmode.runtime import log
@@ -35,6 +37,8 @@ Responses = list[tuple[Reply, bytes | RpcError]]
 
 #: The polling interval while the store cannot be written for lack of disk space.
 STORE_FULL_RETRY_SECONDS: Final = 0.01
+#: The most entry data applied in one batch, which bounds the work of decoding it.
+BATCH_BYTES: Final = 512 * 1024
 
 _log = log.get("replica")
 
@@ -62,54 +66,94 @@ class BatchApplier:
         #: Called when this member applies its first entry as the leader, after all entries of its predecessors.
         self.on_term_begun: list[Callable[[], None]] = []
         self._begun_term = 0
+        #: The entry after the applied index, if it is being executed in steps.
+        self.paused: PausedEntry | None = None
 
     def run(self, entries: list[Entry]) -> None:
-        """Apply `entries` as one store batch, then respond to the requests that were proposed on this member."""
+        """Apply the first `entries` as one store batch, then respond to the requests that were proposed on this member.
+
+        The store's applied index shows how many fitted. If an entry is paused, its steps must be complete.
+        """
+        paused = self.paused
+        if paused is not None:
+            self._finish(paused, entries[0])
+            return
         store, applier, waiting = self._store, self._applier, self._waiting
         responses: Responses = []
-        applied_before = store.applied_index
-        store.begin_batch()
+        applied_index, applied_term = store.applied_index, store.applied_term
+        store.begin_batch(applier.budget)
+        meter, data_bytes = store.meter, 0
         for entry in entries:
             index = entry.index
-            if index <= applied_before:
+            if index <= applied_index:
                 continue
             proposal = waiting.take(index, entry.term)
             if proposal is not None:  # It was proposed here while this member was the leader.
                 outcome = applier.apply(proposal.request, proposal.caller, index)
+                if outcome is None:
+                    self._put_off(index, proposal.request, proposal)
+                    break
                 responses.append((proposal.reply, outcome))
-            else:
-                self._apply_unknown(entry, responses)
-        last = entries[-1]
-        if last.index > applied_before:
-            commits = store.end_batch(last.index, last.term)
-        else:
-            commits = store.end_batch(applied_before, store.applied_term)
+            elif not self._apply_unknown(entry, responses):
+                break
+            applied_index, applied_term = index, entry.term
+            data_bytes += len(entry.data)
+            if data_bytes > BATCH_BYTES or meter.keys_left <= 0 or meter.bytes_left <= 0:
+                break
+        commits = store.end_batch(applied_index, applied_term)
         _respond(responses)
         if commits:  # Watch events are queued after the responses, so a writer does not wait for thousands of watchers.
             self._publish(commits)
 
-    def _apply_unknown(self, entry: Entry, responses: Responses) -> None:
-        """Apply an entry with no proposal at its index: a forwarded or foreign one, a change of members or a no-op."""
+    def _put_off(self, index: int, request: Request | None, proposal: Proposal | None) -> None:
+        """Leave an entry that exceeds the budget for the next batch, or pause it if it is the first of this one."""
+        assert request is not None, "an empty entry needs no budget"
+        if proposal is not None:
+            self._waiting.keep(index, proposal)
+        if index == self._store.applied_index + 1:
+            self.paused = self._applier.pause(request, _reader_of(proposal))
+
+    def _finish(self, paused: PausedEntry, entry: Entry) -> None:
+        self.paused = None
+        try:
+            outcome, commits = self._applier.finish(paused, entry.index, entry.term)
+        except NoSpaceError:
+            return  # The entry starts again when the store has space.
+        proposal = self._waiting.take(entry.index, entry.term)
+        if proposal is not None:
+            _respond([(proposal.reply, outcome)])
+        if commits:
+            self._publish(commits)
+
+    def _apply_unknown(self, entry: Entry, responses: Responses) -> bool:
+        """Apply an entry with no proposal at its index, and return whether it fitted into the batch.
+
+        It is a forwarded or foreign request, a change of members or a no-op.
+        """
         self._fail_displaced(entry, responses)
         if entry.type != EntryType.NORMAL:
             self._apply_change(entry, responses)
         elif entry.data:
-            self._apply_request(entry, responses)
+            return self._apply_request(entry, responses)
         elif self._begun_term < entry.term == self._node.term and self._node.leader == self._node.id:
             self._begun_term = entry.term
             for callback in self.on_term_begun:
                 callback()
+        return True
 
-    def _apply_request(self, entry: Entry, responses: Responses) -> None:
+    def _apply_request(self, entry: Entry, responses: Responses) -> bool:
         decoded = requests.decode(entry.data)
         forwarded = self._waiting.take_forwarded(decoded.request_id)
         request = decoded.request
-        if isinstance(request, Transaction):  # Only the member that responds reads the ranges.
-            proposed = None if forwarded is None else forwarded.request
-            request.range_reader = proposed.range_reader if isinstance(proposed, Transaction) else SKIP_RANGES
+        if isinstance(request, Transaction):
+            request.range_reader = _reader_of(forwarded)
         outcome = self._applier.apply(request, decoded.caller, entry.index)
+        if outcome is None:
+            self._put_off(entry.index, request, forwarded)
+            return False
         if forwarded is not None:
             responses.append((forwarded.reply, outcome))
+        return True
 
     def _fail_displaced(self, entry: Entry, responses: Responses) -> None:
         """Fail the local proposal at this index, if any, because another leader's entry was committed there."""
@@ -123,6 +167,16 @@ class BatchApplier:
         reply = self._changes.take(applied.change_id)
         if reply is not None:
             responses.append((reply, applied.error or b""))
+
+
+def _reader_of(proposal: Proposal | None) -> RangeReader | None:
+    """Return the reader for an entry's ranges and previous values. Only the member that responds reads them."""
+    if proposal is None:
+        return SKIP_RANGES
+    request = proposal.request
+    if isinstance(request, Transaction):
+        return request.range_reader
+    return request.range_reader if isinstance(request, DeletionWithPrevious) else None
 
 
 def _respond(responses: Responses) -> None:
@@ -143,7 +197,6 @@ class ApplyScheduler:
         reads: LinearizableReads,
         counters: ReplicaCounters,
         flusher: Flusher,
-        large_deletions: LargeDeletions,
         on_applied: Callable[[], None],
     ) -> None:
         """`on_applied` is called after each batch."""
@@ -152,56 +205,44 @@ class ApplyScheduler:
         self._reads = reads
         self._counters = counters
         self._flusher = flusher
-        self.large_deletions = large_deletions
         self._moved = Signal()
         self._on_applied = on_applied
 
-    def apply_now(self, entries: list[Entry]) -> bool:
-        """Apply `entries` if they fit into one batch and nothing has to be waited for; return whether they did."""
-        count = len(entries)
-        if (
-            count > PROPOSALS_PER_BATCH
-            or self.large_deletions.batch_length(entries) < count
-            or not self._store.backend.can_write
-        ):
-            return False
-        self.apply(entries)
-        return True
+    @property
+    def paused(self) -> PausedEntry | None:
+        """The entry that is being executed in steps, if any."""
+        return self._batches.paused
 
-    async def apply_all(self, entries: list[Entry]) -> int:
-        """Apply `entries` in bounded batches, yielding between them, and return the last index applied.
+    def apply_now(self, entries: list[Entry]) -> int:
+        """Apply one batch from the start of `entries`, and respond to the writes and reads that were waiting for it.
 
-        It stops before an entry that has to be prepared first.
+        The store must be writable. Returns the index up to which the entries are applied.
         """
-        start = 0
-        while start < len(entries):
-            if start:
-                await trio.lowlevel.checkpoint()
-            chunk = entries[start : start + PROPOSALS_PER_BATCH]
-            count = self.large_deletions.batch_length(chunk)
-            if not count and not self.large_deletions.is_prepared(chunk[0]):
-                return chunk[0].index - 1
-            if count < len(chunk):
-                chunk = chunk[: count or 1]  # A prepared entry gets a batch of its own.
-            if not self._store.backend.can_write:
-                await self.until_writable()
-            self.apply(chunk)
-            start += len(chunk)
-        return entries[-1].index
-
-    def apply(self, entries: list[Entry]) -> None:
-        """Apply one batch, and send the responses to the writes and reads that were waiting for it."""
+        if len(entries) > PROPOSALS_PER_BATCH:
+            entries = entries[:PROPOSALS_PER_BATCH]
         with self._flusher:
             self._batches.run(entries)
-            self._counters.applied_index = entries[-1].index
+            applied_index = min(self._store.applied_index, entries[-1].index)
+            self._counters.applied_index = applied_index
             self._moved.set()
             for read in self._reads.applied(self._store.applied_index):
                 read.serve()
             self._on_applied()
+        return applied_index
+
+    def step(self) -> bool:
+        """Continue the paused entry, and return whether the next batch may be applied."""
+        paused = self._batches.paused
+        assert paused is not None, "no entry is paused"
+        try:
+            return paused.step()
+        except NoSpaceError:
+            self._batches.paused = None  # The next batch starts it again, when the store has space.
+            return True
 
     def installed(self, conf_state: ConfState) -> None:
         """Continue from a snapshot that has replaced the store."""
-        self.large_deletions.drop()
+        self._batches.paused = None  # The snapshot includes its entry.
         self._batches.conf_state = conf_state
         self._counters.applied_index = self._store.applied_index
         self.serve_reads()

@@ -141,7 +141,7 @@ class WaitingProposals:
     def __init__(self) -> None:
         self._by_index: dict[int, Proposal] = {}
         self._forwarded: dict[int, Proposal] = {}
-        #: The index and proposal of the entry that is being prepared.
+        #: The index and proposal of the entry that has to wait for the next batch, or is paused.
         self._kept: tuple[int, Proposal] | None = None
         #: The latest deadline of the proposals that may follow younger ones in a table, or 0 if there are none.
         self._unordered_until = 0.0
@@ -149,11 +149,9 @@ class WaitingProposals:
     def __len__(self) -> int:
         return len(self._by_index) + len(self._forwarded) + (self._kept is not None)
 
-    def keep(self, index: int, term: int, request_id: int) -> None:
-        """Exempt the proposal of the entry at `index` and `term` from its timeout while it is being prepared."""
-        proposal = self.take(index, term) or self.take_forwarded(request_id)
-        if proposal is not None:
-            self._kept = index, proposal
+    def keep(self, index: int, proposal: Proposal) -> None:
+        """Put back the taken proposal of the next entry to apply, at `index`. It no longer times out."""
+        self._kept = index, proposal
 
     def enter(self, first_index: int, term: int, batch: list[Proposal]) -> None:
         """Track a batch that was appended at `first_index`."""

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -27,10 +26,8 @@ import trio
 from dualmode import errors
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
-from dualmode.errors import NoSpaceError
-from dualmode.member.replica.applying import ApplyScheduler, BatchApplier
+from dualmode.member.replica.applying import STORE_FULL_RETRY_SECONDS, ApplyScheduler, BatchApplier
 from dualmode.member.replica.free_space import FreeSpace
-from dualmode.member.replica.large_deletions import LargeDeletions
 from dualmode.member.replica.leadership import Leadership
 from dualmode.member.replica.log_writer import LogWrite, LogWriter
 from dualmode.member.replica.peer_messages import PeerMessages
@@ -165,11 +162,9 @@ class Replica:
         )
         self._batches = BatchApplier(node, conf_state, applier, pending.waiting, pending.changes, hooks.publish)
         self.on_term_begun = self._batches.on_term_begun
-        #: Entries that must be prepared incrementally before they are applied.
-        large_deletions = LargeDeletions(applier, pending.waiting)
-        self.applying = ApplyScheduler(
-            store, self._batches, pending.reads, counters, flusher, large_deletions, hooks.on_applied
-        )
+        self.applying = ApplyScheduler(store, self._batches, pending.reads, counters, flusher, hooks.on_applied)
+        #: Whether Raft withholds committed entries because the last batch left some. The task lets applying continue.
+        self._is_applying_held = False
         self._slow_apply_seconds = settings.slow_apply_seconds
         #: The Ready that the task has to complete, because it involves waiting. Nothing else is processed until then.
         self._blocked: _BlockedReady | None = None
@@ -307,7 +302,7 @@ class Replica:
             nursery.start_soon(self.peer_messages.run)
             try:
                 # The node does not know that it is a voter until the committed entries have been applied.
-                await self._work()
+                await self._replay()
                 if self.has_sole_voter:
                     # No other member can vote, so waiting for an election timeout would only delay the start.
                     self.node.campaign()
@@ -322,20 +317,31 @@ class Replica:
                 self._is_running = False
                 self.pending.stop()
 
+    async def _replay(self) -> None:
+        """Apply all entries that were committed before the start."""
+        await self._work()
+        while self._is_applying_held:
+            await self._continue_applying()
+            self._handle_readies()
+            await self._complete_all_blocked()
+
     async def _work(self) -> None:
         """Process pending work, including the steps that involve waiting."""
+        if self._is_applying_held and not self._is_blocked:
+            await self._continue_applying()
         if self._error is not None:
             raise self._error
         if not self._is_blocked:
             self._process()
+        await self._complete_all_blocked()
+
+    async def _complete_all_blocked(self) -> None:
         while self._is_blocked:
             await self._complete_blocked()
             self._handle_readies()
-        if self.applying.large_deletions.is_preparing:
-            await self._prepare()
 
     def _has_work(self) -> bool:
-        if self.applying.large_deletions.is_preparing or self._log_writer.written:
+        if self._is_applying_held or self._log_writer.written:
             return True
         if self._is_stalled:
             return False
@@ -452,10 +458,9 @@ class Replica:
                 self._deliver_written()
         entries = ready.committed_entries
         if entries:
-            trace = Trace()
-            if not self.applying.apply_now(entries):
+            if not self.store.backend.can_write:
                 return _BlockedReady(ready, None)
-            self._note_applied(entries, None, trace)
+            self._apply(entries)
         self._note_leadership()
         return None
 
@@ -467,8 +472,8 @@ class Replica:
             await self._write_and_wait(ready, blocked.responses)
             self.applying.serve_reads()
         if ready.committed_entries:
-            trace = Trace()
-            self._note_applied(ready.committed_entries, await self.applying.apply_all(ready.committed_entries), trace)
+            await self.applying.until_writable()
+            self._apply(ready.committed_entries)
         self._note_leadership()
         self._blocked = None
 
@@ -482,7 +487,7 @@ class Replica:
         if ready.snapshot is not None:
             self.pending.waiting.note_snapshot()
             await self.install(ready, ready.snapshot)
-            self.node.resume_applying()  # The snapshot includes any entry that was being prepared.
+            self._resume_applying()  # The snapshot includes any entry that was paused.
             self._send(self.node.report_written(responses), True, False)
 
     def _deliver_written(self) -> None:
@@ -499,11 +504,14 @@ class Replica:
         if to_peers:
             self._send(to_peers, commit_moved, False)
 
-    def _note_applied(self, entries: list[Entry], applied: int | None, trace: Trace) -> None:
-        """Report `entries` to Raft as applied; with `applied`, only up to that index."""
+    def _apply(self, entries: list[Entry]) -> None:
+        """Apply one batch of `entries`. Raft takes back the rest, so that its other work continues in between."""
+        trace = Trace()
+        applied_index = self.applying.apply_now(entries)
         trace.step("applied and responded")
-        self.node.report_applied(entries, applied)
-        self._warn_if_slow(trace, 0, len(entries))
+        self.node.report_applied(entries, applied_index)
+        self._is_applying_held = applied_index < entries[-1].index
+        self._warn_if_slow(trace, 0, applied_index + 1 - entries[0].index)
 
     def _warn_if_slow(self, trace: Trace, entries_written: int, entries_applied: int) -> None:
         if trace.took_seconds() > self._slow_apply_seconds:
@@ -535,16 +543,17 @@ class Replica:
             pending.reads.retry()
             self._wake_up()
 
-    async def _prepare(self) -> None:
-        """Run one step of preparing a large deletion, and yield to other tasks."""
+    async def _continue_applying(self) -> None:
+        """Yield to other tasks, then run one step of the paused entry or allow the next batch."""
+        await trio.sleep(self.applier.budget.pause_seconds)
         if not self.store.backend.can_write:
-            await trio.sleep(self._tick_seconds)
-            return
-        with suppress(NoSpaceError):  # `can_write` shows when the store has space again.
-            if self.applying.large_deletions.step():
-                self.node.resume_applying()
-                self._wake.set()
-        await trio.sleep(self.applier.deletion_pace.pause_seconds)
+            await trio.sleep(STORE_FULL_RETRY_SECONDS)
+        elif self.applying.paused is None or self.applying.step():
+            self._resume_applying()
+
+    def _resume_applying(self) -> None:
+        self._is_applying_held = False
+        self.node.resume_applying()
 
     def _send(self, messages: list[Message], commit_moved: bool, may_delay: bool) -> None:
         with self._flusher:

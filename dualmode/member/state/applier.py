@@ -3,12 +3,15 @@
 A table maps each kind of request to a method, which returns the serialized response or raises `RpcError` without
 changing anything. The replica calls the applier inside an apply batch. With authentication enabled, each entry is
 authorized first, because users and roles may have changed since it was proposed.
+
+An entry whose work depends on the data first reads what it will touch, within the batch's budget. If that does not
+suffice, it is left for the next batch, or executed as a `PausedEntry` if it had the whole budget.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 from dualmode import errors
 from dualmode.api import etcdserverpb, membershippb
@@ -24,31 +27,18 @@ from dualmode.member.state.downgrade import Downgrade, parse_version
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.state.kv import ranges, transaction_run, writes
 from dualmode.member.state.kv.fast_path import SimplePut
+from dualmode.member.state.kv.metered_reads import MeteredReads
 from dualmode.member.state.kv.ranges import ReadView
-from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, Operation, Transaction
+from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, Deletion, Operation, RangeReader, Transaction
 from dualmode.member.state.kv.writes import WriteView
 from dualmode.member.state.leases import LeaseRegistry
 from dualmode.member.state.missing_checks import NESTED_SPACE, PERMISSIONS_UNDER_ALARM, PERMITTED_KEYS, MissingChecks
+from dualmode.member.state.paused_entry import PausedEntry
 from dualmode.member.state.quota import UNLIMITED, Quota, cost_bytes
 from dualmode.member.state.requests import Request
-from dualmode.storage.mvcc.head_cache import head_rows
-from dualmode.storage.mvcc.large_deletion import LargeDeletion
+from dualmode.storage.mvcc.budget import DEFAULT_BUDGET, ApplyBudget, OverBudgetError
+from dualmode.storage.mvcc.changes import Commit
 from dualmode.storage.mvcc.store import Store
-
-
-class DeletionPace(NamedTuple):
-    """Which deletions are prepared incrementally, and in what steps. Simulations make small ones take that path."""
-
-    #: The fewest keys of a deletion that is prepared.
-    min_keys: int = 1000
-    #: The number of keys processed between two checks of the clock.
-    step_keys: int = 100
-    #: How long one step may hold the event loop, and the pause after it.
-    step_seconds: float = 0.001
-    pause_seconds: float = 0.0
-
-
-DEFAULT_DELETION_PACE: Final = DeletionPace()
 
 
 class Operations(NamedTuple):
@@ -118,7 +108,7 @@ class Applier:
         management: Management,
         quota: Quota = UNLIMITED,
         on_quota_exceeded: Callable[[], None] = lambda: None,
-        deletion_pace: DeletionPace = DEFAULT_DELETION_PACE,
+        budget: ApplyBudget = DEFAULT_BUDGET,
     ) -> None:
         """`on_quota_exceeded` is called within the apply batch, after applying a request that exceeds the quota."""
         self.store = store
@@ -129,7 +119,7 @@ class Applier:
         self.counts = ApplyCounts()
         self.downgrade = Downgrade(store)
         self.quota = quota
-        self.deletion_pace = deletion_pace
+        self.budget = budget
         self.on_quota_exceeded = on_quota_exceeded
         self.accounts = management.accounts
         self.missing_checks = MissingChecks(store)
@@ -137,8 +127,7 @@ class Applier:
         self._management = management
         #: The index of the entry being applied.
         self._index = 0
-        #: The next entry's deletion, if it has been prepared incrementally.
-        self.prepared: LargeDeletion | None = None
+        self._metered = MeteredReads(store)
         self.effects: dict[int, Effect] = {
             requests.PUT: self._put,
             requests.DELETE_RANGE: self._delete_range,
@@ -176,70 +165,37 @@ class Applier:
         header = self.headers.field(store.revision)
         return header if previous is None else header + ranges.field(previous)
 
-    def is_large(self, request: Request | None) -> bool:
-        """Return whether a request may delete so many keys that it should be prepared. Ignores the open batch."""
-        maximum = self.deletion_pace.min_keys
-        if isinstance(request, etcdserverpb.DeleteRangeRequest):
-            interval = head_rows(request.key, request.range_end)
-            return bool(request.range_end) and self.store.backend.count_page(*interval, maximum)[0] >= maximum
-        if isinstance(request, Transaction):
-            branches = transaction_run.only_deletion(request.success), transaction_run.only_deletion(request.failure)
-            return any(self.is_large(operation) for operation in branches)
-        return isinstance(request, etcdserverpb.LeaseRevokeRequest) and self.store.leases.has_many(request.ID, maximum)
-
-    def prepare(self, request: Request, caller: Caller) -> bool:
-        """Start a large deletion between apply batches. Step `prepared` until it is done, then apply the request.
-
-        Returns False if the request will be refused or turns out not to be large.
-        """
-        if self._refusal(request, caller) is not None:
-            return False
-        if isinstance(request, Transaction):
-            branch = request.success if transaction_run.holds(self.store, request) else request.failure
-            deletion = transaction_run.only_deletion(branch)
-            if deletion is None or not self.is_large(deletion):
-                return False
-            request = deletion
-        if isinstance(request, etcdserverpb.DeleteRangeRequest):
-            self.prepared = self.store.prepare_deletion(request.key, request.range_end, request.prev_kv)
-        else:
-            assert isinstance(request, etcdserverpb.LeaseRevokeRequest), "no other request is large"
-            self.prepared = self.store.prepare_lease_deletion(request.ID)
-        return True
-
-    def _delete_range(self, request: etcdserverpb.DeleteRangeRequest) -> bytes:
-        self.counts.add(operations_of([Operation(DELETE_RANGE, request)]))
-        if self.prepared is not None:
-            deletion, self.prepared = self.prepared, None
-            self.store.delete_prepared(deletion)
-            return writes.delete_range_response(self._header_field(), deletion.count, deletion.previous)
+    def _delete_range(self, request: Deletion) -> bytes:
+        operations = [Operation(DELETE_RANGE, request)]
+        self._metered.check_writes(operations)
+        self.counts.add(operations_of(operations))
         return writes.delete_range(self.store, request, self._header_field)
 
     def _txn(self, transaction: Transaction) -> bytes:
-        store, puts = self.store, transaction.puts
-        taken = transaction_run.holds(store, transaction)
-        if self.prepared is not None:
-            deletion, self.prepared = self.prepared, None
-            store.delete_prepared(deletion)
-            body = transaction_run.deletion_response(store, taken, deletion.count, deletion.previous)
-            done = Operations(deletes=1)
-        elif taken and puts is not None:
+        store, puts, metered = self.store, transaction.puts, self._metered
+        taken = transaction_run.holds(metered, transaction)
+        if taken and puts is not None:
             # The common case: plain puts need no checks and do not depend on each other.
             store.put_all(puts)
             body = transaction_run.puts_response(store.revision, len(puts))
             done = Operations(puts=len(puts), put_bytes=sum([len(key) + len(value) for key, value in puts]))
         else:
-            path = transaction_run.evaluate(store, transaction, taken)
+            path = transaction_run.evaluate(metered, transaction, taken)
+            operations = transaction_run.on_path(transaction, path)
+            metered.check_writes(operations)
             transaction_run.check(store, self._leases, transaction, path, store.compacted, self._is_since_3_6)
             store.begin_transaction()
             body = transaction_run.execute(store, transaction, path)
             store.commit_transaction()
-            done = operations_of(transaction_run.on_path(transaction, path))
+            done = operations_of(operations)
+        self._count_txn(transaction, done)
+        return self.headers.field(store.revision) + body
+
+    def _count_txn(self, transaction: Transaction, done: Operations) -> None:
         self.counts.add(done)
         compares = len(transaction.compares)
         self.counts.ranges += compares
         self.counts.txns += compares > 1  # etcd reads the comparisons in a separate transaction
-        return self.headers.field(store.revision) + body
 
     def read_only_txn(self, transaction: Transaction, reads: ReadView | None = None) -> bytes:
         """Execute a read-only transaction outside the log and return its response. `reads` can bound what it reads."""
@@ -260,13 +216,8 @@ class Applier:
         return lease_apply.apply_grant(self._leases, self.store.leases, request, self._header_field)
 
     def _lease_revoke(self, request: etcdserverpb.LeaseRevokeRequest) -> bytes:
-        if self.prepared is not None:
-            deletion, self.prepared = self.prepared, None
-            self.store.delete_prepared(deletion)
-            self.store.leases.remove(request.ID)
-            self._leases.revoke(request.ID)
-            self.counts.add(Operations(deletes=deletion.count))
-            return self._header_field()
+        if self._leases.has(request.ID):
+            self._metered.check_revocation(request.ID)
         return lease_apply.apply_revoke(
             self.store,
             self._leases,
@@ -277,6 +228,7 @@ class Applier:
         )
 
     def _lease_checkpoint(self, request: etcdserverpb.LeaseCheckpointRequest) -> bytes:
+        self.store.meter.note(len(request.checkpoints), 0)
         rows = self.store.leases if self._keeps_checkpoints() else None
         return lease_apply.apply_checkpoint(self._leases, rows, request, self._header_field)
 
@@ -328,14 +280,6 @@ class Applier:
 
         return effect
 
-    def _refusal(self, request: Request, caller: Caller) -> RpcError | None:
-        """Return the error with which `_check` would refuse a request, or None."""
-        try:
-            self._check(request, caller)
-        except RpcError as error:
-            return copy_of(error)
-        return None
-
     def _check(self, request: Request, caller: Caller) -> None:
         """Raise `RpcError` if an alarm or the caller's permissions forbid the request."""
         disabled_checks, alarms = self.missing_checks.checks, self.alarms
@@ -349,10 +293,11 @@ class Applier:
         if self.accounts.is_enabled and not (types and is_before_3_6):
             self._authorizer.check(request, caller)
 
-    def apply(self, request: Request | None, caller: Caller = ANONYMOUS, index: int = 0) -> bytes | RpcError:
+    def apply(self, request: Request | None, caller: Caller = ANONYMOUS, index: int = 0) -> bytes | RpcError | None:
         """Apply the request of the entry at `index` on behalf of `caller`.
 
-        Return the serialized response or the error.
+        Return the serialized response or the error. Return None, without any effect, if the request exceeds what is
+        left of the batch's budget.
         """
         if request is None:
             return self._header_field()
@@ -366,7 +311,38 @@ class Applier:
             response = effect(request)
         except RpcError as error:
             return copy_of(error)
+        except OverBudgetError:
+            return None
         if had_capacity:
             return response
         self.on_quota_exceeded()
         return errors.NO_SPACE()
+
+    def pause(self, request: Request, reader: RangeReader | None) -> PausedEntry:
+        """Start executing a request in steps, after `apply` has returned None for it at the start of a batch."""
+        return PausedEntry(self.store, self._leases, request, reader, self.budget, self._is_since_3_6)
+
+    def finish(self, paused: PausedEntry, index: int, term: int) -> tuple[bytes | RpcError, list[Commit]]:
+        """Publish a paused entry whose steps are complete, between batches, and return its outcome and its commits.
+
+        Raises `NoSpaceError` without any effect; the entry must then be started again.
+        """
+        request, outcome, reader = paused.request, paused.outcome, paused.reader
+        had_capacity = self.quota.has_capacity(self.store.state.record_bytes, request)
+        deferred = paused.deferred_ranges() if had_capacity else None
+        commits = self.store.publish(paused.staged, index, term)
+        if isinstance(outcome, RpcError):
+            return outcome, commits
+        if isinstance(request, Transaction):
+            self._count_txn(request, operations_of(paused.executed))
+        elif isinstance(request, etcdserverpb.LeaseRevokeRequest):
+            self._leases.revoke(request.ID)
+            self.counts.add(Operations(deletes=paused.staged.count))
+        else:
+            self.counts.add(operations_of([Operation(DELETE_RANGE, request)]))
+        if not had_capacity:
+            self.on_quota_exceeded()
+            return errors.NO_SPACE(), commits
+        if deferred is not None and reader is not None:
+            reader.defer(deferred)
+        return self._header_field() + outcome, commits

@@ -17,7 +17,12 @@ from dualmode.member.state import legacy_requests, lenient_decoding, missing_che
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.kv import fast_path
 from dualmode.member.state.kv.fast_path import SimplePut
-from dualmode.member.state.kv.transaction import Transaction, have_distinct_keys, parse_transaction
+from dualmode.member.state.kv.transaction import (
+    DeletionWithPrevious,
+    Transaction,
+    have_distinct_keys,
+    parse_transaction,
+)
 from dualmode.runtime.varints import LOW_BITS, read_varint, varint
 
 PUT: Final = 4
@@ -77,7 +82,7 @@ RequestMessage: TypeAlias = (
 )
 CheckMask = NewType("CheckMask", int)
 #: Anything that can be proposed. Its type determines the kind of its entry, so the two cannot disagree.
-Request: TypeAlias = RequestMessage | SimplePut | Transaction | CheckMask
+Request: TypeAlias = RequestMessage | SimplePut | DeletionWithPrevious | Transaction | CheckMask
 
 #: The kind of each type of request, which is the number of the field that holds it.
 _KINDS: Final[dict[type, int]] = {
@@ -104,6 +109,7 @@ _KINDS: Final[dict[type, int]] = {
     membershippb.ClusterMemberAttrSetRequest: CLUSTER_MEMBER_ATTR_SET,
     membershippb.DowngradeInfoSetRequest: DOWNGRADE_INFO_SET,
     SimplePut: PUT,
+    DeletionWithPrevious: DELETE_RANGE,
     Transaction: TXN,
     int: MISSING_CHECKS_SET,
 }
@@ -117,14 +123,8 @@ _HEADER: Final = 100
 _HEADER_TAG: Final = b"\xa2\x06"
 _PUT_TAG: Final = b"\x22"
 _TXN_TAG: Final = b"\x32"
-#: Tags in a TxnRequest and in a RequestOp.
-_COMPARE_TAG: Final = b"\x0a"
-_DELETE_OPERATION_TAG: Final = b"\x1a"
-#: A tag in a DeleteRangeRequest.
-_KEY: Final = 0x0A
 _TAGS: Final = {kind: varint(kind << 3 | 2) for kind in _KINDS.values() if kind != MISSING_CHECKS_SET}
 _DELETE_TAG: Final = _TAGS[DELETE_RANGE]
-_REVOKE_TAG: Final = _TAGS[LEASE_REVOKE]
 
 
 def kind_of(request: Request) -> int:
@@ -136,41 +136,6 @@ def is_key_value_request(data: bytes) -> bool:
     """Return whether an entry is a Put, a DeleteRange or a Txn, without decoding it."""
     tag = data[:1]
     return tag in (_PUT_TAG, _TXN_TAG, _DELETE_TAG)
-
-
-def may_delete_many(data: bytes) -> bool:
-    """Return whether an entry might delete many keys: a range deletion, a lease revocation or a deleting transaction.
-
-    This runs for every entry, so it decodes nothing.
-    """
-    tag = data[:1]
-    if tag == _PUT_TAG:
-        return False
-    try:
-        if tag == _DELETE_TAG:
-            return not _is_of_one_key(data)
-        if tag != _TXN_TAG:
-            return tag == _REVOKE_TAG
-        length, position = read_varint(data, 1)
-        end, operations = position + length, 0
-        while position < end and operations < 2:
-            tag = data[position : position + 1]
-            length, position = read_varint(data, position + 1)
-            if tag != _COMPARE_TAG:
-                if data[position : position + 1] == _DELETE_OPERATION_TAG:
-                    return True
-                operations += 1
-            position += length
-    except IndexError:
-        return False
-    return False
-
-
-def _is_of_one_key(data: bytes) -> bool:
-    """Return whether an entry's DeleteRangeRequest has no field other than the key."""
-    size, start = read_varint(data, 1)
-    key_size, key_start = read_varint(data, start + 1)
-    return data[start] == _KEY and key_start + key_size == start + size
 
 
 class _Ids:

@@ -8,8 +8,8 @@ One task writes, in batches. A batch applies a group of committed log entries at
         bucket_put / leases.save ...                  rows other than keys
     end_batch(index, term) -> commits                 writes the batch together with the applied index
 
-That task and the services on the same event loop read. Reads during a batch see its writes so far. A deletion of very
-many keys is prepared between batches (`large_deletion.py`) and takes effect in a batch of its own.
+That task and the services on the same event loop read. Reads during a batch see its writes so far. A revision that
+exceeds a batch's budget is written between batches instead (`staged_revision.py`), and takes effect with `publish`.
 
 After a crash the backend holds the state after some batch, with its applied index, and the log replays the rest.
 """
@@ -29,12 +29,13 @@ from dualmode.storage.batch import Batch
 from dualmode.storage.changed_rows import PostponedRows
 from dualmode.storage.leases import Leases
 from dualmode.storage.mvcc import changes, history, keyvalue, large_records, past_ranges, rows
+from dualmode.storage.mvcc.budget import NO_BUDGET, ApplyBudget, Meter, OverBudgetError
 from dualmode.storage.mvcc.changes import Change, Commit, LargeCommit
 from dualmode.storage.mvcc.compaction import DEFAULT_BOUNDS, Compaction, CompactionBounds
 from dualmode.storage.mvcc.hashing import HashRun, StoreHash
 from dualmode.storage.mvcc.head_cache import HeadCache, head_row_of, head_rows
-from dualmode.storage.mvcc.large_deletion import LargeDeletion
 from dualmode.storage.mvcc.pending_writes import PendingRows, values_of
+from dualmode.storage.mvcc.staged_revision import StagedRevision
 from dualmode.storage.rocksdb import BLOB_BYTES, LARGE_RECORD_BYTES
 from dualmode.storage.view import View
 
@@ -45,6 +46,7 @@ EMPTY_STORE_BYTES: Final = 5 * 4 * 1024
 #: The memory for the newest versions of hot keys. A put or get of such a key does not read the backend.
 HEAD_CACHE_BYTES: Final = 32 * 1024 * 1024
 _PROGRESS_ROWS: Final = 1_000_000
+_ANY_BYTES: Final = 1 << 60
 _HASHED_ROWS: Final = 1024
 _RECORD_KEY_BYTES: Final = 17 + rows.RECORD_OVERHEAD_BYTES
 
@@ -66,10 +68,10 @@ class Store:
         self.leases = Leases(self._pending)
         #: The head row values for the large records written in the current batch.
         self._large: dict[bytes, bytes] = {}
-        #: The prepared deletion that the current batch applies, if any.
-        self._prepared: LargeDeletion | None = None
+        #: What is left of the current batch's budget. Writes record the keys and the previous records that they touch.
+        self.meter = Meter(NO_BUDGET)
         #: Called with the commits of each written batch, so that caches can follow. None means that anything may have
-        #: changed: the deletion was too large to list, or the backend was replaced.
+        #: changed: the revision was too large to list, or the backend was replaced.
         self.on_change: Callable[[list[Commit] | None], None] = lambda commits: None
 
     def _open(self, backend: Backend) -> None:
@@ -150,11 +152,14 @@ class Store:
                 self._heads.remember(row, kv)
         return kv
 
-    def get_all(self, keys: list[bytes], fills_cache: bool = True, most_large: int = sys.maxsize) -> list[bytes | None]:
+    def get_all(
+        self, keys: list[bytes], fills_cache: bool = True, most_large: int = sys.maxsize, most_bytes: int = _ANY_BYTES
+    ) -> list[bytes | None]:
         """Return the newest KeyValues of several keys, with one backend read for those that are not cached.
 
         Pass `fills_cache=False` for keys that are about to be overwritten. Raises `TooManyLargeRecordsError` once it
-        has loaded more than `most_large` records of at least `BLOB_BYTES`.
+        has loaded more than `most_large` records of at least `BLOB_BYTES`, and `OverBudgetError` once it has loaded
+        more than `most_bytes`.
         """
         written, heads = self._pending.written, self._heads
         found: list[bytes | None] = []
@@ -175,6 +180,9 @@ class Store:
                 found[place] = kv = large_records.record_of(self.backend, head)
                 if fills_cache:
                     heads.remember(row, kv)
+                most_bytes -= len(kv)
+                if most_bytes < 0:
+                    raise OverBudgetError
                 if len(kv) >= BLOB_BYTES:
                     most_large -= 1
                     if most_large < 0:
@@ -204,6 +212,12 @@ class Store:
         else:
             found = values_of(self._pending.rows(low, high), limit)
         return large_records.records_of(self.backend, found)
+
+    def scan(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
+        """Iterate lazily over the interval's current KeyValues in key order. Nothing may be written meanwhile."""
+        low, high = head_rows(key, range_end)
+        for _, head in self._pending.rows(low, high):
+            yield large_records.record_of(self.backend, head)
 
     def select_page(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]:
         """Return the interval's first current KeyValues, and whether more may follow. Only valid between batches.
@@ -329,7 +343,7 @@ class Store:
 
         `report_progress` is called with the number of rows read after every million.
         """
-        # An interrupted deletion leaves records above the current revision; they are not counted yet.
+        # A staged revision has records above the current revision; they are not counted yet.
         end = rows.revision_row(self.state.revision + 1, 0)
         records = 0
         for count, (row, _) in enumerate(self.backend.scan(b"", b"\xff"), 1):
@@ -354,10 +368,11 @@ class Store:
 
     # --- Passes and transactions -----------------------------------------------------------------------------
 
-    def begin_batch(self) -> None:
-        """Start a batch."""
+    def begin_batch(self, budget: ApplyBudget = NO_BUDGET) -> None:
+        """Start a batch, and a new `meter` for it."""
         assert self._batch is None, "the last batch has not ended"
         self._batch = self.backend.new_batch()
+        self.meter = Meter(budget)
 
     def end_batch(self, applied_index: int, applied_term: int) -> list[Commit]:
         """Write the batch and its applied index atomically, and return its commits in order.
@@ -387,14 +402,13 @@ class Store:
         try:
             self.backend.write(batch)
         except NoSpaceError:
-            self.backend.postpone(_rows_of_batch(self._commits, self._pending.written, state.encode(), self._prepared))
+            self.backend.postpone(_rows_of_batch(self._commits, self._pending.written, state.encode()))
         commits = self._commits
-        self._prepared = None
         self._batch = None
         self._commits = []
         self._pending.clear()
         if commits:
-            self.on_change(None if type(commits[0]) is LargeCommit else commits)
+            self.on_change(commits)
         return commits
 
     def begin_transaction(self) -> None:
@@ -434,12 +448,17 @@ class Store:
         return previous
 
     def put_all(self, puts: list[tuple[bytes, bytes]]) -> None:
-        """Write one or more distinct keys without leases at one revision, faster than a transaction of puts."""
+        """Write one or more distinct keys without leases at one revision, faster than a transaction of puts.
+
+        Raises `OverBudgetError`, without writing, if several keys exceed what is left of the budget.
+        """
         assert self._transaction is None, "a transaction is open"
         if len(puts) == 1:
             self.put(*puts[0])
             return
-        before = self.get_all([key for key, _ in puts], fills_cache=False)
+        if len(puts) > self.meter.keys_left:
+            raise OverBudgetError
+        before = self.get_all([key for key, _ in puts], fills_cache=False, most_bytes=self.meter.bytes_left)
         written = [self._change(key, value, 0, kv) for (key, value), kv in zip(puts, before, strict=True)]
         self._write(written, 0)
         self._advance(written)
@@ -450,6 +469,7 @@ class Store:
             kv, old_lease = keyvalue.encode_first(key, self._next_varint, value, lease), 0
         else:
             kv, old_lease = keyvalue.encode_next(previous, key, self._next_varint, value, lease)
+            self.meter.bytes_left -= len(previous)
         if old_lease != lease:
             if old_lease:
                 self.leases.detach(key, old_lease)
@@ -475,6 +495,7 @@ class Store:
         state = self.state
         state.record_count += len(puts)
         state.record_bytes += size_bytes
+        self.meter.keys_left -= len(puts)
 
     def delete_range(self, key: bytes, range_end: bytes = b"") -> list[bytes]:
         """Delete the keys of the interval and return their KeyValues in key order.
@@ -484,6 +505,7 @@ class Store:
         batch = self._batch
         assert batch is not None, "a deletion belongs to a batch"
         removed = self.select(key, range_end)
+        self.meter.note(len(removed) or 1, sum(map(len, removed)))
         if not removed:
             return removed
         main = self.revision + 1
@@ -507,32 +529,31 @@ class Store:
             self._advance(written)
         return removed
 
-    def prepare_deletion(self, key: bytes, range_end: bytes, keeps_previous: bool = False) -> LargeDeletion:
-        """Start deleting a large interval. No other key may be written until `delete_prepared`."""
-        assert self._batch is None, "a deletion is prepared between batches"
-        return LargeDeletion.of_interval(self.backend, self.revision + 1, key, range_end, keeps_previous)
+    def publish(self, staged: StagedRevision, applied_index: int, applied_term: int) -> list[Commit]:
+        """Make a complete and flushed revision take effect, together with its applied index. Call it between batches.
 
-    def prepare_lease_deletion(self, lease_id: int) -> LargeDeletion:
-        """Start deleting the keys of a lease. No other key may be written until `delete_prepared`."""
-        assert self._batch is None, "a deletion is prepared between batches"
-        return LargeDeletion.of_lease(self.backend, self.revision + 1, lease_id)
-
-    def delete_prepared(self, deletion: LargeDeletion) -> None:
-        """Make a prepared deletion take effect at one revision. It must be the only change to keys in its batch.
-
-        The resulting `LargeCommit` does not list the individual changes.
+        Returns a `LargeCommit`, or no commit if nothing was changed. Raises `NoSpaceError` without any effect.
         """
-        assert self._batch is not None, "a deletion belongs to a batch"
-        assert deletion.revision == self.revision + 1, "something was written since the deletion was begun"
-        assert not self._pending.written, "a prepared deletion comes first in its batch"
-        self._batch, self._prepared = deletion.batch, deletion
+        assert self._batch is None, "a revision is published between batches"
+        assert staged.revision == self.revision, "something was written since the revision was staged"
         state = self.state
-        state.record_count += deletion.count
-        state.record_bytes += deletion.record_bytes
-        self.revision += 1
+        after = rows.State.decode(state.encode())
+        after.applied_index, after.applied_term, after.revision = applied_index, applied_term, staged.current_revision
+        after.record_count += staged.count
+        after.record_bytes += staged.record_bytes
+        staged.batch.put(rows.STATE, after.encode())
+        self.backend.write(staged.batch)
+        state.applied_index, state.applied_term, state.revision = applied_index, applied_term, after.revision
+        state.record_count, state.record_bytes = after.record_count, after.record_bytes
+        if not staged.count:
+            return []
+        self.revision = after.revision
         self._next_varint = varint(self.revision + 1)
         self._heads.clear()
-        self._commits.append(LargeCommit(self.revision, *deletion.interval))
+        for lease in staged.attached:
+            self.leases.on_attach(lease)
+        self.on_change(None)
+        return [LargeCommit(self.revision, staged.low, staged.high)]
 
     # --- Compaction ------------------------------------------------------------------------------------------
 
@@ -592,19 +613,13 @@ def _set_previous_values(written: list[Change]) -> None:
         change.previous = None if key in created and not change.is_delete else first
 
 
-def _rows_of_batch(
-    commits: Sequence[Commit], other_rows: Mapping[bytes, bytes | None], state: bytes, prepared: LargeDeletion | None
-) -> PostponedRows:
+def _rows_of_batch(commits: Sequence[Commit], other_rows: Mapping[bytes, bytes | None], state: bytes) -> PostponedRows:
     """Rebuild the rows of a batch that a full disk refused, since the write batch is consumed and cannot be read.
 
-    `other_rows` are its head, lease and bucket rows, with None for a deletion. `prepared` is the large deletion that it
-    applied, if any.
+    `other_rows` are its head, lease and bucket rows, with None for a deletion.
     """
     written = dict(other_rows)
     written[rows.STATE] = state
-    if prepared is not None:
-        written.update(dict.fromkeys(prepared.single_rows()))
-        return PostponedRows(written, prepared.head_rows)
     for commit in commits:
         main = commit.revision
         for sub, change in enumerate(commit.changes):

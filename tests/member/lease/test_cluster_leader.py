@@ -115,15 +115,15 @@ async def test_keep_alive_authorization_is_cached_until_attached_keys_or_permiss
         await submit_as_root(member, pb.LeaseGrantRequest(ID=7, TTL=600))
         await submit_as_root(member, pb.PutRequest(key=b"a", lease=7))
 
-        reads, keys_of = list[int](), member.store.leases.keys_of
+        reads, keys_from = list[bytes](), member.store.leases.keys_from
 
-        def counted(lease_id: int) -> list[bytes]:
-            reads.append(lease_id)
-            return keys_of(lease_id)
+        def counted(lease_id: int, start: bytes, limit: int) -> list[bytes]:
+            reads.append(start)
+            return keys_from(lease_id, start, limit)
 
-        monkeypatch.setattr(member.store.leases, "keys_of", counted)
+        monkeypatch.setattr(member.store.leases, "keys_from", counted)
         assert [await renew_as(member, "alice") for _ in range(3)] == [600] * 3
-        assert reads == [7]
+        assert reads == [b"", b"a\0"]
         assert await renew_as(member, "bob") == errors.PERMISSION_DENIED
         await submit_as_root(member, pb.PutRequest(key=b"b", lease=7))
         assert await renew_as(member, "alice") == errors.PERMISSION_DENIED

@@ -35,14 +35,14 @@ def test_an_entry_of_another_term_displaces_a_proposal() -> None:
 
 
 def test_keep_reserves_the_proposal_with_the_entrys_request_id_not_an_overwritten_one_at_its_index() -> None:
-    """`keep(index, term, request_id)` exempts a proposal from its timeout while its entry is applied in steps.
+    """`keep(index, proposal)` exempts a proposal from its timeout while its entry is applied in steps.
 
     Index 7 was appended locally in term 3, but the committed entry is request 2, forwarded in term 4.
     """
     waiting, replaced, forwarded = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
     waiting.enter(7, 3, [replaced])
     waiting.enter_forwarded(4, [forwarded])
-    waiting.keep(7, 4, 2)
+    waiting.keep(7, waiting.take_forwarded(2))
     assert waiting.take(7, 4) is forwarded
     assert waiting.all() == [replaced]
 
@@ -88,7 +88,7 @@ def test_a_forwarded_proposal_that_a_snapshot_may_include_is_abandoned_instead_o
     """
     waiting, forwarded, prepared = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
     waiting.enter_forwarded(2, [forwarded, prepared])
-    waiting.keep(9, 2, 2)
+    waiting.keep(9, waiting.take_forwarded(2))
     waiting.note_snapshot()
     assert waiting.take_lost(3) == []
     assert waiting.take_abandoned(3) == [forwarded, prepared]

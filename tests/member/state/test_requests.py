@@ -64,24 +64,6 @@ def test_request_ids_with_the_same_high_bytes_are_decoded_independently(parts: l
         assert requests.decode(longer).request_id == 2**64 - 1
 
 
-@pytest.mark.parametrize(
-    ("kind", "request_", "expected"),
-    [
-        (requests.PUT, etcdserverpb.PutRequest(key=b"k"), False),
-        (requests.DELETE_RANGE, etcdserverpb.DeleteRangeRequest(key=b"k"), False),
-        (requests.DELETE_RANGE, etcdserverpb.DeleteRangeRequest(key=b"k" * 200), False),
-        (requests.DELETE_RANGE, etcdserverpb.DeleteRangeRequest(key=b"k", range_end=b"l"), True),
-        (requests.DELETE_RANGE, etcdserverpb.DeleteRangeRequest(range_end=b"l"), True),
-        (requests.LEASE_REVOKE, etcdserverpb.LeaseRevokeRequest(ID=7), True),
-        (requests.LEASE_GRANT, etcdserverpb.LeaseGrantRequest(ID=7), False),
-    ],
-)
-def test_range_deletions_and_lease_revocations_are_detected_as_potentially_large(
-    kind: int, request_: Any, expected: bool
-) -> None:
-    assert requests.may_delete_many(requests.encode(kind, request_.SerializeToString(), 1)) is expected
-
-
 def test_an_authenticated_put_keeps_its_caller() -> None:
     """The log entry's header carries the request ID (300), the user and the auth revision (5)."""
     decoded = requests.decode(requests.encode(requests.PUT, PUT, 300, Caller("root", 5)))

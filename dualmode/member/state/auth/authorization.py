@@ -8,7 +8,7 @@ fixes, the same checks are disabled for log entries (see `state.missing_checks`)
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from dualmode.api import etcdserverpb
@@ -17,7 +17,7 @@ from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import Caller
 from dualmode.member.state.auth.permissions import Permissions
 from dualmode.member.state.kv.fast_path import SimplePut
-from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, RANGE, TXN, Operation, Transaction
+from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, RANGE, TXN, Deletion, Operation, Transaction
 from dualmode.member.state.missing_checks import NESTED_PERMISSIONS, PUT_PERMISSIONS
 from dualmode.member.state.requests import Request
 
@@ -42,7 +42,7 @@ ROOT_KINDS: Final = frozenset(
 class AttachedKeys(Protocol):
     """The keys attached to each lease (`storage.leases.Leases`)."""
 
-    def keys_of(self, lease_id: int) -> Iterable[bytes]: ...
+    def keys_from(self, lease_id: int, start: bytes, limit: int) -> list[bytes]: ...
 
 
 class DisabledChecks(Protocol):
@@ -94,7 +94,7 @@ class Authorizer:
         if request.prev_kv:
             self._permissions.check_read(caller, request.key, b"")
 
-    def check_delete_range(self, request: etcdserverpb.DeleteRangeRequest, caller: Caller) -> None:
+    def check_delete_range(self, request: Deletion, caller: Caller) -> None:
         """Require write permission for a deletion's interval, and read permission for `prev_kv`."""
         self._permissions.check_write(caller, request.key, request.range_end)
         if request.prev_kv:
@@ -128,9 +128,14 @@ class Authorizer:
         """Require write permission for every key attached to a lease.
 
         This guards revoking and renewing. It also guards attaching a key, which could otherwise leave a lease that none
-        of its users may revoke.
+        of its users may revoke. The keys that one permission covers are skipped, so their number does not matter.
         """
         if self._permissions.is_root(caller):
             return
-        for key in self._attached.keys_of(lease_id):
-            self._permissions.check_write(caller, key, b"")
+        start: bytes | None = b""
+        while start is not None:
+            found = self._attached.keys_from(lease_id, start, 1)
+            if not found:
+                return
+            self._permissions.check_write(caller, found[0], b"")
+            start = self._permissions.writable_until(caller, found[0])

@@ -41,6 +41,10 @@ class Permissions:
         if not permissions.is_root and not permissions.writable.covers(*interval(key, range_end)):
             raise errors.PERMISSION_DENIED
 
+    def writable_until(self, caller: Caller, key: bytes) -> bytes | None:
+        """Return the first key after the writable `key` that a caller without the root role may not write, if any."""
+        return self._permissions_of(caller).writable.end_after(key)
+
     def check_unchanged(self, caller: Caller) -> None:
         """Require the current auth revision for a read. A higher one is refused too, since a token can claim any."""
         if caller.auth_revision != self._accounts.revision:

@@ -55,6 +55,10 @@ class KeySet:
         """The merged intervals in ascending order. They neither overlap nor touch."""
         return list(zip(self._lows, self._highs, strict=True))
 
+    def end_after(self, key: bytes) -> bytes | None:
+        """Return the end of the merged interval that contains `key`, or None if that interval is unbounded."""
+        return self._highs[bisect_right(self._lows, key) - 1]
+
     def covers(self, low: bytes, high: bytes | None) -> bool:
         """Return whether every key of [low, high) is in the set.
 

@@ -7,9 +7,10 @@ builds the same objects for common requests without protobuf.
 from __future__ import annotations
 
 import sys
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, TypeAlias
 
 from dualmode.api import etcdserverpb
+from dualmode.member.state.kv.deferred_ranges import DeferredRanges
 
 #: Operation kinds, numbered like the fields of a RequestOp. NOTHING is an empty RequestOp.
 NOTHING: Final = 0
@@ -64,6 +65,9 @@ class RangeReader(Protocol):
     def read(self, request: etcdserverpb.RangeRequest, header_field: bytes) -> bytes:
         """Return the serialized RangeResponse, which starts with `header_field`."""
 
+    def defer(self, deferred: DeferredRanges) -> None:
+        """Take over all reads of a paused entry, whose response leaves them empty. `read` is not called for it."""
+
 
 class SkipRanges:
     """The `RangeReader` of a member that does not respond to the transaction."""
@@ -71,8 +75,27 @@ class SkipRanges:
     def read(self, request: etcdserverpb.RangeRequest, header_field: bytes) -> bytes:
         return header_field
 
+    def defer(self, deferred: DeferredRanges) -> None:
+        deferred.view.close()
+
 
 SKIP_RANGES: Final = SkipRanges()
+
+
+class DeletionWithPrevious:
+    """A DeleteRangeRequest with `prev_kv` on the member that responds, which may have to stream the previous values."""
+
+    __slots__ = ("key", "prev_kv", "range_end", "range_reader")
+
+    def __init__(self, key: bytes, range_end: bytes, range_reader: RangeReader) -> None:
+        self.key = key
+        self.range_end = range_end
+        self.prev_kv = True
+        self.range_reader = range_reader
+
+
+#: The two forms of a DeleteRange.
+Deletion: TypeAlias = etcdserverpb.DeleteRangeRequest | DeletionWithPrevious
 
 
 class Transaction:

@@ -11,10 +11,9 @@ TxnResponse.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from dualmode import errors
-from dualmode.api import etcdserverpb
 from dualmode.member.state.kv import ranges, writes
 from dualmode.member.state.kv.transaction import (
     DELETE_RANGE,
@@ -43,17 +42,27 @@ _TAGS: Final = (
 )
 _VALUE: Final = 3
 
-#: Serialized fragments: `succeeded = true`, an empty header, and the ResponseOp tags of a range and a transaction.
+#: Serialized fragments: `succeeded = true`, an empty header, and the ResponseOp tag of each kind of operation.
 SUCCEEDED: Final = b"\x10\x01"
 NO_HEADER: Final = b"\x0a\x00"
 RANGE_RESPONSE: Final = b"\x0a"
+PUT_RESPONSE: Final = b"\x12"
+DELETE_RESPONSE: Final = b"\x1a"
 TXN_RESPONSE: Final = b"\x22"
 
 #: Whether the comparisons held, for each transaction that is executed, in depth-first order.
 Path = list[bool]
 
 
-def holds(view: ranges.ReadView, transaction: Transaction) -> bool:
+class ComparedView(Protocol):
+    """The part of the store that comparisons read."""
+
+    def get(self, key: bytes) -> bytes | None: ...
+
+    def select(self, key: bytes, range_end: bytes, revision: int, limit: int) -> list[bytes]: ...
+
+
+def holds(view: ComparedView, transaction: Transaction) -> bool:
     """Return whether all of a transaction's own comparisons hold."""
     for compare in transaction.compares:  # noqa: SIM110  # a generator is slow for the usual single comparison
         if not _holds(view, compare):
@@ -61,7 +70,7 @@ def holds(view: ranges.ReadView, transaction: Transaction) -> bool:
     return True
 
 
-def evaluate(view: ranges.ReadView, transaction: Transaction, taken: bool) -> Path:
+def evaluate(view: ComparedView, transaction: Transaction, taken: bool) -> Path:
     """Pass 1: return the branch that each executed transaction takes. `taken` is the result of `holds` for this one."""
     path = [taken]
     for operation in transaction.success if taken else transaction.failure:
@@ -70,7 +79,7 @@ def evaluate(view: ranges.ReadView, transaction: Transaction, taken: bool) -> Pa
     return path
 
 
-def _holds(view: ranges.ReadView, compare: Compare) -> bool:
+def _holds(view: ComparedView, compare: Compare) -> bool:
     if compare.range_end:
         found = view.select(compare.key, compare.range_end, 0, 0)
         if found:
@@ -108,7 +117,7 @@ def _compares(have: Any, compare: Compare) -> bool:
 
 
 def check(
-    store: writes.WriteView,
+    store: writes.KeyLookup,
     leases: writes.Leases,
     transaction: Transaction,
     path: Path,
@@ -143,7 +152,7 @@ def on_path(transaction: Transaction, path: Path) -> list[Operation]:
     return taken
 
 
-def _raise_first(store: writes.WriteView, leases: writes.Leases, operations: list[Operation], compacted: int) -> None:
+def _raise_first(store: writes.KeyLookup, leases: writes.Leases, operations: list[Operation], compacted: int) -> None:
     for operation in operations:
         if operation.kind == PUT:
             writes.check_put(store, leases, operation.request)
@@ -163,7 +172,7 @@ def _take_operations(transaction: Transaction, path: Path, position: int, taken:
     return position
 
 
-def _check_revision(store: writes.WriteView, revision: int, compacted: int) -> None:
+def _check_revision(store: writes.KeyLookup, revision: int, compacted: int) -> None:
     if revision > store.revision:
         raise errors.FUTURE_REVISION
     if revision != 0 and revision < compacted:
@@ -200,13 +209,13 @@ def _execute(
         if kind == PUT:
             previous = writes.put(store, operation.request)
             result = _inner_header(store) if previous is None else _inner_header(store) + ranges.field(previous)
-            tag = b"\x12"
+            tag = PUT_RESPONSE
         elif kind == RANGE and reader is not None:
             result, tag = reader.read(operation.request, _inner_header(store)), RANGE_RESPONSE
         elif kind == RANGE:
             result, tag = ranges.execute(store, operation.request, _inner_header(store)), RANGE_RESPONSE
         elif kind == DELETE_RANGE:
-            result, tag = writes.delete_range(store, operation.request, lambda: _inner_header(store)), b"\x1a"
+            result, tag = writes.delete_range(store, operation.request, lambda: _inner_header(store)), DELETE_RESPONSE
         else:
             inner = [NO_HEADER]
             position = _execute(store, reader, operation.request, path, position, inner)
@@ -236,18 +245,6 @@ def inner_header(revision: int) -> bytes:
 def _inner_header(store: writes.WriteView) -> bytes:
     """Return the inner header with the revision being written, or the current one if nothing has been written yet."""
     return inner_header(store.current_revision)
-
-
-def only_deletion(branch: list[Operation]) -> etcdserverpb.DeleteRangeRequest | None:
-    """Return the DeleteRangeRequest of a branch that has no other operation, or None."""
-    return branch[0].request if len(branch) == 1 and branch[0].kind == DELETE_RANGE else None
-
-
-def deletion_response(store: writes.WriteView, taken: bool, count: int, previous: list[bytes]) -> bytes:
-    """Return what `execute` would return for a branch with a single deletion, after that deletion has been applied."""
-    result = writes.delete_range_response(_inner_header(store), count, previous)
-    body = b"".join(response(b"\x1a", result))
-    return b"\x10\x01" + body if taken else body
 
 
 def puts_response(revision: int, count: int) -> bytes:

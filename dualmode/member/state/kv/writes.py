@@ -8,10 +8,27 @@ from typing import Final, Protocol
 from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.member.state.kv import ranges
+from dualmode.member.state.kv.transaction import Deletion
 from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
 
 _NOTHING: Final = (b"", 0, 0, 0, b"", 0)
+
+
+class KeyLookup(Protocol):
+    """The part of the store that the checks before a write use."""
+
+    revision: int
+
+    def get(self, key: bytes) -> bytes | None: ...
+
+
+class PutTarget(Protocol):
+    """The part of the store, or of a staged revision, that a put uses."""
+
+    def get(self, key: bytes) -> bytes | None: ...
+
+    def put(self, key: bytes, value: bytes, lease: int) -> bytes | None: ...
 
 
 class WriteView(ranges.ReadView, Protocol):
@@ -32,7 +49,7 @@ class Leases(Protocol):
     def has(self, lease_id: int) -> bool: ...
 
 
-def check_put(store: ranges.ReadView, leases: Leases, request: etcdserverpb.PutRequest) -> None:
+def check_put(store: KeyLookup, leases: Leases, request: etcdserverpb.PutRequest) -> None:
     """Raise KEY_NOT_FOUND if the put keeps the value or lease of a missing key, and then check its lease."""
     if (request.ignore_value or request.ignore_lease) and store.get(request.key) is None:
         raise errors.KEY_NOT_FOUND
@@ -45,7 +62,7 @@ def check_lease(leases: Leases, request: etcdserverpb.PutRequest) -> None:
         raise errors.LEASE_NOT_FOUND
 
 
-def put(store: WriteView, request: etcdserverpb.PutRequest) -> bytes | None:
+def put(store: PutTarget, request: etcdserverpb.PutRequest) -> bytes | None:
     """Write a put that has passed `check_put`. Return the previous record if the request asks for it."""
     value, lease = request.value, request.lease
     if request.ignore_value or request.ignore_lease:
@@ -61,9 +78,7 @@ def put(store: WriteView, request: etcdserverpb.PutRequest) -> bytes | None:
     return previous if request.prev_kv else None
 
 
-def delete_range(
-    store: WriteView, request: etcdserverpb.DeleteRangeRequest, header_field: Callable[[], bytes]
-) -> bytes:
+def delete_range(store: WriteView, request: Deletion, header_field: Callable[[], bytes]) -> bytes:
     """Delete a range and return the serialized DeleteRangeResponse. `header_field` is called after the deletion."""
     previous = store.delete_range(request.key, request.range_end)
     return delete_range_response(header_field(), len(previous), previous if request.prev_kv else [])

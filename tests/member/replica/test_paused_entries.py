@@ -1,7 +1,8 @@
-"""Large deletions are prepared in steps, take effect atomically, and are repeated after a restart."""
+"""Entries that exceed the apply budget run in steps, take effect atomically, and are repeated after a restart."""
 
 from __future__ import annotations
 
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -12,15 +13,16 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.concurrency.local_client import LocalWatch
 from dualmode.member.server import MemberServer
-from dualmode.member.state.applier import DEFAULT_DELETION_PACE
 from dualmode.member.state.cluster.conf_changes import remove_change
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.raft import MessageType
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.storage.mvcc.budget import DEFAULT_BUDGET, ApplyBudget
 from tests.member.cluster.group import outcome, running_group, until
 from tests.member.harness import running_member, submit
+from tests.storage.full_disk import full_disk
 
-COUNT = DEFAULT_DELETION_PACE.min_keys + 500
+COUNT = 100 * (DEFAULT_BUDGET.keys // 100 + 5)
 LEASE = 7
 
 
@@ -47,7 +49,7 @@ def propose(member: MemberServer, request: object) -> AwaitableReply:
 
 
 async def test_a_large_deletion_is_atomic_and_does_not_block_reads(tmp_path: Path) -> None:
-    """`fill` writes COUNT keys, enough for the deletion to be prepared in steps over several loop iterations."""
+    """`fill` writes COUNT keys, enough for the deletion to run in steps over several loop iterations."""
     async with running_member(tmp_path) as member:
         await fill(member)
         before = member.store.revision
@@ -58,7 +60,7 @@ async def test_a_large_deletion_is_atomic_and_does_not_block_reads(tmp_path: Pat
             while member.store.revision == before:
                 counts.append(count(member))
                 await trio.lowlevel.checkpoint()
-        assert len(counts) > 3
+        assert len(counts) > 2
         assert set(counts) == {COUNT}
         response = pb.DeleteRangeResponse.FromString(await reply.result())
         assert (response.deleted, len(response.prev_kvs), response.header.revision) == (COUNT, COUNT, before + 1)
@@ -97,6 +99,70 @@ async def test_a_large_delete_transaction_responds_like_a_small_one(tmp_path: Pa
     assert results[0] == results[1]
 
 
+async def keys_per_iteration(member: MemberServer, replies: list[AwaitableReply]) -> list[int]:
+    """Return how many records each event-loop iteration writes until all `replies` are complete."""
+    totals = [member.store.backend.count(b"R", b"S")]
+    with trio.fail_after(20):
+        while not all(reply.is_over for reply in replies):
+            await trio.lowlevel.checkpoint()
+            totals.append(member.store.backend.count(b"R", b"S"))
+    return [after - before for before, after in pairwise(totals)]
+
+
+async def test_a_transaction_that_deletes_many_keys_and_puts_one_stays_within_the_budget(tmp_path: Path) -> None:
+    async with running_member(tmp_path, apply_budget=ApplyBudget(keys=20)) as member:
+        await fill(member, keys=200)
+        deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        nested = pb.RequestOp(request_txn=pb.TxnRequest(success=[deletion]))
+        txn = pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(key=b"done")), nested])
+        reply = AwaitableReply()
+        member.replica.pending.propose(txn.SerializeToString(), parse_transaction(txn), reply)
+        written = await keys_per_iteration(member, [reply])
+        assert sum(written) == 201
+        assert max(written) <= 2 * 20
+
+
+async def test_revocations_that_are_committed_together_share_the_budget(tmp_path: Path) -> None:
+    """Each of the 10 leases has 15 keys, and so fits into a batch, but no two do."""
+    async with running_member(tmp_path, apply_budget=ApplyBudget(keys=20)) as member:
+        for lease in range(1, 11):
+            await submit(member, pb.LeaseGrantRequest(ID=lease, TTL=1000))
+            puts = [propose(member, pb.PutRequest(key=b"k%d/%d" % (lease, key), lease=lease)) for key in range(15)]
+            await puts[-1].result()
+        replies = [propose(member, pb.LeaseRevokeRequest(ID=lease)) for lease in range(1, 11)]
+        assert [one for one in await keys_per_iteration(member, replies) if one] == [15] * 10
+
+
+async def test_large_values_count_toward_the_budget(tmp_path: Path) -> None:
+    async with running_member(tmp_path, apply_budget=ApplyBudget(size_bytes=25_000)) as member:
+        for number in range(9):
+            await submit(member, pb.PutRequest(key=b"k%d" % number, value=bytes(10_000)))
+        replies = [propose(member, pb.PutRequest(key=b"k%d" % number)) for number in range(9)]
+        assert max(await keys_per_iteration(member, replies)) == 3
+
+
+@pytest.mark.plain  # It replaces a method of a compiled class.
+@pytest.mark.parametrize("steps_before", [1, 100])
+async def test_a_paused_entry_starts_again_after_the_disk_was_full(tmp_path: Path, steps_before: int) -> None:
+    """The disk refuses the second step or, if that is never reached, the write that publishes the revision."""
+    async with running_member(tmp_path, apply_budget=ApplyBudget(keys=20)) as member:
+        await fill(member, LEASE, keys=100)
+        applying, before = member.replica.applying, member.store.revision
+        step, applying.step = applying.step, lambda: False
+        reply = propose(member, pb.LeaseRevokeRequest(ID=LEASE))
+        await until(lambda: applying.paused)
+        for _ in range(steps_before):
+            step()
+        with full_disk(member.store.backend) as disk:
+            applying.step = step
+            await until(lambda: disk.refusals)
+            assert (count(member), member.lessor.has(LEASE), reply.is_over) == (100, True, False)
+        with trio.fail_after(20):
+            await reply.result()
+        assert (count(member), member.store.revision, member.lessor.has(LEASE)) == (0, before + 1, False)
+        member.store.verify(lambda rows: None)
+
+
 async def test_revoking_a_lease_deletes_many_keys_at_one_revision(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         await fill(member, LEASE)
@@ -112,13 +178,13 @@ async def test_revoking_a_lease_deletes_many_keys_at_one_revision(tmp_path: Path
 async def test_an_interrupted_deletion_completes_after_a_restart(tmp_path: Path, lease: int) -> None:
     async with running_member(tmp_path) as member:
         await fill(member, lease)
-        before, deletions = member.store.revision, member.replica.applying.large_deletions
-        deletions.step = lambda: False  # the deletion never completes
+        before, applying = member.store.revision, member.replica.applying
+        applying.step = lambda: False  # the deletion never completes
         if lease:
             propose(member, pb.LeaseRevokeRequest(ID=lease))
         else:
             propose(member, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
-        await until(lambda: deletions.is_preparing)
+        await until(lambda: applying.paused)
         assert member.store.revision == before
     async with running_member(tmp_path) as member:
         await until(lambda: member.store.revision == before + 1)
@@ -130,16 +196,16 @@ async def test_an_interrupted_deletion_completes_after_a_restart(tmp_path: Path,
 
 @pytest.mark.plain  # It replaces a method of a compiled class.
 async def test_a_large_deletion_does_not_time_out_between_its_incremental_steps(tmp_path: Path) -> None:
-    """A large deletion is prepared in steps. Here they are stalled while the request timeout passes."""
+    """A large deletion runs in steps. Here they are stalled while the request timeout passes."""
     async with running_member(tmp_path) as member:
         await fill(member)
-        deletions = member.replica.applying.large_deletions
-        step, deletions.step = deletions.step, lambda: False
+        applying = member.replica.applying
+        step, applying.step = applying.step, lambda: False
         reply = propose(member, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
-        await until(lambda: deletions.is_preparing)
+        await until(lambda: applying.paused)
         for seconds in (0, 3600):  # A timeout is counted from the first tick after the request.
             member.replica.pending.expire(trio.current_time() + seconds)
-        deletions.step = step
+        applying.step = step
         with trio.fail_after(20):
             assert pb.DeleteRangeResponse.FromString(await reply.result()).deleted == COUNT
 
@@ -176,20 +242,20 @@ async def test_a_snapshot_from_the_leader_cancels_an_unfinished_large_deletion(t
         leader, follower = await group.leader(), await group.follower()
         await fill(leader)
         await group.assert_converged()
-        deletions = follower.replica.applying.large_deletions
-        step, deletions.step = deletions.step, lambda: False  # the deletion never completes
+        applying = follower.replica.applying
+        step, applying.step = applying.step, lambda: False  # the deletion never completes
         await submit(leader, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
-        await until(lambda: deletions.is_preparing)
+        await until(lambda: applying.paused)
         group.isolate(follower)
         for number in range(40):
             await submit(leader, pb.PutRequest(key=b"away/%d" % number, value=b"v"))
             await leader.log_compactor.wait_until_taken()
         group.heal()
         await until(lambda: group.snapshots_sent)
-        deletions.step = step
+        applying.step = step
         await submit(leader, pb.PutRequest(key=b"after", value=b"v"))
         await group.assert_converged()
-        assert not deletions.is_preparing
+        assert not applying.paused
 
 
 @pytest.mark.slow
@@ -215,21 +281,21 @@ async def test_the_last_member_reads_after_a_deletion_that_was_committed_with_th
     async with running_group(tmp_path) as group:
         leader = await group.leader()
         await fill(leader)
-        pending, deletions = leader.replica.pending, leader.replica.applying.large_deletions
+        pending, applying = leader.replica.pending, leader.replica.applying
         first, second = (one for one in leader.replica.conf_state.voters if one != leader.replica.node.id)
         removed = AwaitableReply()
         pending.propose_change(remove_change(1, first), removed)
         await removed.result()
-        step, deletions.step = deletions.step, lambda: False
+        step, applying.step = applying.step, lambda: False
         last_index = leader.store.applied_index + 2
         # The follower acknowledges both entries with one message.
         group.should_deliver = lambda sent: sent.type is not MessageType.APPEND_RESPONSE or sent.index >= last_index
         pending.propose_change(remove_change(2, second), AwaitableReply())
         propose(leader, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
-        await until(lambda: deletions.is_preparing and leader.replica.has_sole_voter)
+        await until(lambda: applying.paused and leader.replica.has_sole_voter)
         counts: list[int] = []
         pending.when_readable(lambda: counts.append(count(leader)), AwaitableReply())
-        deletions.step = step
+        applying.step = step
         await until(lambda: counts)
         assert counts == [0]
         await until(lambda: pending.can_read_now)

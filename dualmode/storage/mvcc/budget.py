@@ -1,0 +1,54 @@
+"""The limit on the keys and bytes that applying entries may touch in one event-loop iteration."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+
+@dataclass(frozen=True, slots=True)
+class ApplyBudget:
+    """The work of one apply batch, or of one step of a paused entry. It affects timing, but never a result."""
+
+    #: The keys that are compared, read or changed: 3 to 15 ms of work.
+    keys: int = 1024
+    #: The size of the stored records that are loaded. The default lets one batch compare and replace the largest value.
+    size_bytes: int = 4 * 1024 * 1024
+    #: The wait after the budget is spent. A simulation sets it, so that its clock advances.
+    pause_seconds: float = 0.0
+
+
+DEFAULT_BUDGET: Final = ApplyBudget()
+#: For batches outside a running member, where nothing waits for the event loop.
+NO_BUDGET: Final = ApplyBudget(1 << 60, 1 << 60)
+
+
+class OverBudgetError(Exception):
+    """An entry needs more than what is left of the budget. It has changed nothing."""
+
+
+class Meter:
+    """What is left of a budget."""
+
+    __slots__ = ("bytes_left", "keys_left")
+
+    def __init__(self, budget: ApplyBudget) -> None:
+        self.keys_left = budget.keys
+        self.bytes_left = budget.size_bytes
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether no further work should start."""
+        return self.keys_left <= 0 or self.bytes_left <= 0
+
+    def note(self, keys: int, size_bytes: int) -> None:
+        """Record work that is done regardless of the budget."""
+        self.keys_left -= keys
+        self.bytes_left -= size_bytes
+
+    def charge(self, keys: int, size_bytes: int) -> None:
+        """Record work, and raise `OverBudgetError` if it exceeds the budget."""
+        self.keys_left -= keys
+        self.bytes_left -= size_bytes
+        if self.keys_left < 0 or self.bytes_left < 0:
+            raise OverBudgetError

@@ -1,0 +1,304 @@
+"""A revision that is written in steps and takes effect atomically.
+
+The records and history rows of revision R are written while the store is still at R - 1. No read looks above the
+store's revision, so they are invisible. The changes to head rows and lease attachments, which readers do see, are
+gathered in one batch that `Store.publish` writes together with the new revision. Adjacent rows are deleted as ranges,
+so that batch stays small.
+
+No other key may be written between the first step and that batch. The stored head rows are therefore constant, and the
+revision's own writes are an overlay on them, which grows with the request but not with the data.
+
+The methods that return an iterator do their work as it is consumed, and yield wherever they can pause.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterator
+from typing import Final
+
+from dualmode.api.key_range import prefix_end
+from dualmode.runtime.varints import varint
+from dualmode.storage.backend import Backend
+from dualmode.storage.leases import lease_row
+from dualmode.storage.mvcc import history, keyvalue, large_records, rows
+from dualmode.storage.mvcc.budget import ApplyBudget, Meter
+from dualmode.storage.mvcc.head_cache import head_rows
+from dualmode.storage.mvcc.interval import FROM_KEY, interval
+
+#: The rows that are read at a time, and the shortest run that is deleted as a range. Every range deletion slows reads.
+_PAGE_ROWS: Final = 128
+#: What a record adds to `State.record_bytes` besides its value. A deletion's adds one byte more.
+_RECORD_KEY_BYTES: Final = rows.PUT_REVISION_ROW_BYTES - 1 + rows.RECORD_OVERHEAD_BYTES
+
+
+class _Intervals:
+    """A union of half-open intervals, kept sorted and disjoint."""
+
+    def __init__(self) -> None:
+        self._lows: list[bytes] = []
+        self._highs: list[bytes] = []
+
+    def add(self, low: bytes, high: bytes) -> None:
+        """Add [low, high), which must not be empty."""
+        first, end = bisect_left(self._highs, low), bisect_right(self._lows, high)
+        if first < end:
+            low, high = min(low, self._lows[first]), max(high, self._highs[end - 1])
+        self._lows[first:end] = [low]
+        self._highs[first:end] = [high]
+
+    def gaps(self, low: bytes, high: bytes) -> list[tuple[bytes, bytes]]:
+        """Return the parts of [low, high) that are outside the union, in order."""
+        found: list[tuple[bytes, bytes]] = []
+        for place in range(bisect_right(self._highs, low), bisect_left(self._lows, high)):
+            if low < self._lows[place]:
+                found.append((low, self._lows[place]))
+            low = self._highs[place]
+        if low < high:
+            found.append((low, high))
+        return found
+
+
+class StagedRevision:
+    """The revision after `revision`, while it is being written. Reads see its writes so far.
+
+    After a `NoSpaceError` it must be abandoned. Writing the same revision again overwrites the rows that it left.
+    """
+
+    def __init__(self, backend: Backend, revision: int, budget: ApplyBudget) -> None:
+        #: The store's revision.
+        self.revision = revision
+        #: The number of changes, and the size of their records as `State.record_bytes` counts it.
+        self.count = 0
+        self.record_bytes = 0
+        #: A half-open interval that contains all changed keys.
+        self.low = b""
+        self.high = b""
+        #: The leases to which keys were attached.
+        self.attached: set[int] = set()
+        #: The changes that publish the revision.
+        self.batch = backend.new_batch()
+        #: All work is recorded here. The caller decides when to pause, and replaces it for each step.
+        self.meter = Meter(budget)
+        self._backend = backend
+        self._page_rows = min(_PAGE_ROWS, budget.keys)
+        self._unwritten = backend.new_batch()
+        self._has_unwritten = False
+        #: The head rows that were put, with their keys in order, and the intervals of head rows that were deleted.
+        self._heads: dict[bytes, bytes] = {}
+        self._head_order: list[bytes] = []
+        self._deleted = _Intervals()
+
+    @property
+    def current_revision(self) -> int:
+        """The revision being written, or the store's if nothing has been written yet."""
+        return self.revision + 1 if self.count else self.revision
+
+    def flush(self) -> None:
+        """Write the records and history rows so far. Call it after each step. Raises `NoSpaceError`."""
+        if self._has_unwritten:
+            self._backend.write(self._unwritten)
+            self._unwritten, self._has_unwritten = self._backend.new_batch(), False
+
+    # --- Reading ---------------------------------------------------------------------------------------------
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the KeyValue of `key`, or None if it does not exist."""
+        row = rows.HEAD + key
+        head = self._heads.get(row)
+        if head is None and self._deleted.gaps(row, row + b"\0"):
+            head = self._backend.get(row)
+        self.meter.note(1, len(key))
+        return None if head is None else self._record_of(head)
+
+    def select(self, key: bytes, range_end: bytes, revision: int, limit: int) -> list[bytes]:
+        """Return what `Store.select` does, without pausing. `revision` must be readable."""
+        if revision > 0:
+            low, high = interval(key, range_end)
+            return history.records_at(self._backend, low, high, revision, limit)
+        low_row, high_row = head_rows(key, range_end)
+        found = [self._record_of(head) for page in self._pages(low_row, high_row) for _, head in page]
+        return found[:limit] if limit else found
+
+    def stored_parts(self, key: bytes, range_end: bytes) -> list[tuple[bytes, bytes]]:
+        """Return the parts of the interval that have not been deleted, each as a key and a range end."""
+        low, high = head_rows(key, range_end)
+        gaps = self._deleted.gaps(low, high)
+        self.meter.note(len(gaps), 0)
+        return [(start[1:], FROM_KEY if end == rows.HEAD_END else end[1:]) for start, end in gaps]
+
+    def puts_in(self, key: bytes, range_end: bytes) -> list[tuple[bytes, bytes | None]]:
+        """Return the keys and KeyValues that were put in the interval and still exist, in key order."""
+        low, high = head_rows(key, range_end)
+        put = self._put_between(low, high)
+        self.meter.note(len(put), 0)
+        return [(row[1:], self._record_of(self._heads[row])) for row in put]
+
+    def _record_of(self, head: bytes) -> bytes:
+        if large_records.is_reference(head):
+            self.flush()  # it may refer to a record of this revision
+        kv = large_records.record_of(self._backend, head)
+        self.meter.note(0, len(kv))
+        return kv
+
+    def _put_between(self, low: bytes, high: bytes) -> list[bytes]:
+        order = self._head_order
+        return order[bisect_left(order, low) : bisect_left(order, high)]
+
+    def _pages(self, low: bytes, high: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
+        """Yield the head rows in [low, high) in order. A page may be empty."""
+        for start, gap_end in self._deleted.gaps(low, high):
+            while start < gap_end:
+                page = self._backend.rows(start, gap_end, self._page_rows)
+                start = page[-1][0] + b"\0" if len(page) == self._page_rows else gap_end
+                yield self._with_puts(page, low, start)
+                low = start
+        if low < high:
+            yield self._with_puts([], low, high)
+
+    def _with_puts(self, page: list[tuple[bytes, bytes]], low: bytes, high: bytes) -> list[tuple[bytes, bytes]]:
+        put = self._put_between(low, high)
+        if not put:
+            return page
+        merged = dict(page)
+        for row in put:
+            merged[row] = self._heads[row]
+        return sorted(merged.items())
+
+    # --- Writing ---------------------------------------------------------------------------------------------
+
+    def put(self, key: bytes, value: bytes, lease: int) -> bytes | None:
+        """Write `key`, attached to `lease` (0: none), and return its previous KeyValue, if any."""
+        previous, main, sub = self.get(key), self.revision + 1, self.count
+        if previous is None:
+            kv, old_lease = keyvalue.encode_first(key, varint(main), value, lease), 0
+        else:
+            kv, old_lease = keyvalue.encode_next(previous, key, varint(main), value, lease)
+        if old_lease and old_lease != lease:
+            self.batch.delete(rows.attachment_prefix(old_lease) + key)
+        if lease and old_lease != lease:
+            self.batch.put(rows.attachment_prefix(lease) + key, b"")
+            self.attached.add(lease)
+        self._unwritten.put(rows.revision_row(main, sub), kv)
+        self._unwritten.put(rows.history_row(key, main, sub), b"")
+        row, head = rows.HEAD + key, large_records.head_of(kv, main, sub, key)
+        if row not in self._heads:
+            insort(self._head_order, row)
+        self._heads[row] = head
+        self.batch.put(row, head)
+        self._note_changes(key, key, 1, len(kv) + _RECORD_KEY_BYTES)
+        return previous
+
+    def delete_range(self, key: bytes, range_end: bytes) -> Iterator[None]:
+        """Delete the keys of the interval. `count` grows by their number."""
+        low, high = head_rows(key, range_end)
+        # Only its record names a key's lease, so the records are needed unless no key has one.
+        has_leases = bool(self.attached or self._backend.rows(rows.ATTACHMENT, rows.BUCKET, 1))
+        detached: dict[int, int] = {}
+        first_keys: list[bytes] = []
+        for page in self._pages(low, high):
+            keys = [row[1:] for row, _ in page]
+            if has_leases:
+                for row, head in page:
+                    lease = keyvalue.lease_of(self._record_of(head))
+                    if lease:
+                        self._detach(lease, row, high, detached)
+                    if large_records.is_reference(head):
+                        yield None
+            if len(first_keys) < self._page_rows:
+                first_keys += keys
+            self._write_tombstones(keys)
+            yield None
+        if len(first_keys) < self._page_rows:
+            for one in first_keys:
+                self.batch.delete(rows.HEAD + one)
+        else:
+            self.batch.delete_range(low, high)
+        if first_keys:
+            self._forget(low, high)
+
+    def _detach(self, lease: int, row: bytes, high: bytes, detached: dict[int, int]) -> None:
+        """Detach the key of a head row from its lease, during the deletion of all head rows up to `high`.
+
+        `detached` counts the keys by lease. Once there are many, the lease's remaining ones are detached as a range.
+        """
+        count = detached.get(lease, 0) + 1
+        detached[lease] = count
+        if count > self._page_rows:
+            return
+        prefix = rows.attachment_prefix(lease)
+        if count < self._page_rows:
+            self.batch.delete(prefix + row[1:])
+        else:
+            self.batch.delete_range(
+                prefix + row[1:], prefix_end(prefix) if high == rows.HEAD_END else prefix + high[1:]
+            )
+
+    def _forget(self, low: bytes, high: bytes) -> None:
+        """Hide the head rows in [low, high) from later reads."""
+        self._deleted.add(low, high)
+        order = self._head_order
+        first, end = bisect_left(order, low), bisect_left(order, high)
+        for row in order[first:end]:
+            del self._heads[row]
+        self._head_order = order[:first] + order[end:] if first < end else order
+
+    def revoke(self, lease: int) -> Iterator[None]:
+        """Delete a lease and its keys, without reading their values. Nothing else may be done in this revision."""
+        backend, prefix = self._backend, rows.attachment_prefix(lease)
+        position, end = prefix, prefix_end(prefix)
+        #: The head rows in [run_low, run_high) all belong to the lease. `run_high` is empty if there is no such run.
+        run_low, run_high = b"", b""
+        while True:
+            page = backend.first_keys(position, end, self._page_rows)
+            if not page:
+                break
+            position = page[-1] + b"\0"
+            keys = [row[len(prefix) :] for row in page]
+            low, high = rows.HEAD + keys[0], rows.HEAD + keys[-1] + b"\0"
+            if run_high and not self._has_only(run_high, high, len(keys)):
+                self.batch.delete_range(run_low, run_high)
+                run_high = b""
+            if run_high:
+                run_high = high
+            elif len(keys) == self._page_rows and self._has_only(low, high, len(keys)):
+                run_low, run_high = low, high
+            else:
+                for key in keys:
+                    self.batch.delete(rows.HEAD + key)
+            self._write_tombstones(keys)
+            yield None
+        if run_high:
+            self.batch.delete_range(run_low, run_high)
+        self.batch.delete_range(prefix, end)
+        self.batch.delete(lease_row(lease))
+
+    def _has_only(self, low: bytes, high: bytes, count: int) -> bool:
+        """Return whether [low, high) has no rows besides the `count` that it is known to have."""
+        return len(self._backend.first_keys(low, high, count + 1)) == count
+
+    def _write_tombstones(self, keys: list[bytes]) -> None:
+        """Add the records and history rows for deleting the sorted `keys`.
+
+        Rows of one kind are put together, because RocksDB inserts ascending keys three times as fast.
+        """
+        if not keys:
+            self.meter.note(1, 0)
+            return
+        unwritten = self._unwritten
+        records = [keyvalue.encode_tombstone(key) for key in keys]
+        revision_rows, history_rows = rows.deletion_rows(keys, self.revision + 1, self.count)
+        for row, record in zip(revision_rows, records, strict=True):
+            unwritten.put(row, record)
+        for row in history_rows:
+            unwritten.put(row, rows.TOMBSTONE_MARK)
+        size_bytes = sum(map(len, records))
+        self.meter.note(len(keys), size_bytes)
+        self._note_changes(keys[0], keys[-1], len(keys), size_bytes + len(keys) * (_RECORD_KEY_BYTES + 1))
+
+    def _note_changes(self, first_key: bytes, last_key: bytes, count: int, record_bytes: int) -> None:
+        self.low = min(self.low, first_key) if self.count else first_key
+        self.high = max(self.high, last_key + b"\0")
+        self.count += count
+        self.record_bytes += record_bytes
+        self._has_unwritten = True
