@@ -22,6 +22,7 @@ from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor
 from dualmode.member.cluster.overview import Overview, client_watches
 from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.cluster.quorum_monitor import QuorumMonitor
+from dualmode.member.cluster.reconfiguration import quorum_of
 from dualmode.member.cluster.version_monitor import VersionMonitor
 from dualmode.member.server import MemberServer
 from dualmode.peer.data_dir_identity import REPLACE
@@ -43,14 +44,22 @@ _log = log.get("member")
 class Peering:
     """A member's interaction with its peers. `run` owns the tasks, and `removed` is set if the member is removed."""
 
-    def __init__(self, member: MemberServer, transport: PeerTransport, remotes: tuple[Member, ...] = ()) -> None:
-        """`remotes` are the members of a cluster that is being joined, contacted before the log lists them."""
+    def __init__(
+        self,
+        member: MemberServer,
+        transport: PeerTransport,
+        remotes: tuple[Member, ...] = (),
+        admits: Callable[[Message], bool] = lambda message: True,
+    ) -> None:
+        """`remotes` are the members of a cluster that is being joined, contacted before the log lists them.
+
+        Only the Raft messages for which `admits` returns True are received.
+        """
         self.removed = trio.Event()
         #: Set when another member has confirmed that this one was removed.
         self._is_known = trio.Event()
         self._superseded = trio.Event()
-        #: If set, only the Raft messages for which it returns True are received.
-        self.admits: Callable[[Message], bool] | None = None
+        self._admits = admits
         self._member = member
         self._remotes = remotes
         self._replica = member.replica
@@ -196,8 +205,7 @@ class Peering:
     # --- peer.interface.RaftReceiver -------------------------------------------------------------------------
 
     def receive(self, message: Message) -> None:
-        is_admitted = self.admits is None or self.admits(message)
-        if is_admitted and not self._replica.applier.membership.is_removed(message.sender):
+        if self._admits(message) and not self._replica.applier.membership.is_removed(message.sender):
             self._replica.peer_messages.receive(message)
 
     def report_unreachable(self, member_id: int) -> None:
@@ -236,7 +244,7 @@ class Peering:
         # restore leaves a peer with a new data directory.
         is_restored = any(one.has_new_data_dir for one in peers)
         lost = sum(one.has_new_data_dir or one.is_address_taken for one in peers)
-        if is_restored and len(voters) - lost < len(voters) // 2 + 1:
+        if is_restored and len(voters) - lost < quorum_of(len(voters)):
             self._superseded.set()
 
     async def _end_when_superseded(self) -> None:

@@ -219,12 +219,14 @@ class PeerClient:
         listed = await self.get_optional(url, WATCHES_PATH)
         return None if listed is None else _parsed(lambda: [ClientWatches.from_json(one) for one in listed], url)
 
-    async def get_optional(self, url: str, path: str, server_name: str = "") -> Any:
+    async def get_optional(
+        self, url: str, path: str, server_name: str = "", headers: dict[str, str] | None = None
+    ) -> Any:
         """Return the JSON at `path`, or None if the peer lacks that endpoint.
 
         The peer's certificate is verified against `server_name`, if given, instead of the host in `url`.
         """
-        response = await self._call("GET", url, path, server_name=server_name)
+        response = await self._call("GET", url, path, headers=headers, server_name=server_name)
         if response.status_code == 404:
             return None
         if response.status_code != 200:

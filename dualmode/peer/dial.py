@@ -9,7 +9,7 @@ from __future__ import annotations
 import datetime
 import ipaddress
 import socket
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -47,6 +47,8 @@ class Dialer:
     election_seconds: float = 1.0
     #: The source address of TCP connections, or None for the system's default.
     local_address: str | None = None
+    #: Raises `OSError` for a target to which this member must not connect. None allows every target.
+    check_target: Callable[[Url], Awaitable[None]] | None = None
 
     @property
     def timeout_seconds(self) -> float:
@@ -62,6 +64,8 @@ class Dialer:
         """Open a connection to `target`. Raises `UnreachableError`."""
         try:
             with trio.fail_after(self.timeout_seconds):
+                if self.check_target is not None:
+                    await self.check_target(target)
                 if target.is_unix:
                     stream = await trio.open_unix_socket(target.path)
                 else:

@@ -14,6 +14,7 @@ from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.http.httpx_clients import IDLE_CONNECTIONS, new_client
 from dualmode.peer.dial import Dialer
 from dualmode.runtime.lazy_imports import lazily
+from dualmode.urls import parse_url
 
 if TYPE_CHECKING:
     import httpx
@@ -51,7 +52,8 @@ class PeerHttpClients:
 
     @asynccontextmanager
     async def to(self, peer_url: str) -> AsyncIterator[httpx.AsyncClient]:
-        """Provide the client for one request to the peer at `peer_url`."""
+        """Provide the client for one request to the peer at `peer_url`. Raises `OSError` if the dialer forbids it."""
+        await self._check(peer_url)
         scheme, _, address = peer_url.partition("://")
         unix_path = address if scheme in _UNIX_ORIGINS else None
         pool = self._pools.get(unix_path)
@@ -63,6 +65,18 @@ class PeerHttpClients:
             context = self._tls.context(trio.current_time())
         async with pool.for_call(context) as client:
             yield client
+
+    async def _check(self, peer_url: str) -> None:
+        check_target = self._dialer.check_target
+        if check_target is None:
+            return
+        try:
+            with trio.fail_after(self._dialer.timeout_seconds):
+                await check_target(parse_url(peer_url))
+        except trio.TooSlowError:
+            raise TimeoutError("resolving its name timed out") from None
+        except ValueError as error:
+            raise OSError(str(error)) from None
 
     async def close(self) -> None:
         """Close all connections, even if the caller is cancelled."""

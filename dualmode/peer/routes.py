@@ -84,6 +84,7 @@ class StreamRoute(BodylessRoute):
             return None
         if refuse_by_headers(transport, link, stream_id, head, more):
             return None
+        transport.on_caller(head)
         sender = parse_id(head.path.partition(b"?")[0].rpartition(b"/")[2])
         if sender is None:
             error(link, stream_id, 404, "invalid from", more)

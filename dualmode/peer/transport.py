@@ -20,6 +20,7 @@ from dualmode import limits
 from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import PeerError, reason_of
+from dualmode.http.interface import RequestHead
 from dualmode.peer.append_stream import EntryBlocks
 from dualmode.peer.codec import encode_message
 from dualmode.peer.dial import DEFAULT_DIALER, Dialer
@@ -87,9 +88,11 @@ class PeerTransport:
         write_seconds: float = limits.PEER_READ_SECONDS,
         unsent_bytes: int = PEER_UNSENT_BYTES,
         dialer: Dialer = DEFAULT_DIALER,
+        on_caller: Callable[[RequestHead], None] = lambda head: None,
     ) -> None:
-        """`read_seconds` and `write_seconds` are the I/O timeouts."""
+        """`read_seconds` and `write_seconds` are the I/O timeouts. `on_caller` sees the peers' requests for streams."""
         self.identity = identity
+        self.on_caller = on_caller
         self.refused_requests = RefusedRequests(identity)
         #: The receiver of incoming messages, set by `run`.
         self.receiver: RaftReceiver

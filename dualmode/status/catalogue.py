@@ -83,6 +83,13 @@ _SERVER: Final = (
         ("change", "outcome"),
     ),
     Family("dualmode_member_waiting", GAUGE, "Whether this unattended member is waiting to start (1) or not (0)."),
+    Family(
+        "dualmode_observed_log_index",
+        GAUGE,
+        "Last log index of this unattended member and of each member that responded to its last survey.",
+        ("name",),
+    ),
+    Family("dualmode_observed_log_term", GAUGE, "Term of the entry at dualmode_observed_log_index.", ("name",)),
     Family("dualmode_recent_repairs", GAUGE, "Number of times that this member's data was replaced in the last 24 h."),
     Family(
         "dualmode_scrub_completed_timestamp_seconds",

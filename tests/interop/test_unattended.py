@@ -3,126 +3,28 @@
 from __future__ import annotations
 
 import random
+import re
 import shutil
 import subprocess
-import time
-from collections.abc import Callable, Iterator
+import sys
+from collections.abc import Iterator
 from pathlib import Path
 
-import httpx
 import pytest
 
-from dualmode import Client
 from dualmode.api import etcdserverpb
-from dualmode.embed.member import wait_until
-from dualmode.member.unattended.progress_record import read_progress
-from tests.interop.clusters.cluster import Cluster
-from tests.interop.processes import environment, free_port, is_http_ok
+from tests.interop.clusters.site import Site, open_site, until
+from tests.interop.processes import environment, free_port
 from tests.interop.servers import DUALMODE, make_certificates
+from tools.released_tests import ROOT, missing_commits
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
-
-POLL_SECONDS = 0.1
-
-
-def until(is_true: Callable[[], bool]) -> None:
-    """Wait until `is_true` returns True without raising. It polls slowly, to leave the processors to the members."""
-
-    def paced() -> bool:
-        time.sleep(POLL_SECONDS)
-        return is_true()
-
-    wait_until(paced, 90, "the condition was not met")
-
-
-class Site:
-    """The machines m0 to m4, with their ports, data directories and one shared certificate."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-        self.directory, self.tls = cluster.directory, cluster.tls
-        self.members = [cluster.prepare(f"m{number}", "dualmode") for number in range(5)]
-        self.peer_ports = [member.listen_port for member in self.members]
-
-    def launch(self, *numbers: int, size: int = 3, flags: tuple[str, ...] = (), listed: bool = False) -> None:
-        """Start members, which find each other by name or, if `listed`, through --initial-cluster."""
-        ports = self.peer_ports[:size]
-        discovery = [f"--cluster-size={size}", "--cluster-hosts=" + ",".join(f"localhost:{port}" for port in ports)]
-        if listed:
-            discovery = ["--initial-cluster=" + ",".join(f"m{n}=https://127.0.0.1:{p}" for n, p in enumerate(ports))]
-        for number in numbers:
-            member, port = self.members[number], self.peer_ports[number]
-            member.listen_port, member.peer_url, member.flags = port, f"https://127.0.0.1:{port}", (*discovery, *flags)
-            self._cluster.launch(member, initial_cluster=None)
-
-    def stop(self, *numbers: int) -> None:
-        assert [self.members[number].running.stop() for number in numbers] == [0] * len(numbers)
-
-    def data_dir(self, number: int) -> Path:
-        return self.directory / f"m{number}"
-
-    def is_ready(self, number: int) -> bool:
-        return is_http_ok("127.0.0.1", self.members[number].metrics_port, "/readyz")
-
-    def get(self, number: int, path: str) -> httpx.Response:
-        return self._cluster.http.get(
-            f"http://127.0.0.1:{self.members[number].metrics_port}{path}", headers={"connection": "close"}
-        )
-
-    def wait_for_reason(self, number: int, text: str) -> None:
-        """Wait until a member is alive but not ready, for a reason that contains `text`."""
-        until(lambda: text in self.get(number, "/readyz").text)
-        assert self.get(number, "/livez").status_code == 200
-        assert "\ndualmode_member_waiting 1" in self.get(number, "/metrics").text
-
-    def client(self, number: int, **options: str) -> Client:
-        files = {"ca_file": self.tls.authority, "cert_file": self.tls.nameless, "key_file": self.tls.nameless_key}
-        return Client(self.members[number].url, timeout=30, **files, **options)
-
-    def root(self, number: int) -> Client:
-        return self.client(number, user="root", password="secret")
-
-    def wait_for_voters(self, *numbers: int) -> dict[str, int]:
-        """Wait until exactly these members are ready voters that have the test's data, and return their IDs."""
-        ids: dict[str, int] = {}
-
-        def are_voters() -> bool:
-            assert all(map(self.is_ready, numbers)), [self.get(number, "/readyz").text for number in numbers]
-            with self.root(numbers[0]) as etcd:
-                members = etcd.members()
-            ids.clear()
-            ids.update({member.name: member.id for member in members if not member.is_learner})
-            return len(members) == len(numbers) and sorted(ids) == [f"m{number}" for number in numbers]
-
-        until(are_voters)
-        for number in numbers:
-            with self.root(number) as etcd:
-                assert etcd.get("leased").lease
-        return ids
-
-    def bootstrap(self, flags: tuple[str, ...] = (), listed: bool = False) -> dict[str, int]:
-        """Start three members and call `populate`."""
-        self.launch(0, 1, 2, flags=flags, listed=listed)
-        return self.populate()
-
-    def populate(self) -> dict[str, int]:
-        """Wait for three members, store a key with a lease, enable authentication, and return the members' IDs."""
-        until(lambda: all(map(self.is_ready, range(3))))
-        with self.client(0) as etcd:
-            etcd.put("leased", "value", lease=etcd.lease(3600, keep_alive=False).grant())
-            etcd.users.add("root", "secret")
-            etcd.users.grant_role("root", "root")
-            etcd.users.enable()
-        return self.wait_for_voters(0, 1, 2)
 
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Site]:
-    flags = ("--bcrypt-cost=4", "--wal-segment-bytes=4194304", "--unsafe-no-fsync")
-    with Cluster(
-        tmp_path, flags, make_certificates(tmp_path / "certs"), has_relays=False, has_metrics_ports=True
-    ) as cluster:
-        yield Site(cluster)
+    with open_site(tmp_path, make_certificates(tmp_path / "certs")) as opened:
+        yield opened
 
 
 def replaced(before: dict[str, int], after: dict[str, int]) -> list[str]:
@@ -197,7 +99,7 @@ def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> N
         request = etcdserverpb.StatusRequest()
         status = etcd.call("/etcdserverpb.Maintenance/Status", request, etcdserverpb.StatusResponse)
     # A copy that is too recent for the others to have noticed is harmless, and is not replaced.
-    until(lambda: read_progress(site.data_dir(0) / "member").get(after_damage["m2"], 0) >= status.raftAppliedIndex)
+    until(lambda: site.recorded_index(0, after_damage["m2"]) >= status.raftAppliedIndex)
     site.stop(0, 1, 2)
     shutil.rmtree(site.data_dir(2))
     (site.directory / "copy").rename(site.data_dir(2))
@@ -312,3 +214,148 @@ def test_a_static_cluster_replaces_a_lost_member_and_switches_to_cluster_hosts(s
     (site.data_dir(1) / "member" / "dualmode.json").write_text("damaged")
     site.launch(1)
     assert replaced(repaired, site.wait_for_voters(0, 1, 2)) == ["m1"]
+
+
+def test_a_cluster_started_from_copies_runs_apart_from_the_original(site: Site, tmp_path: Path) -> None:
+    """The copies have the same names, token and CA, and differ only in their addresses. The original then restarts."""
+    ids = site.bootstrap()
+    site.stop(0, 1, 2)
+    (tmp_path / "copy").mkdir()
+    with open_site(tmp_path / "copy", site.tls) as copy:
+        for number in range(3):
+            shutil.copytree(site.data_dir(number), copy.data_dir(number))
+        site.launch(0, 1, 2)
+        site.put(0, "original")
+        site.stop(2)  # Its identity is free for the copy to take.
+        copy.launch(0, 1, 2)
+        copy.put(2, "copy")
+        site.launch(2)
+        assert site.wait_for_voters(0, 1, 2) == copy.wait_for_voters(0, 1, 2) == ids
+        assert [(one.has(2, "original"), one.has(2, "copy")) for one in (site, copy)] == [(True, False), (False, True)]
+        with site.root(0) as etcd:
+            urls = {url for member in etcd.members() for url in member.peer_urls}
+        assert urls == {member.peer_url for member in site.members[:3]}
+
+
+def test_two_members_restart_without_the_third_and_still_withstand_a_rollback(site: Site) -> None:
+    ids = site.bootstrap()
+    site.kill(2)
+    site.wait_for_pair(0, 1)
+    site.stop(1)
+    shutil.copytree(site.data_dir(1), site.directory / "copy")
+    site.launch(1)
+    site.put(1, "one restarted")
+    site.kill(0, 1)
+    site.launch(0, 1)
+    site.put(1, "both restarted")
+    site.launch(2)
+    assert site.wait_for_voters(0, 1, 2) == ids
+
+    # Only m1 and m2 get the last write. The older copy of m1 still has its pair with m0.
+    site.stop(0)
+    site.put(1, "last")
+    site.kill(1, 2)
+    shutil.rmtree(site.data_dir(1))
+    (site.directory / "copy").rename(site.data_dir(1))
+    site.launch(0, 1)
+    until(lambda: any(text in site.get(1, "/readyz").text for text in ("no response from m2", "is damaged")))
+    site.launch(2)
+    assert site.has(0, "last")
+
+
+def lose_m2_while_m1_is_behind(site: Site) -> None:
+    """Leave all members stopped, with the key "last" on m0 and m2 only."""
+    site.bootstrap()
+    site.stop(1)
+    site.put(0, "last")
+    site.kill(0, 2)
+
+
+def test_waiting_members_show_their_logs_refuse_the_wrong_survivor_and_start_on_request(site: Site) -> None:
+    lose_m2_while_m1_is_behind(site)
+    (site.data_dir(0) / "start-anyway").touch()  # It was not created during the wait.
+    site.launch(0)
+    site.wait_for_reason(0, "no response from")
+    site.launch(1, flags=("--force-new-cluster",))
+    site.wait_for_reason(1, "refused, because m0 has a longer log")
+    site.wait_for_reason(0, "m1 has data up to entry")
+    metrics = site.get(0, "/metrics").text.splitlines()
+    indexes = dict(line.split() for line in metrics if line.startswith("dualmode_observed_log_index"))
+    m0, m1 = (int(indexes[f'dualmode_observed_log_index{{name="m{number}"}}']) for number in (0, 1))
+    assert m0 > m1 > 0
+    assert f"m0 (this member) has data up to entry {m0} " in site.get(0, "/readyz").text
+
+    (site.data_dir(0) / "start-anyway").touch()
+    assert site.has(1, "last")
+    assert not (site.data_dir(0) / "start-anyway").exists()
+
+
+@pytest.mark.parametrize("was_visible", [True, False])
+def test_a_longer_log_is_given_up_for_a_forced_cluster_only_on_request(site: Site, was_visible: bool) -> None:
+    lose_m2_while_m1_is_behind(site)
+    if was_visible:
+        site.launch(0)
+        site.wait_for_reason(0, "no response from")
+        site.launch(1, flags=("--force-new-cluster",))
+        site.wait_for_reason(1, "force-anyway")
+        (site.data_dir(1) / "force-anyway").touch()
+    else:
+        site.launch(1, flags=("--force-new-cluster",))
+        until(lambda: site.is_ready(1))
+        site.launch(0)
+        site.wait_for_reason(0, "join-anyway")
+        assert not (site.data_dir(0) / "member.old").exists()
+        (site.data_dir(0) / "join-anyway").touch()
+    site.wait_for_voters(0, 1)
+    assert not site.has(0, "last")
+
+
+def test_members_that_all_lost_the_end_of_their_logs_advise_forcing(site: Site) -> None:
+    site.bootstrap(flags=("--unsafe-no-fsync=false",))  # Only synced writes are missed.
+    segments = [path for number in range(3) for path in site.data_dir(number).glob("member/wal/*.wal")]
+    earlier = {path: path.read_bytes() for path in segments}
+    for number in range(3):
+        site.put(number, "last")
+    site.kill(0, 1, 2)
+    for path, content in earlier.items():
+        path.write_bytes(content)
+    site.launch(0, 1, 2)
+    until(lambda: site.get(0, "/readyz").text.count("is damaged, with data up to entry") == 3)
+    advised = re.search(r"start m(\d), which has the longest log, once with --force", site.get(0, "/readyz").text)
+    site.stop(int(advised[1]))
+    site.launch(int(advised[1]), flags=("--force-new-cluster",))
+    site.wait_for_voters(0, 1, 2)
+
+
+def test_an_old_majority_waits_beside_a_new_cluster(site: Site) -> None:
+    site.bootstrap()
+    site.kill(0, 1, 2)
+    shutil.rmtree(site.data_dir(0))
+    site.launch(0, size=1)
+    until(lambda: site.is_ready(0))
+    site.launch(1, 2)
+    for number in (1, 2):
+        site.wait_for_reason(number, "m0 at --cluster-hosts belongs to another one")
+
+
+@pytest.mark.skipif(bool(missing_commits(["08eb9d1"])), reason="needs the git history")
+def test_a_cluster_of_the_previous_release_upgrades_and_returns_one_member_at_a_time(site: Site) -> None:
+    release = site.directory / "release"
+    release.mkdir()
+    archive = subprocess.check_output(["git", "archive", "08eb9d1", "dualmode"], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=archive, cwd=release, check=True)
+    previous = ("env", "-C", str(release), sys.executable, "-m", "dualmode", "member")
+    for member in site.members:
+        member.program = previous
+    ids, keys = site.bootstrap(), []
+    for program in ("dualmode", previous):
+        for number in range(3):
+            site.stop(number)
+            keys.append(f"key {len(keys)}")
+            site.put((number + 1) % 3, keys[-1])
+            site.members[number].program = program
+            site.launch(number)
+            assert site.wait_for_voters(0, 1, 2) == ids
+            assert ("dualmode_observed_log_index" in site.get(number, "/metrics").text) == (program != previous)
+    assert all(site.has(number, key) for number in range(3) for key in keys)
+    assert not list(site.directory.glob("m?/member.old"))

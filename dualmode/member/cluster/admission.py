@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 import secrets
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -20,6 +20,7 @@ from dualmode import errors
 from dualmode.errors import PeerError, RpcError
 from dualmode.http.interface import RequestHead
 from dualmode.member.cluster import peer_urls
+from dualmode.member.cluster.reconfiguration import quorum_of
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.member.replica.replica import Replica
@@ -28,10 +29,15 @@ from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.peer.responses import JSON, TEXT
 from dualmode.runtime import log
+from dualmode.urls import Url, parse_url
 
 JOIN_PATH: Final = "/dualmode/join"
 #: Added to the timeout of a request to join, during which the leader commits up to two changes.
 _JOIN_EXTRA_SECONDS: Final = 15.0
+_NOT_CONFIGURED: Final = (
+    b"this member is not among the leader's --cluster-hosts, and has not presented its --initial-cluster-token. If it "
+    b"belongs to this cluster, give it that token and the leader's release, or add it to the leader's hosts"
+)
 
 _log = log.get("member")
 
@@ -44,6 +50,8 @@ class Applicant:
     peer_urls: tuple[str, ...]
     cluster_id: int
     size: int = 0
+    #: Its --initial-cluster-token, which earlier releases and --replace-lost-member do not send.
+    token: str | None = None
 
 
 def name_order(name: str) -> tuple[list[str | int], str]:
@@ -84,16 +92,29 @@ def refusal_of(applicant: Applicant, members: Sequence[Member], connected: Colle
         if member.is_learner:
             return f"members join one at a time, and {member.name or f'{member.id:x}'} is still a learner"
     voters = [member.id for member in members if not member.is_learner]
-    present, needed = sum(voter in connected for voter in voters), len(voters) // 2 + 1
+    present, needed = sum(voter in connected for voter in voters), quorum_of(len(voters))
     if present < needed:
         return f"only {present} of {len(voters)} voters are connected, and {needed} are needed"
     return ""
 
 
 class Admissions:
-    """The handler of requests to join. They are refused unless the peer port `is_trusted`."""
+    """The handler of requests to join. They are refused unless the peer port `is_trusted`.
 
-    def __init__(self, replica: Replica, cluster: ClusterService, is_trusted: bool) -> None:
+    An applicant must have been configured for this cluster: it has the cluster's `token`, or it takes the place of a
+    member at the same URL, or `is_configured` finds it among this member's hosts.
+    """
+
+    def __init__(
+        self,
+        replica: Replica,
+        cluster: ClusterService,
+        is_trusted: bool,
+        token: str,
+        is_configured: Callable[[Url], Awaitable[bool]],
+    ) -> None:
+        self._token = token
+        self._is_configured = is_configured
         self._replica = replica
         self._cluster = cluster
         self._is_trusted = is_trusted
@@ -106,9 +127,12 @@ class Admissions:
         try:
             fields = json.loads(body)
             urls = tuple(sorted(peer_urls.normalize(fields["peerURLs"], has_old_members=False)))
-            applicant = Applicant(str(fields["name"]), urls, int(fields["clusterID"]), int(fields["size"]))
+            cluster_id, size = int(fields["clusterID"]), int(fields["size"])
+            applicant = Applicant(str(fields["name"]), urls, cluster_id, size, fields.get("token"))
         except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError, RpcError):
             return 400, b"invalid request to join", TEXT
+        if not await self._belongs(applicant):
+            return 403, _NOT_CONFIGURED, TEXT
         if self._one_at_a_time.locked():
             return 409, b"members join one at a time, and another one is being added", TEXT
         try:
@@ -118,6 +142,12 @@ class Admissions:
             return 409, error.message.encode(), TEXT
         members = [member.to_json() for member in self._cluster.members]
         return 200, json.dumps({"id": added.id, "members": members}).encode(), JSON
+
+    async def _belongs(self, applicant: Applicant) -> bool:
+        listed = {url for member in self._cluster.members for url in member.peer_urls}
+        if applicant.token == self._token or not listed.isdisjoint(applicant.peer_urls):
+            return True
+        return any([await self._is_configured(parse_url(url)) for url in applicant.peer_urls])
 
     async def _admit(self, applicant: Applicant) -> Member:
         replica, cluster = self._replica, self._cluster
@@ -149,6 +179,7 @@ async def request_admission(client: PeerClient, url: str, applicant: Applicant) 
         "peerURLs": applicant.peer_urls,
         "clusterID": applicant.cluster_id,
         "size": applicant.size,
+        "token": applicant.token,
     }
     status, content = await client.post_json(url, JOIN_PATH, request, _JOIN_EXTRA_SECONDS)
     if status == 404:

@@ -14,6 +14,7 @@ import trio
 
 from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster.peer_urls import Resolve, describe_mismatch, initial_urls_of, resolve_host
+from dualmode.member.cluster.reconfiguration import quorum_of
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.member.state import identity
 from dualmode.peer.client import PeerClient
@@ -238,7 +239,7 @@ async def check_is_restored_with_others(own_id: int, members: Sequence[Member], 
     """
     others = [member for member in members if member.id != own_id]
     known_at = await _urls_that_know(own_id, [url for member in others for url in member.peer_urls], client)
-    if sum(not known_at.isdisjoint(member.peer_urls) for member in others) > len(members) // 2:
+    if sum(not known_at.isdisjoint(member.peer_urls) for member in others) >= quorum_of(len(members)):
         raise StartError(
             "this data dir was restored from a backup, but other members are still running the cluster from "
             f"before the restore. To rejoin them, {REPLACE}. To restore the whole cluster, stop them first"

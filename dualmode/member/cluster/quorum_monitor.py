@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from dualmode.member.cluster.reconfiguration import ConnectedSince
+from dualmode.member.cluster.reconfiguration import ConnectedSince, quorum_of
 from dualmode.member.replica.replica import Replica
 from dualmode.peer.member import Member
 from dualmode.runtime import log
@@ -28,7 +28,7 @@ _log = log.get("member")
 
 def describe_no_leader(voters: Sequence[Member], missing: Sequence[Member]) -> str:
     """Describe why `voters` elect no leader while `missing` are not connected, and the remedy."""
-    needed = len(voters) // 2 + 1
+    needed = quorum_of(len(voters))
     if len(voters) - len(missing) >= needed:
         return (
             f"{len(voters) - len(missing)} of {len(voters)} voters are connected, which is a quorum, but they "

@@ -29,9 +29,9 @@ def check_addition(members: Sequence[Member], own_id: int, connected_since: Conn
     # A single-member cluster could never grow otherwise, because its second member cannot have started yet.
     if len(voters) == started == 1:
         return
-    if started < _majority(len(voters) + 1):
+    if started < quorum_of(len(voters) + 1):
         raise errors.NOT_ENOUGH_STARTED
-    if _connected(voters, own_id, connected_since, now) < _majority(len(voters) + 1):
+    if _connected(voters, own_id, connected_since, now) < quorum_of(len(voters) + 1):
         raise errors.UNHEALTHY
 
 
@@ -42,7 +42,7 @@ def check_learner_addition(members: Sequence[Member], own_id: int, connected_sin
     """
     voters = [member.id for member in members if not member.is_learner]
     connected = sum(voter == own_id or connected_since(voter) is not None for voter in voters)
-    if len(voters) > 1 and connected < _majority(len(voters) + 1):
+    if len(voters) > 1 and connected < quorum_of(len(voters) + 1):
         raise errors.UNHEALTHY
 
 
@@ -54,18 +54,18 @@ def check_removal(
     if all(member.id != member_id for member in voters):
         return
     others = [member for member in voters if member.id != member_id]
-    if not others or sum(bool(member.name) for member in others) < _majority(len(others)):
+    if not others or sum(bool(member.name) for member in others) < quorum_of(len(others)):
         raise errors.NOT_ENOUGH_STARTED
     if member_id != own_id and connected_since(member_id) is None:
         return  # A member that is down does not contribute to the quorum.
-    if _connected(voters, own_id, connected_since, now) - 1 < _majority(len(others)):
+    if _connected(voters, own_id, connected_since, now) - 1 < quorum_of(len(others)):
         raise errors.UNHEALTHY
 
 
 def check_promotion(members: Sequence[Member], member_id: int) -> None:
     """Raise NOT_ENOUGH_STARTED if promoting the learner, which counts as started, could cost the quorum."""
     voters = [member for member in members if not member.is_learner and member.id != member_id]
-    if sum(bool(member.name) for member in voters) + 1 < _majority(len(voters) + 1):
+    if sum(bool(member.name) for member in voters) + 1 < quorum_of(len(voters) + 1):
         raise errors.NOT_ENOUGH_STARTED
 
 
@@ -76,11 +76,12 @@ def is_caught_up(match_index: int, leader_index: int) -> bool:
 
 def spare_voters(voters: int, connected: int) -> int:
     """Return how many more connected voters can fail without losing the quorum; negative if it is lost already."""
-    return connected - _majority(voters)
+    return connected - quorum_of(voters)
 
 
-def _majority(count: int) -> int:
-    return count // 2 + 1
+def quorum_of(voters: int) -> int:
+    """Return how many of `voters` make a majority."""
+    return voters // 2 + 1
 
 
 def not_connected(members: Sequence[Member], own_id: int, connected_since: ConnectedSince, now: float) -> list[Member]:

@@ -27,7 +27,7 @@ from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster.admission import Applicant, request_admission
 from dualmode.member.cluster.joining import manual_replacement
-from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS
+from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS, quorum_of
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
@@ -63,7 +63,7 @@ def check_is_safe(lost: Member, members: Sequence[Member], responding: set[int])
             "allow one learner by default: promote or remove it first. Nothing was changed"
         )
     voters = [member.id for member in members if not member.is_learner]
-    reachable, needed = len(responding.intersection(voters)), len(voters) // 2 + 1
+    reachable, needed = len(responding.intersection(voters)), quorum_of(len(voters))
     if reachable < needed:
         raise StartError(
             f"member {lost.id:x} cannot be replaced: only {reachable} of {len(voters)} voters respond, and {needed} "

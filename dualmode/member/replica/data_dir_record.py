@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import secrets
+import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -34,6 +35,20 @@ class DataDirRecord:
     is_fresh: bool = False
 
 
+def with_checksum(fields: dict[str, Any]) -> str:
+    """Return the text of a JSON file that has `fields` and their checksum."""
+    return json.dumps({"checksum": _checksum(fields), **fields}) + "\n"
+
+
+def has_valid_checksum(fields: dict[str, Any]) -> bool:
+    """Return whether `fields`, read from the result of `with_checksum`, are unchanged."""
+    return bool(fields.get("checksum") == _checksum({name: one for name, one in fields.items() if name != "checksum"}))
+
+
+def _checksum(fields: dict[str, Any]) -> str:
+    return f"{zlib.crc32(json.dumps(fields, sort_keys=True).encode()):08x}"
+
+
 def new_record(begun_at: int | None, is_fresh: bool = False) -> DataDirRecord:
     """Return the record for a new data directory, with a random ID. `DataDir` explains `begun_at`."""
     return DataDirRecord(DataDir(secrets.token_hex(_ID_BYTES), begun_at), is_fresh=is_fresh)
@@ -44,6 +59,8 @@ def read_record(member_dir: Path) -> DataDirRecord | None:
     path = member_dir / NAME
     try:
         fields: dict[str, Any] = json.loads(path.read_bytes())
+        if "checksum" in fields and not has_valid_checksum(fields):  # Earlier releases write no checksum.
+            raise ValueError
         return DataDirRecord(
             DataDir(str(fields["id"]), fields["begunAt"]),
             {int(member_id, 16): str(one) for member_id, one in fields["peers"].items()},
@@ -69,6 +86,6 @@ def write_record(member_dir: Path, record: DataDirRecord) -> None:
         "isFresh": record.is_fresh,
     }
     try:
-        write_durably(member_dir / NAME, json.dumps(fields) + "\n")
+        write_durably(member_dir / NAME, with_checksum(fields))
     except OSError as error:
         raise classify("write", member_dir / NAME, error) from error

@@ -6,6 +6,7 @@ the files that a damaged MANIFEST no longer lists. A refused start therefore lea
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -16,6 +17,7 @@ from dualmode.member.replica import data_dir_record, store_directories
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.state.cluster.force_new_cluster import removes_member
 from dualmode.member.state.cluster.membership import Membership
+from dualmode.peer.member import Member
 from dualmode.raft import Entry, EntryType
 from dualmode.runtime import log
 from dualmode.storage.backend import Backend, has_data_files
@@ -40,6 +42,10 @@ def check_has_never_run(member_dir: Path, wal_dir: Path) -> None:
         )
 
 
+class _OnlyReadingError(Exception):
+    """Ends the opening of a log after it has been read, and before anything is written."""
+
+
 @dataclass(frozen=True, slots=True)
 class StoredState:
     """How far the store in `directory` has got. A store that does not exist is at index 0."""
@@ -49,6 +55,8 @@ class StoredState:
     applied_index: int
     log_snapshot: LogSnapshot
     removed_ids: tuple[int, ...] = ()
+    applied_term: int = 0
+    members: tuple[Member, ...] = ()
 
     @classmethod
     def read(cls, directory: Path) -> StoredState:
@@ -59,7 +67,10 @@ class StoredState:
         try:
             store = Store(backend)
             _verify_if_marked(store)
-            return cls(directory, True, store.applied_index, LogSnapshot.read(store), tuple(Membership(store).removed))
+            membership = Membership(store)
+            removed, members = tuple(membership.removed), tuple(membership.members())
+            snapshot = LogSnapshot.read(store)
+            return cls(directory, True, store.applied_index, snapshot, removed, store.applied_term, members)
         finally:
             backend.close()
 
@@ -78,6 +89,20 @@ class StoredState:
             if self.exists:
                 raise
             raise self._missing() from None  # the log only seems to have a gap
+
+    def read_log(self, wal_dir: Path) -> Recovered:
+        """Return the log as --force-new-cluster would find it, without changing it. Raises as `open_log` does."""
+        found: list[Recovered] = []
+
+        def keep(recovered: Recovered) -> None:
+            self._check_log(wal_dir, True, recovered)
+            found.append(recovered)
+            raise _OnlyReadingError
+
+        base = self.log_snapshot
+        with suppress(_OnlyReadingError):
+            WriteAheadLog.open(wal_dir, base.index, base.term, check=keep, accepts_lost_end=True)
+        return found[0]
 
     def _check_log(self, wal_dir: Path, is_forced: bool, recovered: Recovered) -> None:
         if not self.exists and not _is_unused(recovered):

@@ -8,6 +8,7 @@ No acknowledged write is lost. A member without usable data returns under a new 
 may still be an older copy, so it first needs witnesses: enough other voters with data that each quorum it was ever part
 of includes one of them. Whatever it acknowledged is then in a witness's log, and it supports no candidate whose log
 ends earlier (`vote_floor.py`). If all other voters respond, there is nothing more to learn, even if some are empty.
+One witness is enough if it has formed a pair with this member (`pairing.py`).
 """
 
 from __future__ import annotations
@@ -15,15 +16,15 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from typing import Final
 
 from dualmode.member.cluster.admission import name_order, rank_of
-from dualmode.member.unattended.reports import LogEnd, Report, State, Survey
+from dualmode.member.cluster.reconfiguration import quorum_of
+from dualmode.member.unattended import advice
+from dualmode.member.unattended.pairing import pair_at_start, pair_without, vouches_for
+from dualmode.member.unattended.reports import LogEnd, Pair, Report, State, Survey
 from dualmode.member.unattended.vote_floor import VoteFloor
 from dualmode.peer.member import Member
 from dualmode.urls import Url, parse_url
-
-_FORCE: Final = "start the member with the newest data once with --force-new-cluster; the others then join it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,9 +45,10 @@ class Join:
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Take part in Raft with the existing data, subject to `floor`."""
+    """Take part in Raft with the existing data, subject to `floor` and as a partner in `pair`."""
 
     floor: VoteFloor
+    pair: Pair | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,17 +69,17 @@ class Wait:
 Decision = Found | Join | Start | Abandon | Wait
 
 
-def decide(own: Report, survey: Survey, is_overdue: bool = False) -> Decision:
-    """Return this member's next step. `is_overdue` means that the operator's limit on waiting for witnesses is over."""
+def decide(own: Report, survey: Survey, discards_newer: bool = False) -> Decision:
+    """Return this member's next step. `discards_newer` lets it join a forced cluster that lacks entries of its log."""
     if own.has_usable_data:
-        return find_defect(own, survey) or _start(own, survey, is_overdue)
+        return find_defect(own, survey) or _start(own, survey)
     if any(report.name == own.name for report in survey.reports):
         return Wait(f"another running member is also named {own.name}: give each member its own --name")
     leaders = [report for report in survey.reports if report.is_leader]
     if leaders:
-        return _join(own, leaders)
+        return (None if discards_newer else _keep_newer_log(own, survey)) or _join(own, leaders)
     if own.state is not State.EMPTY or any(report.state is not State.EMPTY for report in survey.reports):
-        return Wait(_describe_no_leader(own, survey))
+        return Wait(advice.without_leader(own, survey))
     return _found(own, survey)
 
 
@@ -85,10 +87,17 @@ def find_defect(own: Report, survey: Survey) -> Abandon | None:
     """Return the decision to abandon this member's data, if another member's report shows that it is obsolete."""
     peers = survey.peers_of(own)
     for report in (own, *peers):
+        # Evidence: a removal in this cluster's log. One that was forced is checked again before any data is moved.
         if own.member_id in report.removed:
             return Abandon(State.REMOVED, f"{report.name} reports that this member was removed from the cluster")
+    for twin in _twins_of(own, survey):
+        # Evidence: the member whose name the data bears is there too. Two members that swapped volumes are no twins.
+        if twin.name != own.name and any(one.id == own.member_id and one.name == twin.name for one in twin.members):
+            return Abandon(State.DAMAGED, f"the data is a copy of the data directory of {twin.name}")
     for report in peers:
-        if (reached := report.reached.get(own.member_id, 0)) > own.log_end.last_index:
+        # Evidence: a record with a checksum, about this very data directory. Only a fault in memory could falsify it.
+        reached = report.reached.get(own.member_id, 0) if report.knows_data_dir_of(own) else 0
+        if reached > own.log_end.last_index:
             return Abandon(
                 State.DAMAGED,
                 f"the data is an older copy: its log ends at entry {own.log_end.last_index}, but {report.name} knows "
@@ -102,31 +111,47 @@ def find_defect(own: Report, survey: Survey) -> Abandon | None:
     return None
 
 
+def _twins_of(own: Report, survey: Survey) -> list[Report]:
+    """Return the reports of other processes that have this member's identity."""
+    return [
+        report
+        for report in survey.reports
+        if report.has_usable_data and report.shares_history(own) and report.member_id == own.member_id
+    ]
+
+
+def find_rival(own: Report, survey: Survey) -> Report | None:
+    """Return a member of another cluster at this member's hosts, if that cluster has a leader or could elect one."""
+    others = [one for one in survey.reports if one.has_usable_data and not one.shares_history(own)]
+    others += [one for one in survey.foreign if one.has_usable_data]
+    for report in others:
+        present = {one.member_id for one in others if one.shares_history(report)}
+        if report.is_leader or len(present.intersection(report.voter_ids)) >= quorum_of(len(report.voter_ids)):
+            return report
+    return None
+
+
 def _has_overtaken_sole_voter(report: Report, own: Report) -> bool:
     """Return whether this member takes itself for the only voter, although the cluster has moved on without it.
 
     It would elect itself without receiving any message, so a vote floor could not stop it.
     """
-    if _voter_ids(own) != [own.member_id] or report.applied_index <= own.applied_index:
+    if own.voter_ids != [own.member_id] or report.applied_index <= own.applied_index:
         return False
-    return report.applied_index > own.log_end.last_index or _voter_ids(report) != [own.member_id]
-
-
-def _voter_ids(report: Report) -> list[int]:
-    return [member.id for member in report.members if not member.is_learner]
+    return report.applied_index > own.log_end.last_index or report.voter_ids != [own.member_id]
 
 
 def is_outvoted(own: Report, alarmed: Collection[int]) -> bool:
     """Return whether this member is among the `alarmed` ones, whose data differs, and a quorum of others is not."""
-    voters = _voter_ids(own)
-    return own.member_id in alarmed and sum(voter not in alarmed for voter in voters) > len(voters) // 2
+    voters = own.voter_ids
+    return own.member_id in alarmed and sum(voter not in alarmed for voter in voters) >= quorum_of(len(voters))
 
 
 def has_quorum(survey: Survey) -> bool:
     """Return whether the other members have a leader, or enough running voters to elect one."""
     running = {report.member_id: report for report in survey.reports if report.state is State.RUNNING}
     return any(
-        report.is_leader or 2 * len(running.keys() & _voter_ids(report)) > len(_voter_ids(report))
+        report.is_leader or len(running.keys() & report.voter_ids) >= quorum_of(len(report.voter_ids))
         for report in running.values()
     )
 
@@ -142,32 +167,42 @@ def is_beyond_size(own: Report, hosts: Collection[Url]) -> bool:
     return is_pod and ordinal is not None and int(ordinal[1]) >= own.size
 
 
-def _start(own: Report, survey: Survey, is_overdue: bool) -> Start | Wait:
-    peers = survey.peers_of(own)
+def is_waived(own: Report, survey: Survey) -> bool:
+    """Return whether the operator has ended the wait for absent members, at this member or at one of its peers."""
+    return any(report.has_waived for report in (own, *survey.peers_of(own)))
+
+
+def _start(own: Report, survey: Survey) -> Start | Wait:
+    peers, has_waived = survey.peers_of(own), is_waived(own, survey)
     newest = max((own, *peers), key=lambda report: report.applied_index)
-    leaders = [report for report in survey.reports if report.is_leader and report.cluster_id != own.cluster_id]
-    if leaders and 2 * (1 + len(peers)) <= len(_voter_ids(newest)):
-        return _in_other_cluster(own, leaders[0])
-    witnesses = [report for report in peers if not _is_rolled_back(report, (own, *peers))]
-    if not is_overdue and (missing := _missing_witnesses(own, newest.members, survey, witnesses)):
+    # Following a leader of its own cluster starts no second one, and waiting would only weaken that cluster.
+    if not any(report.is_leader for report in (own, *peers)) and (rival := find_rival(own, survey)):
+        return Wait(advice.in_other_cluster(own, rival))
+    if any(twin.state is State.RUNNING for twin in _twins_of(own, survey)):
         return Wait(
-            f"no response from {', '.join(missing)}, so this member cannot rule out that its data is an older copy. "
-            "Start the missing members. If they are gone for good and no data was restored from a copy, set "
-            f"--cluster-witness-timeout. If a quorum is gone, {_FORCE}"
+            "another member runs with a copy of this member's data directory: stop one, and move its data aside"
         )
+    witnesses = [report for report in peers if not _is_rolled_back(report, (own, *peers))]
+    if not has_waived and (missing := _missing_witnesses(own, newest.members, survey, witnesses)):
+        return Wait(advice.without_witnesses(own, survey, missing))
+    # Once this member is ready, a rollout stops the next one, so both must have stopped ignoring it by then.
+    if not has_waived and (pair := pair_without(own, peers)):
+        return Wait(advice.until_pair_ends(pair, newest.members))
     reports = [own, *witnesses]
-    term, voters = max(report.term for report in reports), set(_voter_ids(newest))
+    term, voters = max(report.term for report in reports), set(newest.voter_ids)
     # A learner cannot be elected, so a floor that only its log reaches would block elections. It may have been promoted
     # since, but a quorum of four or more voters includes one besides it and this member.
-    if is_overdue or (len(voters) >= 3 and voters <= {report.member_id for report in reports}):
+    if has_waived or (len(voters) >= 3 and voters <= {report.member_id for report in reports}):
         reports = [report for report in reports if report is own or report.member_id in voters]
     log_end = max((report.log_end for report in reports if not report.is_only_learner), default=LogEnd())
-    return Start(VoteFloor(term, log_end))
+    return Start(VoteFloor(term, log_end), pair_at_start(own, peers))
 
 
 def _is_rolled_back(report: Report, others: Sequence[Report]) -> bool:
     """Return whether `report` is from an older copy. A running member may just have advanced since it responded."""
-    reached = max(other.reached.get(report.member_id, 0) for other in others)
+    reached = max(
+        other.reached.get(report.member_id, 0) for other in others if other is report or other.knows_data_dir_of(report)
+    )
     return report.state is State.STARTING and reached > report.log_end.last_index
 
 
@@ -175,6 +210,8 @@ def _missing_witnesses(
     own: Report, members: Sequence[Member], survey: Survey, witnesses: Sequence[Report]
 ) -> list[str]:
     """Return the names of the members that must still respond, or none if the witnesses suffice."""
+    if any(vouches_for(witness, own, members) for witness in witnesses):
+        return []
     others = [member for member in members if member.id != own.member_id]
     voters = [member for member in others if not member.is_learner]
     if not voters and len(survey.reports) < own.size - 1:
@@ -189,7 +226,7 @@ def _missing_witnesses(
             for member in group
             if not any(report.is_from(member) for report in survey.reports) and rank_of(member.name, names) < own.size
         ]
-        quorum = (len(group) + 1) // 2 + 1
+        quorum = quorum_of(len(group) + 1)
         if silent and sum(member.id not in witness_ids for member in group) >= quorum - 1:
             return [member.name or f"{member.id:x}" for member in silent]
     return []
@@ -197,38 +234,28 @@ def _missing_witnesses(
 
 def _join(own: Report, leaders: Sequence[Report]) -> Join | Wait:
     leader = max(leaders, key=lambda report: report.term)
-    if any(report.cluster_id != leader.cluster_id for report in leaders):
+    if not all(report.shares_history(leader) for report in leaders):
         names = " and ".join(sorted(report.name for report in leaders))
         return Wait(f"{names} lead different clusters: correct --cluster-hosts, or stop one of the clusters")
-    if own.log_end.last_index and own.cluster_id != leader.cluster_id:
-        return _in_other_cluster(own, leader)
+    if own.log_end.last_index and not own.shares_history(leader):
+        return Wait(advice.in_other_cluster(own, leader))
     return Join(leader)
 
 
-def _in_other_cluster(own: Report, leader: Report) -> Wait:
-    return Wait(
-        f"this member's data belongs to cluster {own.cluster_id:x}, but {leader.name} leads cluster "
-        f"{leader.cluster_id:x}. To join that cluster, delete this member's data directory"
-    )
-
-
-def _describe_no_leader(own: Report, survey: Survey) -> str:
-    reports = sorted((own, *survey.reports), key=lambda report: name_order(report.name))
-    states = [
-        f"{report.name} has data up to entry {report.log_end.last_index}"
-        if report.has_usable_data
-        else f"{report.name or report.peer_urls[0]} is {report.state}"
-        for report in reports
-    ]
-    if survey.silent:
-        states.append(f"no response from {', '.join(survey.silent)}")
-    remedy = _FORCE
-    if not any(report.has_usable_data for report in reports):
-        remedy = "delete all data directories, and restore a backup with --restore-from"
-    return (
-        f"the cluster has no leader that could admit this member ({'; '.join(states)}). Start the missing members. "
-        f"If a quorum's data is lost for good, {remedy}"
-    )
+def _keep_newer_log(own: Report, survey: Survey) -> Wait | None:
+    """Wait if this member was left behind by --force-new-cluster with a longer log than the operator knew of."""
+    if own.state is not State.REMOVED and not own.has_lost_log_end:
+        return None
+    for report in survey.reports:
+        forcing = report.forcing
+        if (
+            forcing
+            and report.shares_history(own)
+            and own.member_id in forcing.removed
+            and own.log_end > forcing.log_end
+        ):
+            return Wait(advice.newer_than_forced(own, report, forcing.log_end))
+    return None
 
 
 def _found(own: Report, survey: Survey) -> Found | Wait:

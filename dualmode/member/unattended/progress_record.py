@@ -1,20 +1,34 @@
-"""The file `member/progress.json`, which records how far the logs of the other members are known to have got."""
+"""The file `member/progress.json`: how far the other members' logs have got, and what this member has promised them.
+
+Other members act on its contents, so it has a checksum and names the data directory that wrote it.
+"""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from dualmode.member.unattended.reports import Report
+from dualmode.member.replica.data_dir_record import has_valid_checksum, with_checksum
+from dualmode.member.unattended.reports import Forcing, Pair, Report
 from dualmode.raft import RawNode
 from dualmode.runtime import log
-from dualmode.runtime.directories import write_durably
+from dualmode.runtime.directories import sync_directory, write_durably
 
 NAME: Final = "progress.json"
 
 _log = log.get("member")
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """The contents of the file. `Report` describes the fields."""
+
+    reached: Mapping[int, int] = field(default_factory=dict)
+    pair: Pair | None = None
+    forcing: Forcing | None = None
 
 
 def with_acknowledged(reached: Mapping[int, int], node: RawNode) -> dict[int, int]:
@@ -30,27 +44,46 @@ def with_acknowledged(reached: Mapping[int, int], node: RawNode) -> dict[int, in
 def merge_progress(own: Report, peers: Iterable[Report]) -> dict[int, int]:
     """Return `own.reached`, advanced by the applied indexes of `peers`, without removed members."""
     reached = dict(own.reached)
-    for report in peers:
+    for report in filter(own.knows_data_dir_of, peers):
         reached[report.member_id] = max(reached.get(report.member_id, 0), report.applied_index)
     return {one: index for one, index in reached.items() if one not in own.removed}
 
 
-def read_progress(member_dir: Path) -> dict[int, int]:
-    """Return the recorded indexes by member ID. The other members know them too, so a damaged file is ignored."""
+def read_progress(member_dir: Path, owner: str) -> Progress:
+    """Return the record of `owner`, a `Report.data_identity`. Any other is ignored, which only weakens a witness."""
     try:
         fields = json.loads((member_dir / NAME).read_bytes())
-        return {int(member_id, 16): int(index) for member_id, index in fields["reached"].items()}
+        if "owner" not in fields:  # An earlier release wrote it, and it cannot be verified.
+            return Progress()
+        if not has_valid_checksum(fields) or fields["owner"] != owner:
+            raise ValueError("it is damaged, or belongs to another data directory")
+        reached = {int(member_id, 16): int(index) for member_id, index in fields["reached"].items()}
+        return Progress(reached, Pair.from_json(fields["pair"]), Forcing.from_json(fields["forcing"]))
     except FileNotFoundError:
-        return {}
-    except (OSError, ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
+        return Progress()
+    except (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError) as error:
         _log.warning("ignoring an unreadable file", path=str(member_dir / NAME), error=str(error))
-        return {}
+        return Progress()
 
 
-def write_progress(member_dir: Path, reached: Mapping[int, int]) -> None:
-    """Replace the record. A failure, usually a full disk, is logged."""
-    fields = {"reached": {f"{member_id:x}": index for member_id, index in sorted(reached.items())}}
+def write_progress(member_dir: Path, owner: str, progress: Progress) -> bool:
+    """Replace the record, and return whether the previous one is gone. A failure, usually a full disk, is logged.
+
+    A record that cannot be replaced is deleted, because an outdated pair would vouch for too much after a restart.
+    """
+    fields = {
+        "reached": {f"{member_id:x}": index for member_id, index in sorted(progress.reached.items())},
+        "owner": owner,
+        "pair": progress.pair and progress.pair.to_json(),
+        "forcing": progress.forcing and progress.forcing.to_json(),
+    }
     try:
-        write_durably(member_dir / NAME, json.dumps(fields) + "\n")
+        write_durably(member_dir / NAME, with_checksum(fields))
     except OSError as error:
-        _log.warning("cannot save the progress of the other members; retrying later", error=str(error))
+        _log.warning("cannot save the progress of the other members; retrying at the next change", error=str(error))
+        try:
+            (member_dir / NAME).unlink(missing_ok=True)
+            sync_directory(member_dir)
+        except OSError:
+            return False
+    return True

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 
 from dualmode.config.settings import MemberSettings
@@ -18,6 +18,7 @@ from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.unattended.progress_record import with_acknowledged
 from dualmode.member.unattended.reports import LogEnd, Report, State
 from dualmode.member.unattended.vote_floor import is_only_learner, log_end_of
+from dualmode.peer.data_dir_identity import KnownDataDirs
 from dualmode.peer.responses import JSON, TEXT
 from dualmode.peer.routes import Endpoint
 from dualmode.raft import ConfChange, EntryType, decode_change
@@ -54,10 +55,11 @@ def empty_report(settings: MemberSettings) -> Report:
         token=cluster.token,
         backups=hashlib.sha256(location.encode(errors="replace")).hexdigest() if location else "",
         forbids_empty=bool(unattended and unattended.forbids_empty),
+        hosts=tuple(host.address for host in unattended.hosts) if unattended else (),
     )
 
 
-def starting_report(empty: Report, opened: OpenMember, reached: Mapping[int, int], max_learners: int) -> Report:
+def starting_report(empty: Report, opened: OpenMember, data_dirs: KnownDataDirs, max_learners: int) -> Report:
     """Return the report of a member whose data is open but which takes no part in Raft yet.
 
     After a crash the store can be far behind the log, so this describes it as it will be once that is replayed.
@@ -71,33 +73,32 @@ def starting_report(empty: Report, opened: OpenMember, reached: Mapping[int, int
     applied_index = max(committed, applied_index)
     unapplied = storage.entries(applied_index + 1, last_index + 1) if last_index > applied_index else ()
     return replace(
-        _with_store(empty, opened, membership),
+        _with_store(empty, opened, membership, data_dirs),
         state=State.STARTING,
         applied_index=applied_index,
         is_only_learner=is_only_learner(opened.member_id, membership.members(), unapplied),
         term=term,
         log_end=LogEnd(storage.term(last_index), last_index),
-        reached=reached,
     )
 
 
-def running_report(empty: Report, member: MemberServer, reached: Mapping[int, int]) -> Report:
+def running_report(empty: Report, member: MemberServer, data_dirs: KnownDataDirs) -> Report:
     """Return the report of a running member."""
     node, next_index = member.replica.node, member.store.applied_index + 1
     is_installing_snapshot = next_index < node.core.log.first_index()
     unapplied = node.core.log.scan(next_index, node.last_index + 1)
     return replace(
-        _with_store(empty, member.opened, member.membership),
+        _with_store(empty, member.opened, member.membership, data_dirs),
         state=State.RUNNING,
         term=node.term,
         log_end=log_end_of(node),
         is_leader=member.replica.is_leader,
         is_only_learner=not is_installing_snapshot and is_only_learner(node.id, member.membership.members(), unapplied),
-        reached=with_acknowledged(reached, node),
+        reached=with_acknowledged({}, node),
     )
 
 
-def _with_store(empty: Report, opened: OpenMember, membership: Membership) -> Report:
+def _with_store(empty: Report, opened: OpenMember, membership: Membership, data_dirs: KnownDataDirs) -> Report:
     return replace(
         empty,
         cluster_id=opened.cluster_id,
@@ -105,13 +106,15 @@ def _with_store(empty: Report, opened: OpenMember, membership: Membership) -> Re
         applied_index=opened.store.applied_index,
         members=tuple(membership.members()),
         removed=frozenset(membership.removed),
+        data_dirs={**data_dirs.known, opened.member_id: data_dirs.own.id},
     )
 
 
-def report_route(current: Callable[[], Report | None]) -> Endpoint:
+def report_route(current: Callable[[], Report | None], on_caller: Callable[[RequestHead], None]) -> Endpoint:
     """Return the route that serves the `current` report, which is None while the data is being opened or changed."""
 
     async def respond(head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
+        on_caller(head)
         report = current()
         if report is None:
             return 503, b"the member is opening its data", TEXT

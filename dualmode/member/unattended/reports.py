@@ -34,6 +34,51 @@ class LogEnd(NamedTuple):
     last_index: int = 0
 
 
+class Phase(StrEnum):
+    """How far a member has got in forming or ending a pair. `pairing.py` has the rules."""
+
+    OFFERED = "offered"
+    CONFIRMED = "confirmed"
+    WITHDRAWN = "withdrawn"
+
+
+@dataclass(frozen=True, slots=True)
+class Pair:
+    """A member's promise to its partner to ignore the absent third voter, made at `term` and `last_index`."""
+
+    phase: Phase
+    partner_id: int
+    absent_id: int
+    term: int
+    last_index: int
+
+    def to_json(self) -> list[Any]:
+        """Return the form in which the pair is sent and saved."""
+        return [self.phase, self.partner_id, self.absent_id, self.term, self.last_index]
+
+    @classmethod
+    def from_json(cls, fields: Any) -> Pair | None:
+        """Create a pair from the result of `to_json`, unless `fields` is None."""
+        return None if fields is None else cls(Phase(fields[0]), *map(int, fields[1:5]))
+
+
+@dataclass(frozen=True, slots=True)
+class Forcing:
+    """The members that --force-new-cluster left behind, and the longest of their logs that it knowingly replaced."""
+
+    removed: frozenset[int]
+    log_end: LogEnd
+
+    def to_json(self) -> list[Any]:
+        """Return the form in which the record is sent and saved."""
+        return [sorted(self.removed), list(self.log_end)]
+
+    @classmethod
+    def from_json(cls, fields: Any) -> Forcing | None:
+        """Create a record from the result of `to_json`, unless `fields` is None."""
+        return None if fields is None else cls(frozenset(map(int, fields[0])), LogEnd(*map(int, fields[1])))
+
+
 @dataclass(frozen=True, slots=True)
 class Report:
     """One member's description of itself and of the cluster as it knows it."""
@@ -62,10 +107,51 @@ class Report:
     reached: Mapping[int, int] = field(default_factory=dict)
     #: The member's --cluster-forbid-empty.
     forbids_empty: bool = False
+    #: The addresses in its --cluster-hosts.
+    hosts: tuple[str, ...] = ()
+    #: The peer URLs of the members that have called it.
+    callers: tuple[str, ...] = ()
+    #: By member ID, the IDs of its own data directory and of those that it knows. Earlier releases send none.
+    data_dirs: Mapping[int, str] = field(default_factory=dict)
+    #: The members that are not connected to it and did not respond to its last survey.
+    absent: frozenset[int] = frozenset()
+    pair: Pair | None = None
+    #: Whether the operator has ended its wait for absent members, and there has been no leader since.
+    has_waived: bool = False
+    #: Whether it is DAMAGED only in that the end of its log is missing.
+    has_lost_log_end: bool = False
+    #: Whether it is about to force a new cluster.
+    is_forcing: bool = False
+    #: Set if the cluster was forced on this member.
+    forcing: Forcing | None = None
 
     @property
     def has_usable_data(self) -> bool:
         return self.state in (State.STARTING, State.RUNNING)
+
+    @property
+    def is_forceable(self) -> bool:
+        """Whether a new cluster could be forced on this member's data."""
+        return self.has_usable_data or self.has_lost_log_end
+
+    @property
+    def voter_ids(self) -> list[int]:
+        return [member.id for member in self.members if not member.is_learner]
+
+    @property
+    def data_identity(self) -> str:
+        """The cluster, the member and the data directory that this report describes."""
+        return f"{self.cluster_id:x} {self.member_id:x} {self.data_dirs.get(self.member_id, '')}"
+
+    def knows_data_dir_of(self, other: Report) -> bool:
+        """Return whether this member has dealt with the very data directory that `other` describes."""
+        theirs = other.data_dirs.get(other.member_id)
+        return theirs is not None and self.data_dirs.get(other.member_id) == theirs
+
+    def shares_history(self, other: Report) -> bool:
+        """Return whether both are of one cluster. A restored cluster can have the lost one's IDs, but not its data."""
+        both = {self.member_id, other.member_id} & self.data_dirs.keys() & other.data_dirs.keys()
+        return self.cluster_id == other.cluster_id and all(self.data_dirs[one] == other.data_dirs[one] for one in both)
 
     def is_from(self, member: Member) -> bool:
         """Return whether this report comes from `member`, or from the process that has taken its place."""
@@ -96,6 +182,15 @@ class Report:
             "removed": sorted(self.removed),
             "reached": sorted(self.reached.items()),
             "forbidsEmpty": self.forbids_empty,
+            "hosts": self.hosts,
+            "callers": self.callers,
+            "dataDirs": sorted(self.data_dirs.items()),
+            "absent": sorted(self.absent),
+            "pair": self.pair and self.pair.to_json(),
+            "hasWaived": self.has_waived,
+            "hasLostLogEnd": self.has_lost_log_end,
+            "isForcing": self.is_forcing,
+            "forcing": self.forcing and self.forcing.to_json(),
         }
 
     @classmethod
@@ -120,9 +215,19 @@ class Report:
                 members=tuple(map(Member.from_json, fields["members"])),
                 removed=frozenset(map(int, fields["removed"])),
                 reached={int(member_id): int(index) for member_id, index in fields["reached"]},
-                forbids_empty=bool(fields.get("forbidsEmpty")),  # Earlier releases do not send it.
+                # Earlier releases do not send the remaining fields.
+                forbids_empty=bool(fields.get("forbidsEmpty")),
+                hosts=tuple(map(str, fields.get("hosts", ()))),
+                callers=tuple(map(str, fields.get("callers", ()))),
+                data_dirs={int(member_id): str(one) for member_id, one in fields.get("dataDirs", ())},
+                absent=frozenset(map(int, fields.get("absent", ()))),
+                pair=Pair.from_json(fields.get("pair")),
+                has_waived=bool(fields.get("hasWaived")),
+                has_lost_log_end=bool(fields.get("hasLostLogEnd")),
+                is_forcing=bool(fields.get("isForcing")),
+                forcing=Forcing.from_json(fields.get("forcing")),
             )
-        except (KeyError, TypeError, AttributeError, OverflowError) as error:
+        except (LookupError, TypeError, AttributeError, OverflowError) as error:
             raise ValueError(f"invalid report: {error!r}") from None
 
 
@@ -132,14 +237,17 @@ class Survey:
 
     reports: tuple[Report, ...] = ()
     silent: tuple[str, ...] = ()
+    #: The reports of members that were configured for another cluster. Their hosts count as silent.
+    foreign: tuple[Report, ...] = ()
 
     def peers_of(self, own: Report) -> list[Report]:
         """Return the reports of the members with usable data of the same cluster.
 
         Removed members are left out, because after --force-new-cluster their history is no longer the cluster's.
         """
+        left_out = {own.member_id, *own.removed}
         return [
             report
             for report in self.reports
-            if report.has_usable_data and report.cluster_id == own.cluster_id and report.member_id not in own.removed
+            if report.has_usable_data and report.shares_history(own) and report.member_id not in left_out
         ]

@@ -5,9 +5,10 @@ from __future__ import annotations
 import math
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn
 
@@ -15,15 +16,22 @@ import trio
 
 from dualmode import datadir
 from dualmode.config.settings import MemberSettings, UnattendedSettings
-from dualmode.edge.mux import MuxBuilder, text_route
-from dualmode.errors import CorruptionError, DualmodeError, IncompleteDataError, PeerError, StorageError
-from dualmode.http.routing import Mux
+from dualmode.errors import (
+    CorruptionError,
+    DivergedError,
+    DualmodeError,
+    IncompleteDataError,
+    OtherHistoryError,
+    PeerError,
+    StorageError,
+    reason_of,
+)
 from dualmode.member.cluster.admission import Applicant, request_admission
-from dualmode.member.cluster.opening import Opened
-from dualmode.member.replica.data_dir_record import new_record, read_record, write_record
+from dualmode.member.cluster.opening import Opened, open_data
 from dualmode.member.replica.open_member import Bootstrap
 from dualmode.member.replica.start_checks import check_has_never_run
-from dualmode.member.unattended import repairs
+from dualmode.member.server import MemberServer
+from dualmode.member.unattended import advice, forcing, repairs
 from dualmode.member.unattended.decision import (
     Abandon,
     Decision,
@@ -34,18 +42,21 @@ from dualmode.member.unattended.decision import (
     decide,
     has_quorum,
     is_beyond_size,
+    is_waived,
 )
-from dualmode.member.unattended.progress_record import read_progress
-from dualmode.member.unattended.reporter import empty_report, report_route, starting_report
-from dualmode.member.unattended.reports import REPORT_PATH, Report, State
+from dualmode.member.unattended.evidence import Evidence
+from dualmode.member.unattended.overrides import Override
+from dualmode.member.unattended.reporter import starting_report
+from dualmode.member.unattended.reports import Forcing, LogEnd, Report, State, Survey
+from dualmode.member.unattended.standing import Standing
+from dualmode.member.unattended.supervisor import Supervisor
 from dualmode.member.unattended.surveyor import Surveyor
-from dualmode.member.unattended.vote_floor import NO_FLOOR, VoteFloor
-from dualmode.member.unattended.waiting import Waiting
 from dualmode.peer.client import PeerClient
 from dualmode.runtime import log
 from dualmode.runtime.backoff import Backoff
 from dualmode.runtime.directories import make_private_directory
-from dualmode.status.metrics import Bindings
+from dualmode.runtime.garbage_collection import collect_all_garbage
+from dualmode.serving import Serving
 from dualmode.storage.directory_lock import lock_if_exists
 from dualmode.storage.failures import classify
 from dualmode.storage.wal.files import list_segments
@@ -60,22 +71,11 @@ _LATE_AFTER_SECONDS: Final = 20.0
 #: The first and the longest pause before a failed restore is tried again.
 _RESTORE_RETRY_SECONDS: Final = (2.0, 120.0)
 
-#: Opens the data directory, or creates it from the given bootstrap.
-Open = Callable[[Bootstrap], Awaitable[Opened]]
-
 _log = log.get("member")
 
 
-@dataclass(frozen=True, slots=True)
-class Cleared:
-    """Open data with which a member may take part in Raft, subject to `floor`."""
-
-    data: Opened
-    floor: VoteFloor
-
-
 @contextmanager
-def locked(data_dir: Path) -> Iterator[None]:
+def _locked(data_dir: Path) -> Iterator[None]:
     """Create the data directory and reserve it for this process, even while it has no data. Raises `StorageError`."""
     try:
         make_private_directory(data_dir)
@@ -85,163 +85,222 @@ def locked(data_dir: Path) -> Iterator[None]:
         yield
 
 
-class Starter:
-    """The state of an unattended member between its runs. One instance serves all runs of a process."""
+class UnattendedStarter:
+    """The `Starter` of a member with --cluster-hosts."""
 
     def __init__(self, settings: MemberSettings, unattended: UnattendedSettings) -> None:
         """Raises `StartError` if the location of the backups is invalid."""
         self._settings = settings
-        self.unattended = unattended
-        self.empty = empty_report(settings)
-        self.waiting = Waiting()
-        #: The latest report on this member's data, or None if that has not been inspected or is being changed.
-        self.own: Report | None = None
+        self._unattended = unattended
+        self._standing = Standing(settings, unattended)
+        self._waiting = self._standing.waiting
+        self.addresses = self._standing.hosts
+        #: The evidence of the data that `prepare` has last returned.
+        self._evidence: Evidence | None = None
         self._known_urls: list[str] = []
-        self._repaired_at = repairs.read_repairs(settings.data_dir)
         self._restorer: Restorer | None = None
         if unattended.restore_from:
             from dualmode.member.unattended import restoring  # deferred: few members need it
 
             self._restorer = restoring.Restorer(settings, unattended)
-            self._restorer.discard()
         self._restore_backoff = Backoff(*_RESTORE_RETRY_SECONDS)
         self._restore_at = -math.inf
         self._waiting_since = 0.0
 
-    def bindings(self) -> Bindings:
-        """Return the metrics of waiting and repairs."""
-        return {
-            "dualmode_member_waiting": lambda: int(bool(self.waiting.reason)),
-            "dualmode_recent_repairs": lambda: len(repairs.recent_repairs(self._repaired_at, time.time())),
-        }
+    async def conduct(self, run_once: Callable[[], Awaitable[None]]) -> NoReturn:
+        """Run the member, and run it again whenever it was removed or its data has become unusable."""
+        with _locked(self._settings.data_dir):
+            self._standing.repaired_at = repairs.read_repairs(self._settings.data_dir)
+            if self._restorer is not None:
+                self._restorer.discard()
+            while True:
+                try:
+                    await run_once()
+                except* (CorruptionError, DivergedError, OtherHistoryError) as errors:
+                    self._standing.abandon(State.DAMAGED, reason_of(errors))
+                else:
+                    self._standing.abandon(State.REMOVED, "this member was removed from the cluster")
+                collect_all_garbage()  # A cursor of the last run would keep RocksDB's lock on the store's path.
 
-    def peer_mux(self) -> Mux:
-        """Return the mux that serves peers until the member runs."""
-        builder = MuxBuilder().path(REPORT_PATH.encode(), report_route(lambda: self.own))
-        return builder.fallback(text_route(503, "the member is waiting to start\n")).build()
+    @asynccontextmanager
+    async def serving_probes(self, serving: Serving) -> AsyncIterator[None]:
+        """Respond to probes with the reason for the wait, until the member is ready or the block ends."""
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self._standing.serve_probes, serving)
+            yield
+            nursery.cancel_scope.cancel()
 
-    def abandon(self, state: State, reason: str) -> None:
-        """Stop using the data. It stays in place until a leader has given this member a new identity."""
-        self.own = replace(self.own or self.empty, state=state, is_leader=False)
-        self.waiting.reason = reason
-        report = _log.error if state is State.DAMAGED else _log.warning
-        report("this member's data cannot be used; it will be replaced automatically if possible", reason=reason)
-
-    async def prepare(self, client: PeerClient, open_data: Open) -> Cleared:
+    async def prepare(self, serving: Serving, client: PeerClient) -> Opened:
         """Wait until this member may run, and return its open data. Raises errors that a repair would not cure."""
-        surveyor = Surveyor(self.unattended.hosts, client)
-        self._waiting_since = trio.current_time()
-        if self.own is None and (cleared := await self._use_existing(surveyor, open_data)):
-            return cleared
-        bootstrap = await self._find_place(surveyor, client)
-        return Cleared(await open_data(bootstrap), NO_FLOOR)
+        surveyor, self._waiting_since = Surveyor(self.addresses, client), trio.current_time()
+        for override in Override:  # It was not meant for this wait.
+            override.take(self._settings.data_dir)
+        with ExitStack() as on_failure:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(serving.run_interim_peers, self._standing.peer_mux())
+                data = await self._use_existing(surveyor, client) if self._standing.own is None else None
+                if data is None:
+                    data = await open_data(self._settings, client, await self._find_place(surveyor, client))
+                    self._evidence = None
+                on_failure.callback(data.member.close)
+                nursery.cancel_scope.cancel()
+            on_failure.pop_all()
+        return data
+
+    def supervise(self, member: MemberServer, data: Opened) -> Supervisor:
+        """Return the supervisor of the run that begins with `data`."""
+        evidence = self._evidence or Evidence(self._settings.member_dir, self._describe(data))
+        return Supervisor(self._settings, member, data.data_dirs, self._standing, evidence)
+
+    def _describe(self, data: Opened) -> Report:
+        return starting_report(self._standing.empty, data.member, data.data_dirs, self._settings.core.max_learners)
 
     async def _pause(self) -> None:
         is_late = trio.current_time() - self._waiting_since >= _LATE_AFTER_SECONDS
         await trio.sleep(LATE_SURVEY_SECONDS if is_late else SURVEY_SECONDS)
 
-    async def _wait_forever(self, reason: str) -> NoReturn:
+    async def _wait_forever(self, surveyor: Surveyor, reason: str) -> NoReturn:
         while True:
-            self.waiting.note(reason)
+            self._waiting.note(reason)
             await self._pause()
+            await self._survey(surveyor)
 
-    async def _decide(self, surveyor: Surveyor, is_overdue: bool = False) -> Decision:
-        own = self.own
+    async def _survey(self, surveyor: Surveyor) -> tuple[Report, Survey]:
+        own = self._standing.own
         assert own is not None
-        survey = await surveyor.survey(own, self._known_urls)
-        listed = (member for report in (own, *survey.reports) for member in report.members)
-        self._known_urls = [url for member in listed for url in member.peer_urls]
-        return decide(own, survey, is_overdue)
+        urls = [url for member in own.members for url in member.peer_urls]
+        survey = await surveyor.survey(own, [*urls, *self._known_urls])
+        self._known_urls = [url for report in survey.reports for member in report.members for url in member.peer_urls]
+        self._waiting.observe(own, survey)
+        return own, survey
 
-    async def _use_existing(self, surveyor: Surveyor, open_data: Open) -> Cleared | None:
+    async def _inspect(self) -> Report:
+        return await trio.to_thread.run_sync(partial(forcing.inspect_data, self._settings, self._standing.empty))
+
+    async def _use_existing(self, surveyor: Surveyor, client: PeerClient) -> Opened | None:
         """Open the existing data and wait for its witnesses. Return None if there is no usable data."""
-        settings = self._settings
+        settings, standing = self._settings, self._standing
         if not list_segments(settings.wal_dir):
-            self.own = self.empty
+            standing.own = standing.empty
             try:
                 check_has_never_run(settings.member_dir, settings.wal_dir)
             except StorageError as error:
-                self.abandon(State.DAMAGED, str(error))
+                standing.abandon(State.DAMAGED, str(error))
             return None
         try:
             datadir.identify(datadir.read_listing(settings.data_dir, settings.wal_dir))
-            await self._refuse_needless_forcing(surveyor)
-            data = await open_data(Bootstrap("", {}, ""))
+            discarded = await self._confirm_forcing(surveyor) if forcing.is_flag_pending(settings) else LogEnd()
+            data = await open_data(settings, client, Bootstrap("", {}, ""))
         except (CorruptionError, IncompleteDataError) as error:
-            self.abandon(State.DAMAGED, str(error))
+            standing.own = None
+            with suppress(DualmodeError):
+                standing.own = await self._inspect()
+            standing.abandon(State.DAMAGED, str(error))
             return None
         try:
-            reached = read_progress(settings.member_dir)
-            self.own = starting_report(self.empty, data.member, reached, settings.core.max_learners)
-            decision = Start(NO_FLOOR) if data.is_forced else await self._await_witnesses(surveyor)
+            defect = await self._clear(surveyor, data, discarded)
         except BaseException:
             data.member.close()
             raise
-        if isinstance(decision, Start):
-            self.waiting.reason = "the cluster has no leader, or this member is catching up"
-            return Cleared(data, decision.floor)
-        self.abandon(decision.state, decision.reason)
+        if defect is None:
+            self._waiting.reason = "the cluster has no leader, or this member is catching up"
+            return data
+        standing.abandon(defect.state, defect.reason)
         with suppress(CorruptionError):
             data.member.close()
         return None
 
-    async def _refuse_needless_forcing(self, surveyor: Surveyor) -> None:
-        """Wait forever if --force-new-cluster would split a cluster that works without this member.
+    async def _confirm_forcing(self, surveyor: Surveyor) -> LogEnd:
+        """Wait while --force-new-cluster would do avoidable damage, and return the longest log that it replaces.
 
-        The flag is also recorded as used. It would otherwise take effect whenever the leader is next missing, and the
-        other members would give up their newer data for this member's.
+        A refused flag is recorded as used. It would otherwise take effect as soon as the better member is missing for a
+        moment, and the other members would give up their newer data for this member's.
         """
-        member_dir = self._settings.member_dir
-        record = read_record(member_dir) or new_record(None)
-        if not self._settings.cluster.force_new_cluster or record.forced_new_cluster:
-            return
-        if has_quorum(await surveyor.survey(self.empty, ())):
-            write_record(member_dir, replace(record, forced_new_cluster=True))
-            await self._wait_forever("the other members had a quorum: start this member without --force-new-cluster")
+        settings, standing, inspected = self._settings, self._standing, await self._inspect()
+        inspected = Evidence(settings.member_dir, inspected).added_to(inspected)
+        standing.own = replace(inspected, is_forcing=True)
+        own, survey = await self._survey(surveyor)
+        while not has_quorum(survey) and (better := forcing.better_survivor(own, survey)) is None:
+            if not any(report.is_forcing for report in forcing.survivors(own, survey)):
+                return own.log_end
+            await self._pause()  # The other one yields, unless it missed this member and has gone ahead.
+            own, survey = await self._survey(surveyor)
+        standing.own = inspected
+        forcing.set_flag_used(settings, True)
+        if has_quorum(survey):
+            reason = "the other members had a quorum: start this member without --force-new-cluster"
+            await self._wait_forever(surveyor, reason)
+        assert better is not None
+        while not has_quorum(survey) and not is_waived(own, survey):
+            if Override.FORCE.take(settings.data_dir):
+                standing.own = replace(inspected, is_forcing=True)
+                forcing.set_flag_used(settings, False)
+                return max(report.log_end for report in (own, better, *forcing.survivors(own, survey)))
+            self._waiting.note(advice.longer_log_visible(better))
+            await self._pause()
+            own, survey = await self._survey(surveyor)
+        return LogEnd()
 
-    async def _await_witnesses(self, surveyor: Surveyor) -> Start | Abandon:
-        assert self.own is not None
-        self._known_urls = [url for member in self.own.members for url in member.peer_urls]
-        deadline = trio.current_time() + self.unattended.witness_timeout_seconds
+    async def _clear(self, surveyor: Surveyor, data: Opened, discarded: LogEnd) -> Abandon | None:
+        """Wait until the open data may be used, or return why it must not be."""
+        standing, own = self._standing, self._describe(data)
+        evidence = self._evidence = Evidence(self._settings.member_dir, own)
+        if data.is_forced:
+            await evidence.set_forcing(Forcing(own.removed, discarded))
+        standing.own = evidence.added_to(own)
+        if data.is_forced:
+            return None
+        deadline = trio.current_time() + self._unattended.witness_timeout_seconds
         while True:
-            is_overdue = trio.current_time() >= deadline
-            decision = await self._decide(surveyor, is_overdue)
-            if isinstance(decision, Start) and is_overdue:
-                _log.warning("starting without confirmation from the absent members: --cluster-witness-timeout is over")
-            if isinstance(decision, Start | Abandon):
+            own, survey = await self._survey(surveyor)
+            is_told = Override.START.take(self._settings.data_dir) or trio.current_time() >= deadline
+            decision = decide(own, survey)
+            if not own.has_waived and (is_waived(own, survey) or (is_told and isinstance(decision, Wait))):
+                _log.warning("no longer waiting for absent members to confirm this member's data")
+                own = standing.own = replace(own, has_waived=True)
+                decision = decide(own, survey)
+            if isinstance(decision, Abandon):
                 return decision
+            if isinstance(decision, Start):
+                evidence.floor = decision.floor
+                await evidence.set_pair(decision.pair)
+                standing.own = evidence.added_to(own)
+                return None
             assert isinstance(decision, Wait)
-            self.waiting.note(decision.reason)
+            self._waiting.note(decision.reason)
             await self._pause()
 
     async def _find_place(self, surveyor: Surveyor, client: PeerClient) -> Bootstrap:
         """Wait until this member has founded a cluster or has been admitted to one."""
-        if is_beyond_size(self.empty, self.unattended.hosts):
-            size = self.empty.size
-            await self._wait_forever(f"this member is surplus: its ordinal is not below --cluster-size {size}")
+        if is_beyond_size(self._standing.empty, self._unattended.hosts):
+            size = self._standing.empty.size
+            reason = f"this member is surplus: its ordinal is not below --cluster-size {size}"
+            await self._wait_forever(surveyor, reason)
         previous: Decision | None = None
+        discards_newer = False
         while True:
-            decision, bootstrap = await self._decide(surveyor), None
+            discards_newer = Override.JOIN.take(self._settings.data_dir) or discards_newer
+            decision, bootstrap = decide(*await self._survey(surveyor), discards_newer), None
             if isinstance(decision, Join):
                 bootstrap = await self._join(client, decision.leader)
             elif isinstance(decision, Found) and decision == previous:
                 bootstrap = await self._found(surveyor, decision)
             elif isinstance(decision, Wait):
-                self.waiting.note(decision.reason)
+                self._waiting.note(decision.reason)
             if bootstrap is not None:
-                self.own = None
+                self._standing.own = None
                 return bootstrap
             previous = decision
             await self._pause()
 
     async def _join(self, client: PeerClient, leader: Report) -> Bootstrap | None:
-        own, settings, now = self.own, self._settings, time.time()
+        own, settings, now = self._standing.own, self._settings, time.time()
         assert own is not None
-        recent = repairs.recent_repairs(self._repaired_at, now)
+        recent = repairs.recent_repairs(self._standing.repaired_at, now)
         if own.state is State.DAMAGED and repairs.delay_seconds(recent, now):
-            self.waiting.note(f"delaying repair number {len(recent) + 1} within 24 hours: check this member's disk")
+            self._waiting.note(f"delaying repair number {len(recent) + 1} within 24 hours: check this member's disk")
             return None
-        applicant, problems = Applicant(own.name, own.peer_urls, leader.cluster_id, own.size), []
+        applicant, problems = Applicant(own.name, own.peer_urls, leader.cluster_id, own.size, own.token), []
         for url in leader.peer_urls:
             try:
                 joined = await request_admission(client, url, applicant)
@@ -249,42 +308,43 @@ class Starter:
             except PeerError as error:
                 problems.append(str(error))
         else:
-            self.waiting.note(f"the leader {leader.name} has not admitted this member: {'; '.join(problems)}")
+            self._waiting.note(f"the leader {leader.name} has not admitted this member: {'; '.join(problems)}")
             return None
-        self.own = None
+        self._standing.own = None
         if own.state is not State.EMPTY:
             old = await trio.to_thread.run_sync(repairs.move_aside, settings.member_dir, settings.wal_dir)
             _log.warning("moved the old data aside; delete it when it is no longer needed", path=str(old))
         if own.state is State.DAMAGED:
-            self._repaired_at = [*recent, now]
-            repairs.write_repairs(settings.data_dir, self._repaired_at)
+            self._standing.repaired_at = [*recent, now]
+            repairs.write_repairs(settings.data_dir, self._standing.repaired_at)
         _log.info("joining the cluster as a learner", member_id=f"{joined.member_id:x}", leader=leader.name)
-        self.waiting.reason = "catching up with the cluster"
+        self._waiting.reason = "catching up with the cluster"
         return Bootstrap(own.name, {}, "", joined)
 
     async def _found(self, surveyor: Surveyor, decision: Found) -> Bootstrap | None:
         # With a random token, a member of an earlier cluster with the same names cannot pass for one of this cluster.
-        bootstrap = Bootstrap(self.empty.name, {self.empty.name: self.empty.peer_urls}, secrets.token_hex())
+        empty = self._standing.empty
+        bootstrap = Bootstrap(empty.name, {empty.name: empty.peer_urls}, secrets.token_hex())
         if self._restorer is not None and not await self._restore(self._restorer, bootstrap, surveyor, decision):
             return None
-        _log.info("founding a new cluster", size=self.empty.size)
+        _log.info("founding a new cluster", size=empty.size)
         return bootstrap
 
     async def _restore(self, restorer: Restorer, bootstrap: Bootstrap, surveyor: Surveyor, decision: Found) -> bool:
         """Install the newest backup, if there is any, and return whether the cluster may now be founded."""
         if trio.current_time() < self._restore_at:
             return False
-        self.waiting.reason = "restoring the newest backup"
+        self._waiting.reason = "restoring the newest backup"
         try:
             has_backup = await restorer.stage(bootstrap, decision.needs_backup)
         except (DualmodeError, OSError) as error:
             self._restore_at = trio.current_time() + self._restore_backoff.next_delay_seconds()
-            self.waiting.note(f"cannot restore the newest backup, and will not start empty instead: {error}")
+            self._waiting.note(f"cannot restore the newest backup, and will not start empty instead: {error}")
             return False
-        if await self._decide(surveyor) != decision:
+        if decide(*await self._survey(surveyor)) != decision:
             await trio.to_thread.run_sync(restorer.discard)
             return False
         if has_backup:
-            self.own = None
+            self._standing.own = None
             await trio.to_thread.run_sync(restorer.install)
         return True

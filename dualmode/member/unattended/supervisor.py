@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from typing import Final
 
 import trio
@@ -13,16 +14,21 @@ from dualmode.errors import OtherHistoryError, RpcError
 from dualmode.member.peering import Peering
 from dualmode.member.server import MemberServer
 from dualmode.member.state.alarms import CORRUPT
-from dualmode.member.unattended.decision import Start, decide, find_defect, is_outvoted
-from dualmode.member.unattended.progress_record import merge_progress, read_progress, write_progress
+from dualmode.member.unattended import advice
+from dualmode.member.unattended.decision import Start, decide, find_defect, find_rival, is_outvoted, is_waived
+from dualmode.member.unattended.evidence import Evidence
+from dualmode.member.unattended.overrides import Override
+from dualmode.member.unattended.pairing import next_pair, pair_without
 from dualmode.member.unattended.reporter import running_report
-from dualmode.member.unattended.reports import Report, State, Survey
-from dualmode.member.unattended.starter import Starter
+from dualmode.member.unattended.reports import Phase, Report, State, Survey
+from dualmode.member.unattended.standing import Standing
 from dualmode.member.unattended.surveyor import Surveyor
 from dualmode.member.unattended.upkeep import Move, next_change
-from dualmode.member.unattended.vote_floor import VoteFloor
+from dualmode.peer.data_dir_identity import KnownDataDirs
+from dualmode.raft import Message
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
+from dualmode.status.metrics import Bindings
 
 #: The pause between two surveys while a member or the leader is missing, and at other times.
 UNSETTLED_SECONDS: Final = 1.0
@@ -30,69 +36,96 @@ SETTLED_SECONDS: Final = 2.0
 #: The minimum interval between two writes of the other members' progress.
 SAVE_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.1
+#: For how long after a step of a pair the surveys follow each other quickly, since the partner's step is due.
+_PAIRING_SECONDS: Final = 2.0
+#: After how many election timeouts without a leader the member explains what is missing.
+_EXPLAIN_AFTER_ELECTIONS: Final = 3
 
 _log = log.get("autopilot")
 
 
 class Supervisor:
-    """The unattended behaviour of one run of a member. It restricts the member's votes to `floor`."""
+    """The `Supervision` of one run of an unattended member."""
 
     def __init__(
-        self, settings: MemberSettings, member: MemberServer, peering: Peering, starter: Starter, floor: VoteFloor
+        self,
+        settings: MemberSettings,
+        member: MemberServer,
+        data_dirs: KnownDataDirs,
+        standing: Standing,
+        evidence: Evidence,
     ) -> None:
-        unattended = starter.unattended
         self._settings = settings
         self._member = member
-        self._peering = peering
-        self._starter = starter
-        self._empty = starter.empty
-        self._floor = floor
-        self._surveyor = Surveyor(unattended.hosts, member.peer_client)
-        self._overdue_at = trio.current_time() + unattended.witness_timeout_seconds
-        self._reached = self._saved = read_progress(settings.member_dir)
-        self._saved_at = -math.inf
+        self._data_dirs = data_dirs
+        self._standing = standing
+        self._evidence = evidence
+        self._surveyor = Surveyor(standing.hosts, member.peer_client)
+        self._has_waived = standing.own is not None and standing.own.has_waived
+        self._leader_seen_at = trio.current_time()
+        self._saved_at = self._paired_at = -math.inf
+        #: Since when members have been disconnected, and since when they have not responded to surveys either.
+        self._disconnected_since: dict[int, float] = {}
         self._absent_since: dict[int, float] = {}
-        peering.admits = lambda message: self._floor.admits(message, member.replica.node)
+
+    def admits(self, message: Message) -> bool:
+        """Return whether the member may receive `message`."""
+        return self._evidence.admits(message, self._member.replica.node)
 
     def report(self) -> Report:
         """Return this member's current report."""
-        return running_report(self._empty, self._member, self._reached)
+        report = self._evidence.added_to(running_report(self._standing.empty, self._member, self._data_dirs))
+        has_waived = self._has_waived and not self._member.replica.has_leader
+        callers = self._standing.hosts.callers
+        return replace(report, callers=callers, absent=frozenset(self._absent_since), has_waived=has_waived)
 
-    async def until_redundant(self) -> None:
+    def bindings(self) -> Bindings:
+        """Return the metrics of waiting and repairs."""
+        return self._standing.bindings()
+
+    async def until_ready(self) -> None:
         """Wait for a second voter, unless the size is 1. A lost disk could otherwise leave only empty members."""
-        replica, expiry, waiting = self._member.replica, self._member.lease_expiry, self._starter.waiting
-        if len(replica.conf_state.voters) > 1 or self._empty.size == 1 or self._settings.cluster.force_new_cluster:
-            waiting.reason = ""
-            return
-        term = replica.node.term
-        expiry.on_leadership(False)  # Clients cannot renew their leases yet.
-        while len(replica.conf_state.voters) < 2:
-            waiting.note("clients are served once a second member has joined and caught up")
-            await trio.sleep(_POLL_SECONDS)
-        if replica.is_leader and replica.node.term == term:  # A later term starts the expiry itself.
-            expiry.on_term_begun()
-        waiting.reason = ""
+        replica, expiry, standing = self._member.replica, self._member.lease_expiry, self._standing
+        is_alone_on_purpose = standing.empty.size == 1 or self._settings.cluster.force_new_cluster
+        if len(replica.conf_state.voters) < 2 and not is_alone_on_purpose:
+            term = replica.node.term
+            expiry.on_leadership(False)  # Clients cannot renew their leases yet.
+            while len(replica.conf_state.voters) < 2:
+                standing.waiting.note("clients are served once a second member has joined and caught up")
+                await trio.sleep(_POLL_SECONDS)
+            if replica.is_leader and replica.node.term == term:  # A later term starts the expiry itself.
+                expiry.on_term_begun()
+        standing.end_wait()
 
-    async def run(self) -> None:
+    async def run(self, peering: Peering) -> None:
         """Survey the members until cancelled. Raises `OtherHistoryError` if this member's data must be replaced."""
-        is_settled = False
         try:
-            while True:
-                urls = [url for peer in self._peering.transport.peers.values() for url in peer.peer_urls]
-                survey = await self._surveyor.survey(self.report(), urls, with_hosts=not is_settled)
-                await self._until_applied()
-                own = self._starter.own = self.report()
-                await self._check_own_data(own, survey)
-                self._learn(own, survey)
-                has_changed = own.is_leader and await self._keep_up(own, survey)
-                responding = {report.member_id for report in (own, *survey.reports) if report.state is State.RUNNING}
-                is_settled = self._member.replica.has_leader and all(one.id in responding for one in own.members)
-                if trio.current_time() - self._saved_at >= SAVE_SECONDS:
-                    await self._save()
-                await trio.sleep(_POLL_SECONDS if has_changed else SETTLED_SECONDS if is_settled else UNSETTLED_SECONDS)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(peering.become_voter)
+                await self._survey_repeatedly(peering)
         finally:
             with trio.CancelScope(shield=True):
                 await self._save()
+
+    async def _survey_repeatedly(self, peering: Peering) -> None:
+        is_settled = False
+        while True:
+            urls = [url for peer in peering.transport.peers.values() for url in peer.peer_urls]
+            survey = await self._surveyor.survey(self.report(), urls, with_hosts=not is_settled)
+            await self._until_applied()
+            self._note_absences(survey)
+            own = self._standing.own = self.report()
+            await self._check_own_data(peering, own, survey)
+            self._learn(peering, own, survey)
+            self._explain(own, survey)
+            await self._keep_pair(survey)
+            has_changed = own.is_leader and await self._keep_up(peering, own, survey)
+            responding = {report.member_id for report in (own, *survey.reports) if report.state is State.RUNNING}
+            is_settled = self._member.replica.has_leader and all(one.id in responding for one in own.members)
+            if trio.current_time() - self._saved_at >= SAVE_SECONDS:
+                await self._save()
+            is_busy = has_changed or trio.current_time() - self._paired_at < _PAIRING_SECONDS
+            await trio.sleep(_POLL_SECONDS if is_busy else SETTLED_SECONDS if is_settled else UNSETTLED_SECONDS)
 
     async def _until_applied(self) -> None:
         """Wait for the entries committed so far. A store that is still replaying them looks like an older copy."""
@@ -101,41 +134,87 @@ class Supervisor:
             await trio.sleep(_POLL_SECONDS)
 
     async def _save(self) -> None:
-        reached = dict(self.report().reached)
-        if reached != self._saved:
-            self._saved, self._saved_at = reached, trio.current_time()
-            await trio.to_thread.run_sync(write_progress, self._settings.member_dir, reached)
+        own = self._standing.own = self.report()
+        self._evidence.learn(own, Survey())
+        if await self._evidence.save():
+            self._saved_at = trio.current_time()
 
-    async def _check_own_data(self, own: Report, survey: Survey) -> None:
+    def _note_absences(self, survey: Survey) -> None:
+        """Track which members and whether the leader are missing, and whether the operator has given up on them."""
+        cluster, now = self._member.cluster, trio.current_time()
+        disconnected = [member for member in cluster.members if member.id not in cluster.connected]
+        absent = [member for member in disconnected if not any(report.is_from(member) for report in survey.reports)]
+        self._disconnected_since = {one.id: self._disconnected_since.get(one.id, now) for one in disconnected}
+        self._absent_since = {one.id: self._absent_since.get(one.id, now) for one in absent}
+        is_told = Override.START.take(self._settings.data_dir)
+        if self._member.replica.has_leader:
+            self._leader_seen_at, self._has_waived = now, False
+        elif is_told or now - self._leader_seen_at >= self._standing.witness_timeout_seconds:
+            self._has_waived = True
+        else:
+            self._has_waived = is_waived(self.report(), survey)
+
+    async def _check_own_data(self, peering: Peering, own: Report, survey: Survey) -> None:
         if defect := find_defect(own, survey):
             if defect.state is State.DAMAGED:
                 raise OtherHistoryError(defect.reason)
-            self._peering.note_removal()
+            peering.note_removal()
         if is_outvoted(own, self._corrupt_ids()):
-            await self._peering.hand_over()
+            await peering.hand_over()
             raise OtherHistoryError("the data differs from that of the majority, which raised the CORRUPT alarm")
 
     def _corrupt_ids(self) -> list[int]:
         return [alarm.memberID for alarm in self._member.replica.applier.alarms.raised(CORRUPT)]
 
-    def _learn(self, own: Report, survey: Survey) -> None:
-        peers, transport = survey.peers_of(own), self._peering.transport
-        self._reached = merge_progress(own, peers)
-        for report in peers:
+    def _learn(self, peering: Peering, own: Report, survey: Survey) -> None:
+        transport, evidence = peering.transport, self._evidence
+        evidence.learn(own, survey)
+        for report in survey.peers_of(own):
             # If most members have moved, the member list can only be updated once they have found each other.
             known = transport.peers.get(report.member_id)
             if known is not None and not known.is_remote and report.size:
                 transport.add_peer(report.member_id, report.peer_urls)
-        decision = decide(own, survey, trio.current_time() >= self._overdue_at)
-        if isinstance(decision, Start):
-            self._floor = self._floor.lowered_to(decision.floor)
+        for member in own.members:
+            # The corruption check reads an etcd member's metrics at its client URLs.
+            if any(report.state is State.UNKNOWN and report.is_from(member) for report in survey.reports):
+                self._standing.hosts.trust(member.client_urls)
+        if isinstance(decision := decide(own, survey), Start):
+            evidence.floor = evidence.floor.lowered_to(decision.floor)
 
-    async def _keep_up(self, own: Report, survey: Survey) -> bool:
+    def _explain(self, own: Report, survey: Survey) -> None:
+        waiting = self._standing.waiting
+        waiting.observe(own, survey)
+        patience_seconds = _EXPLAIN_AFTER_ELECTIONS * self._settings.core.election_seconds
+        if trio.current_time() - self._leader_seen_at < patience_seconds:
+            if rival := find_rival(own, survey):
+                waiting.warn("two clusters share --cluster-hosts", advice.in_other_cluster(own, rival))
+            return
+        withdrawn = own.pair if own.pair and own.pair.phase is Phase.WITHDRAWN else None
+        pair = withdrawn or pair_without(own, survey.peers_of(own))
+        reason = advice.until_pair_ends(pair, own.members) if pair else advice.without_leader(own, survey)
+        if waiting.reason:
+            waiting.note(reason)
+        else:
+            waiting.warn("waiting for a leader", reason)
+
+    async def _keep_pair(self, survey: Survey) -> None:
+        own, replica, now = self.report(), self._member.replica, trio.current_time()
+        # An offer names the end of this member's log, so no message from the absent member may still be queued.
+        may_offer = replica.has_leader and not replica.peer_messages.has_arrived
+        pair = next_pair(own, survey, {one: now - since for one, since in self._absent_since.items()}, may_offer)
+        if pair == own.pair:
+            return
+        await self._evidence.set_pair(pair)
+        self._paired_at = trio.current_time()
+        if pair is not None and pair.phase is Phase.CONFIRMED:
+            _log.info("the partner may now restart without the absent member", absent=f"{pair.absent_id:x}")
+        elif pair is None:
+            _log.info("no longer ignoring the member that was absent")
+
+    async def _keep_up(self, peering: Peering, own: Report, survey: Survey) -> bool:
         """Make the next change as the leader, and return whether there was one."""
         cluster, now = self._member.cluster, trio.current_time()
-        absent = {member.id for member in own.members} - cluster.connected
-        self._absent_since = {one: self._absent_since.get(one, now) for one in absent}
-        change = next_change(own, survey, {one: now - since for one, since in self._absent_since.items()})
+        change = next_change(own, survey, {one: now - since for one, since in self._disconnected_since.items()})
         try:
             for member_id in own.removed.intersection(self._corrupt_ids()):
                 await self._disarm(member_id)
@@ -147,7 +226,7 @@ class Supervisor:
                 with cluster.counting_decision("update"):
                     await cluster.update_member(change.member_id, change.peer_urls)
             elif change.member_id == own.member_id:
-                await self._peering.hand_over()
+                await peering.hand_over()
                 return False
             else:
                 _log.warning("removing a surplus member", name=name, member_id=f"{change.member_id:x}")

@@ -1,29 +1,32 @@
-"""Collect the reports of the members at --cluster-hosts and at known peer URLs."""
+"""Collect the reports of the members at --cluster-hosts and at the peer URLs that `hosts.py` allows."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 import trio
 
 from dualmode.errors import PeerError
-from dualmode.member.cluster.peer_urls import Resolve, resolve_host
+from dualmode.member.unattended.hosts import Hosts
 from dualmode.member.unattended.reports import REPORT_PATH, Report, State, Survey
 from dualmode.peer.client import PeerClient
 from dualmode.urls import Url
 
 
 class Surveyor:
-    """The source of surveys. A name in `hosts` is resolved each time, and each of its addresses is queried."""
+    """The source of surveys. A name in `hosts` is resolved each time, and each of its addresses is queried.
 
-    def __init__(self, hosts: Sequence[Url], client: PeerClient, resolve: Resolve = resolve_host) -> None:
+    The dialer of `client` refuses the peer URLs that `hosts` does not allow.
+    """
+
+    def __init__(self, hosts: Hosts, client: PeerClient) -> None:
         self._hosts = hosts
         self._client = client
-        self._resolve = resolve
 
     async def survey(self, own: Report, peer_urls: Iterable[str], with_hosts: bool = True) -> Survey:
         """Query `peer_urls` and the hosts concurrently. Only hosts are listed as silent."""
         reports: dict[object, Report] = {}
+        foreign: dict[object, Report] = {}
         silent: list[str] = []
 
         async def query(url: str, host: Url | None = None) -> str:
@@ -32,9 +35,10 @@ class Surveyor:
                 report = await self._report_from(url, host)
             except PeerError as error:
                 return str(error)
-            is_same_cluster = bool(own.cluster_id) and report.cluster_id == own.cluster_id
-            if report.size and report.token != own.token and not is_same_cluster:
+            if _is_foreign(report, own):
+                foreign[report.run] = report
                 return f"{url}: {report.name} has a different --initial-cluster-token"
+            self._hosts.trust((*report.callers, *report.peer_urls))
             if report.run != own.run:
                 reports[report.run or url] = report
             return ""
@@ -42,7 +46,7 @@ class Surveyor:
         async def query_host(host: Url) -> None:
             addresses: set[tuple[str, int]] = set()
             with trio.move_on_after(self._client.dialer.call_seconds):
-                addresses = await self._resolve(host.host, host.port)
+                addresses = await self._hosts.resolve(host)
             problems: dict[str, str] = {}
 
             async def query_address(address: str) -> None:
@@ -56,18 +60,29 @@ class Surveyor:
         async with trio.open_nursery() as nursery:
             for url in set(peer_urls).difference(own.peer_urls):
                 nursery.start_soon(query, url)
-            for host in self._hosts if with_hosts else ():
+            for host in self._hosts.configured if with_hosts else ():
                 nursery.start_soon(query_host, host)
-        return Survey(tuple(reports.values()), tuple(sorted(silent)))
+        return Survey(tuple(reports.values()), tuple(sorted(silent)), tuple(foreign.values()))
 
     async def _report_from(self, url: str, host: Url | None) -> Report:
-        fields = await self._client.get_optional(url, REPORT_PATH, server_name=host.host if host else "")
+        fields = await self._client.get_optional(url, REPORT_PATH, host.host if host else "", self._hosts.introduction)
         if fields is None:
             return Report("", (url, str(host or url)), State.UNKNOWN)
         try:
             return Report.from_json(fields)
         except ValueError as error:
             raise PeerError(f"{url}: {error}") from None
+
+
+def _is_foreign(report: Report, own: Report) -> bool:
+    """Return whether `report` is from an unattended member that was configured for another cluster.
+
+    The members of a cluster that was formed manually may have different tokens. A copy of one has other hosts too.
+    """
+    if not report.size or report.token == own.token:
+        return False
+    is_same_cluster = bool(own.cluster_id) and report.cluster_id == own.cluster_id
+    return not is_same_cluster or (bool(report.hosts) and set(report.hosts).isdisjoint(own.hosts))
 
 
 def _failures(problems: dict[str, str]) -> list[str]:

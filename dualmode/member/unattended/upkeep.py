@@ -13,6 +13,7 @@ from typing import Final
 
 from dualmode.member.cluster.admission import name_order, rank_of
 from dualmode.member.cluster.autopilot import Removal
+from dualmode.member.cluster.reconfiguration import quorum_of
 from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.peer.member import Member
 
@@ -87,4 +88,4 @@ def _removal(
 
 def _has_quorum_without(leaving: Member, members: Collection[Member], absent: Collection[int]) -> bool:
     voters = [member.id for member in members if not member.is_learner and member.id != leaving.id]
-    return sum(voter not in absent for voter in voters) > len(voters) // 2
+    return sum(voter not in absent for voter in voters) >= quorum_of(len(voters))

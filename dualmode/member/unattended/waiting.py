@@ -9,6 +9,8 @@ import trio
 
 from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.http.routing import Mux
+from dualmode.member.unattended.advice import describe_logs
+from dualmode.member.unattended.reports import LogEnd, Report, Survey
 from dualmode.runtime import log
 from dualmode.status.metrics import Bindings, process_page
 from dualmode.status.responses import HttpResponse, http_error
@@ -27,15 +29,36 @@ class Waiting:
 
     def __init__(self) -> None:
         self.reason = "starting"
+        #: The states and log positions that the last survey found.
+        self._logs = ""
+        self._log_ends: dict[tuple[str, ...], LogEnd] = {}
         self._logged = ""
         self._logged_at = -math.inf
 
+    def observe(self, own: Report, survey: Survey) -> None:
+        """Keep the log positions of a survey, to show them with the reason."""
+        self._logs = describe_logs(own, survey)
+        self._log_ends = {(report.name,): report.log_end for report in (*survey.reports, own) if report.name}
+
     def note(self, reason: str) -> None:
         """Set the reason, and log it if it is new or has not been logged for a while."""
-        self.reason, now = reason, trio.current_time()
+        self.reason = reason
+        self.warn("waiting to start", reason)
+
+    def warn(self, message: str, reason: str) -> None:
+        """Log `reason` with the log positions, if it is new or has not been logged for a while."""
+        now = trio.current_time()
         if now - self._logged_at >= (REPEAT_SECONDS if reason == self._logged else _CHANGE_SECONDS):
             self._logged, self._logged_at = reason, now
-            _log.warning("waiting to start", reason=reason)
+            _log.warning(message, reason=reason, members=self._logs)
+
+    def bindings(self) -> Bindings:
+        """Return the metrics of the wait and of the log positions."""
+        return {
+            "dualmode_member_waiting": lambda: int(bool(self.reason)),
+            "dualmode_observed_log_index": lambda: {name: end.last_index for name, end in self._log_ends.items()},
+            "dualmode_observed_log_term": lambda: {name: end.term for name, end in self._log_ends.items()},
+        }
 
     def mux(self, bindings: Bindings) -> Mux:
         """Return the mux for the metrics listeners: alive, not ready, and with `bindings` as metrics."""
@@ -46,4 +69,4 @@ class Waiting:
         return builder.fallback(PageRoute(self._not_ready)).build()
 
     def _not_ready(self) -> HttpResponse:
-        return http_error(503, f"waiting to start: {self.reason}")
+        return http_error(503, f"waiting to start: {self.reason}" + (f"\nmembers: {self._logs}" if self._logs else ""))

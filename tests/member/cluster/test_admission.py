@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -66,4 +68,29 @@ async def test_untrusted_and_malformed_admission_requests_are_refused_before_the
     is_trusted: bool, body: bytes, status: int
 ) -> None:
     unusable: Any = None
-    assert (await Admissions(unusable, unusable, is_trusted).handle(unusable, body))[0] == status
+    assert (await Admissions(unusable, unusable, is_trusted, "", unusable).handle(unusable, body))[0] == status
+
+
+@pytest.mark.parametrize(
+    ("host", "token", "is_refused"),
+    [
+        ("new", "prod", False),
+        ("new", "dev", True),
+        ("new", None, True),
+        ("configured", None, False),
+        ("m2", None, False),
+    ],
+)
+async def test_only_a_member_that_was_configured_for_the_cluster_is_considered(
+    host: str, token: str | None, is_refused: bool
+) -> None:
+    """An applicant that is considered fails at the next check, because it names another cluster ID."""
+
+    async def is_configured(url: Any) -> bool:
+        return url.host == "configured"
+
+    replica: Any = SimpleNamespace(applier=SimpleNamespace(headers=SimpleNamespace(cluster_id=8)))
+    cluster: Any = SimpleNamespace(members=THREE_VOTERS)
+    request = {"name": "a", "peerURLs": [f"http://{host}:2380"], "clusterID": 9, "size": 3, "token": token}
+    admissions = Admissions(replica, cluster, True, "prod", is_configured)
+    assert (await admissions.handle(None, json.dumps(request).encode()))[0] == (403 if is_refused else 409)

@@ -22,6 +22,7 @@ def empty_report(number: int, **fields: Any) -> Report:
 def running_report(number: int, voters: int = 3, **fields: Any) -> Report:
     """Return the report of member `number` while it runs in a cluster of `voters` members."""
     data = {"cluster_id": 9, "member_id": number + 1, "term": 2, "log_end": LogEnd(2, 50), "applied_index": 50}
+    data["data_dirs"] = {one + 1: f"dir{one}" for one in range(voters)}
     return empty_report(
         number, **{"state": State.RUNNING, "size": voters, "members": members(voters), **data, **fields}
     )

@@ -18,7 +18,7 @@ from dualmode.member.unattended.decision import (
     is_beyond_size,
     is_outvoted,
 )
-from dualmode.member.unattended.reports import LogEnd, Report, State, Survey
+from dualmode.member.unattended.reports import Forcing, LogEnd, Pair, Phase, Report, State, Survey
 from dualmode.member.unattended.vote_floor import VoteFloor
 from dualmode.urls import Url
 from tests.member.unattended.reports import empty_report, members, restarting_report, running_report
@@ -68,7 +68,7 @@ def test_a_member_without_usable_data_joins_the_latest_leader(state: State) -> N
         (
             empty_report(0),
             Survey((empty_report(1), Report("", ("http://m2:2380",), State.UNKNOWN))),
-            "http://m2:2380 is unknown",
+            "etcd or an earlier release",
         ),
         (empty_report(3, size=7), Survey(tuple(empty_report(number, size=7) for number in (4, 5, 6))), "exactly 7"),
         (empty_report(0), Survey((running_report(0, run="twin"), LEADER)), "also named m0"),
@@ -76,6 +76,7 @@ def test_a_member_without_usable_data_joins_the_latest_leader(state: State) -> N
         (running_report(0, state=State.DAMAGED, cluster_id=8), Survey((LEADER,)), "belongs to cluster 8"),
         (restarting_report(0, cluster_id=8), Survey((LEADER, running_report(2))), "belongs to cluster 8"),
         (restarting_report(0), Survey((running_report(1),)), "no response from m2"),
+        (restarting_report(0), Survey((running_report(0, run="twin"), LEADER, running_report(2))), "runs with a copy"),
         (restarting_report(0), Survey((empty_report(1),)), "no response from m2"),
         (
             restarting_report(0, 5),
@@ -155,9 +156,69 @@ def test_the_vote_floor_ignores_entries_that_only_a_learner_kept_in_a_power_fail
     assert decide(restarting_report(0), survey) == Start(VoteFloor(3, LogEnd(2, 50)))
 
 
-def test_a_member_starts_without_enough_peer_reports_after_the_witness_timeout() -> None:
-    """m2 has not confirmed that m0's data is current. `is_overdue` means that --cluster-witness-timeout has passed."""
-    assert isinstance(decide(restarting_report(0), Survey((running_report(1),)), is_overdue=True), Start)
+def test_a_member_starts_without_enough_peer_reports_once_the_wait_is_waived() -> None:
+    """m2 has not confirmed that m0's data is current. The operator may end the wait at either member."""
+    assert isinstance(decide(restarting_report(0, has_waived=True), Survey((running_report(1),))), Start)
+    assert isinstance(decide(restarting_report(0), Survey((running_report(1, has_waived=True),))), Start)
+
+
+@pytest.mark.parametrize(
+    "survey",
+    [
+        Survey((restarting_report(1), running_report(2, 1, member_id=1, cluster_id=8, is_leader=True))),
+        Survey((restarting_report(1), restarting_report(2, 1, member_id=1, cluster_id=8))),
+        Survey((restarting_report(1), running_report(2, is_leader=True, data_dirs={3: "restored"}))),
+        Survey((restarting_report(1), restarting_report(2)), foreign=(running_report(1, is_leader=True),)),
+    ],
+)
+def test_a_majority_does_not_revive_its_cluster_beside_another_one(survey: Survey) -> None:
+    """The other one is new, is about to restart, was restored with the same IDs, or is a copy with another token."""
+    decision = decide(restarting_report(0, has_waived=True), survey)
+    assert isinstance(decision, Wait)
+    assert "belongs to another one" in decision.reason
+
+
+def test_a_member_rejoins_its_running_cluster_although_it_sees_another_one() -> None:
+    survey = Survey((LEADER, running_report(2)), foreign=(running_report(1, is_leader=True),))
+    assert isinstance(decide(restarting_report(0), survey), Start)
+
+
+@pytest.mark.parametrize(
+    "claims",
+    [
+        {"data_dirs": {1: "lost0", 3: "lost2"}, "reached": {1: 999}},
+        {"data_dirs": {1: "lost0", 3: "lost2"}, "removed": frozenset({1}), "log_end": LogEnd(9, 999), "term": 9},
+        {"data_dirs": {}, "reached": {1: 999}},  # An earlier release has not verified its record.
+    ],
+)
+def test_claims_about_another_data_directory_leave_a_healthy_member_alone(claims: dict) -> None:
+    """m2 is left over from a lost cluster, whose IDs the restored one shares."""
+    survey = Survey((restarting_report(1), restarting_report(2, **claims)))
+    assert decide(restarting_report(0), survey) == Start(VoteFloor(2, LogEnd(2, 50)))
+
+
+@pytest.mark.parametrize(
+    ("own_report", "others", "advised", "not_advised"),
+    [
+        (restarting_report(0), [restarting_report(1)], "start-anyway", "--force-new-cluster"),
+        (restarting_report(0), [empty_report(1)], "start m0, which has the longest log", "start-anyway"),
+        (empty_report(0), [restarting_report(1), restarting_report(2)], "A quorum has its data", "--force-new-cluster"),
+        (
+            running_report(0, state=State.DAMAGED, has_lost_log_end=True),
+            [running_report(1, state=State.DAMAGED, has_lost_log_end=True, log_end=LogEnd(2, 51))],
+            "start m1, which has the longest log, once with --force-new-cluster",
+            "restore",
+        ),
+        (running_report(0, state=State.DAMAGED), [empty_report(1)], "move all data directories aside", "delete"),
+    ],
+)
+def test_a_waiting_member_names_the_least_destructive_way_out(
+    own_report: Report, others: list[Report], advised: str, not_advised: str
+) -> None:
+    decision = decide(own_report, Survey(tuple(others)))
+    assert isinstance(decision, Wait)
+    assert advised in decision.reason
+    assert not_advised not in decision.reason
 
 
 @pytest.mark.parametrize(
@@ -168,13 +229,14 @@ def test_a_member_starts_without_enough_peer_reports_after_the_witness_timeout()
         (restarting_report(0), running_report(1, removed=frozenset({1})), State.REMOVED),  # a peer saw the removal
         (restarting_report(0, removed=frozenset({1})), empty_report(1), State.REMOVED),  # it saw its own removal
         (restarting_report(0, log_end=LogEnd(), cluster_id=8), LEADER, State.REMOVED),  # no log, another cluster
+        (restarting_report(0, name="m2"), running_report(0), State.DAMAGED),  # m2 has a copy of m0's volume
     ],
 )
 def test_a_member_abandons_its_data_if_it_was_rolled_back_or_the_member_was_removed(
     own_report: Report, other: Report, state: State
 ) -> None:
     """The member has ID 1, and its log ends at index 50 by default. `other` is a peer's report."""
-    decision = decide(own_report, Survey((other,)), is_overdue=True)
+    decision = decide(own_report, Survey((other,)))
     assert isinstance(decision, Abandon)
     assert decision.state is state
 
@@ -218,6 +280,9 @@ def test_peers_have_a_quorum_if_one_leads_or_a_majority_of_voters_is_running(
 
 def test_a_report_round_trips_through_json() -> None:
     report = running_report(0, is_leader=True, removed=frozenset({2**63 + 1}), reached={2: 7}, token="t", backups="b")
+    flags = {"has_waived": True, "has_lost_log_end": True, "is_forcing": True}
+    report = replace(report, hosts=("h:1",), callers=("http://c:1",), absent=frozenset({3}), **flags)
+    report = replace(report, pair=Pair(Phase.OFFERED, 2, 3, 4, 5), forcing=Forcing(frozenset({6}), LogEnd(7, 8)))
     assert Report.from_json(json.loads(json.dumps(report.to_json()))) == report
 
 

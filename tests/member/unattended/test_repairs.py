@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.errors import InUseError
-from dualmode.member.unattended import progress_record, repairs
+from dualmode.member.unattended import repairs
 from dualmode.storage.directory_lock import lock_if_exists
 
 
@@ -41,11 +41,9 @@ def test_data_in_use_is_not_moved(tmp_path: Path) -> None:
         repairs.move_aside(tmp_path / "member", tmp_path / "member" / "wal")
 
 
-@pytest.mark.parametrize("damage", [b"", b"[]", b'{"reached": 1, "repairedAt": [[]]}', b"\xff", b"[" * 100_000])
-def test_damaged_repair_history_and_progress_files_are_read_as_empty(tmp_path: Path, damage: bytes) -> None:
+@pytest.mark.parametrize("damage", [b"", b"[]", b'{"repairedAt": [[]]}', b"\xff", b"[" * 100_000])
+def test_a_damaged_repair_history_is_read_as_empty(tmp_path: Path, damage: bytes) -> None:
     repairs.write_repairs(tmp_path, [1.5])
-    progress_record.write_progress(tmp_path, {2**63: 7})
-    assert (repairs.read_repairs(tmp_path), progress_record.read_progress(tmp_path)) == ([1.5], {2**63: 7})
-    for path in tmp_path.iterdir():
-        path.write_bytes(damage)
-    assert (repairs.read_repairs(tmp_path), progress_record.read_progress(tmp_path)) == ([], {})
+    assert repairs.read_repairs(tmp_path) == [1.5]
+    (tmp_path / "repairs.json").write_bytes(damage)
+    assert repairs.read_repairs(tmp_path) == []

@@ -10,6 +10,7 @@ from dualmode.member.state.cluster.conf_changes import promote_change
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.unattended.reporter import starting_report
 from dualmode.member.unattended.reports import LogEnd
+from dualmode.peer.data_dir_identity import KnownDataDirs
 from dualmode.raft import Entry, EntryType
 from tests.member.unattended.reports import empty_report, members
 
@@ -18,7 +19,7 @@ def test_a_starting_report_includes_committed_membership_changes_that_the_store_
     """A starting member reports its state to its peers. The three bootstrap entries are only in the log so far."""
     bootstrap = Bootstrap("m0", {member.name: member.peer_urls for member in members(3)}, "token")
     with closing(open_member(tmp_path, tmp_path / "wal", bootstrap, segment_bytes=65536)) as opened:
-        report = starting_report(empty_report(0), opened, {}, max_learners=1)
+        report = starting_report(empty_report(0), opened, KnownDataDirs(), max_learners=1)
         assert Membership(opened.store).members() == []
     assert sorted(member.name for member in report.members) == ["m0", "m1", "m2"]
     assert (report.applied_index, report.log_end) == (3, LogEnd(1, 3))
@@ -30,6 +31,6 @@ def test_a_learner_counts_as_a_voter_once_its_log_has_a_promotion(tmp_path: Path
     bootstrap = Bootstrap("m2", {}, "", JoinedCluster(3, 9, members(3)))
     with closing(open_member(tmp_path, tmp_path / "wal", bootstrap, segment_bytes=65536)) as opened:
         opened.raft_storage.append([Entry(EntryType.NORMAL, 1, 1, b"")])
-        assert starting_report(empty_report(2), opened, {}, max_learners=1).is_only_learner
+        assert starting_report(empty_report(2), opened, KnownDataDirs(), max_learners=1).is_only_learner
         opened.raft_storage.append([Entry(EntryType.CONF_CHANGE, 1, 2, promote_change(0, 3).encode())])
-        assert not starting_report(empty_report(2), opened, {}, max_learners=1).is_only_learner
+        assert not starting_report(empty_report(2), opened, KnownDataDirs(), max_learners=1).is_only_learner

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from dualmode.errors import PeerError
-from dualmode.member.unattended.reports import State, Survey
+from dualmode.member.unattended.hosts import Hosts
+from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.member.unattended.surveyor import Surveyor
 from dualmode.peer.dial import DEFAULT_DIALER
 from dualmode.urls import Url
-from tests.member.unattended.reports import empty_report
+from tests.member.unattended.reports import empty_report, running_report
 
 
 class FakeHosts:
@@ -23,7 +26,7 @@ class FakeHosts:
     async def resolve(self, host: str, port: int) -> set[tuple[str, int]]:
         return {(address, port) for address in self._responses}
 
-    async def get_optional(self, url: str, path: str, server_name: str) -> Any:
+    async def get_optional(self, url: str, path: str, server_name: str, headers: dict[str, str]) -> Any:
         assert server_name == "etcd.ns"
         response = self._responses[url.removeprefix("https://").removesuffix(":2380").strip("[]")]
         if isinstance(response, Exception):
@@ -31,9 +34,19 @@ class FakeHosts:
         return response
 
 
-async def survey(responses: dict[str, Any]) -> Survey:
-    hosts: Any = FakeHosts(responses)
-    return await Surveyor([Url("https", "etcd.ns", 2380)], hosts, hosts.resolve).survey(empty_report(0), ())
+async def survey(responses: dict[str, Any], own: Report | None = None) -> Survey:
+    client: Any = FakeHosts(responses)
+    hosts = Hosts([Url("https", "etcd.ns", 2380)], [], "", client.resolve)
+    return await Surveyor(hosts, client).survey(own or empty_report(0), ())
+
+
+@pytest.mark.parametrize(("hosts", "is_trusted"), [(("etcd.ns:2380",), True), (("etcd.copy:2380",), False)])
+async def test_a_member_with_another_token_is_trusted_only_if_it_shares_the_cluster_and_a_host(
+    hosts: tuple[str, ...], is_trusted: bool
+) -> None:
+    other = running_report(1, token="other", hosts=hosts)
+    found = await survey({"10.0.0.2": other.to_json()}, running_report(0, hosts=("etcd.ns:2380",)))
+    assert (found.reports, found.foreign) == (((other,), ()) if is_trusted else ((), (other,)))
 
 
 async def test_a_survey_omits_the_member_itself_and_lists_a_dual_stack_peer_once() -> None:

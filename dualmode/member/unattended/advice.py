@@ -1,0 +1,117 @@
+"""Explain a wait, with the least destructive way out of the situation that the member observes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dualmode.member.cluster.admission import name_order
+from dualmode.member.cluster.reconfiguration import quorum_of
+from dualmode.member.unattended.overrides import Override
+from dualmode.member.unattended.reports import LogEnd, Pair, Report, State, Survey
+from dualmode.peer.member import Member
+
+
+def describe_logs(own: Report, survey: Survey) -> str:
+    """Return the state and the log position of this member and of those that it can see."""
+    parts = []
+    for report in sorted((own, *survey.reports), key=lambda report: name_order(report.name)):
+        name = f"{report.name} (this member)" if report is own else report.name or report.peer_urls[0]
+        if report.has_usable_data:
+            parts.append(f"{name} has data up to {_position(report.log_end)}")
+        elif report.log_end.last_index:
+            parts.append(f"{name} is {report.state}, with data up to {_position(report.log_end)}")
+        else:
+            parts.append(f"{name} is {report.state}")
+    return "; ".join(parts)
+
+
+def without_witnesses(own: Report, survey: Survey, missing: Sequence[str]) -> str:
+    """Explain that a restarted member needs a response from the `missing` members."""
+    remedy = _start_anyway("they") if _has_intact_quorum(own, survey) else _after_quorum_loss(own, survey)
+    return (
+        f"no response from {', '.join(missing)}, so this member cannot rule out that its data is an older copy. "
+        f"Start the missing members, with or without their data. {remedy}"
+    )
+
+
+def without_leader(own: Report, survey: Survey) -> str:
+    """Explain that there is no leader."""
+    text = "the cluster has no leader"
+    if survey.silent:
+        text += f", and there is no response from {', '.join(survey.silent)}. Start the missing members"
+    if any(report.state is State.UNKNOWN for report in survey.reports):
+        return f"{text}. Members that run etcd or an earlier release cannot admit this one: move the leadership"
+    if _has_intact_quorum(own, survey):
+        return f"{text}. A quorum has its data: if this lasts, see the logs of those members"
+    return f"{text}. {_after_quorum_loss(own, survey)}"
+
+
+def until_pair_ends(pair: Pair, members: Sequence[Member]) -> str:
+    """Explain that a returning member is ignored by the two that have continued without it."""
+    names = sorted((member.name for member in members if member.id != pair.absent_id), key=name_order)
+    return (
+        f"{' and '.join(names)} continued without the third member, and take it back only once both have seen it. "
+        f"Start both, with or without their data. {_start_anyway('either of them')}"
+    )
+
+
+def in_other_cluster(own: Report, other: Report) -> str:
+    """Explain that `other` belongs to another cluster, which may have the same ID if it was restored or copied."""
+    return (
+        f"this member's data belongs to cluster {own.cluster_id:x}, but {other.name} at --cluster-hosts belongs to "
+        f"another one ({other.cluster_id:x}). If it should not be there, correct --cluster-hosts. Otherwise choose "
+        "the cluster to keep, and move aside the data directories of the other one's members"
+    )
+
+
+def newer_than_forced(own: Report, forced: Report, accepted: LogEnd) -> str:
+    """Explain that joining would discard entries that the cluster forced on `forced` lacks."""
+    return (
+        f"a new cluster was forced on {forced.name} without the entries after {_position(accepted)}, but this "
+        f"member's log reaches {_position(own.log_end)} and may have acknowledged writes. To save them, stop this "
+        f"member and run `dualmode snapshot export`. To join without them, create the file {Override.JOIN} in this "
+        "member's data directory"
+    )
+
+
+def longer_log_visible(longest: Report) -> str:
+    """Explain why --force-new-cluster is refused."""
+    return (
+        f"--force-new-cluster is refused, because {longest.name} has a longer log or is being forced too: force the "
+        f"new cluster there. To discard its data instead, create the file {Override.FORCE} in this member's "
+        "data directory"
+    )
+
+
+def _start_anyway(subject: str) -> str:
+    return (
+        f"If {subject} cannot be started and no data was restored from a copy, create the file {Override.START} in "
+        "the data directory of one waiting member"
+    )
+
+
+def _has_intact_quorum(own: Report, survey: Survey) -> bool:
+    intact = [report for report in (own, *survey.reports) if report.has_usable_data]
+    if not intact:
+        return False
+    voters = max(intact, key=lambda report: report.applied_index).voter_ids
+    return len({report.member_id for report in intact}.intersection(voters)) >= quorum_of(len(voters))
+
+
+def _after_quorum_loss(own: Report, survey: Survey) -> str:
+    reports = sorted((own, *survey.reports), key=lambda report: name_order(report.name))
+    candidates = [report for report in reports if report.is_forceable]
+    if not candidates:
+        return (
+            "No visible member can run with its data. Check that the volumes are mounted and intact. If the data is "
+            "lost for good, move all data directories aside and restore a backup with --restore-from"
+        )
+    longest = max(candidates, key=lambda report: report.log_end)
+    return (
+        f"If a quorum's data is lost for good, start {longest.name}, which has the longest log, once with "
+        "--force-new-cluster. The others then join it, and writes that it lacks are lost"
+    )
+
+
+def _position(log_end: LogEnd) -> str:
+    return f"entry {log_end.last_index} of term {log_end.term}"

@@ -1,0 +1,67 @@
+"""What a member knows about rollbacks of its own data and of the others', and the votes that it withholds for that."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import trio
+
+from dualmode.member.unattended.progress_record import Progress, merge_progress, read_progress, write_progress
+from dualmode.member.unattended.reports import Forcing, Pair, Report, Survey
+from dualmode.member.unattended.vote_floor import NO_FLOOR, VoteFloor
+from dualmode.raft import Message, RawNode
+
+
+class Evidence:
+    """The owner of `progress.json` and of the vote floor, for one run of the member that `own` describes."""
+
+    def __init__(self, member_dir: Path, own: Report) -> None:
+        self._member_dir = member_dir
+        self._owner = own.data_identity
+        self._saved = read_progress(member_dir, self._owner)
+        self._reached = self._saved.reached
+        self._ignored_id = self._saved.pair.absent_id if self._saved.pair else 0
+        self.floor: VoteFloor = NO_FLOOR
+
+    def admits(self, message: Message, node: RawNode) -> bool:
+        """Return whether `node` may receive `message`."""
+        return message.sender != self._ignored_id and self.floor.admits(message, node)
+
+    def added_to(self, report: Report) -> Report:
+        """Return `report` with this evidence."""
+        reached = dict(self._reached)
+        for member_id, index in report.reached.items():
+            reached[member_id] = max(index, reached.get(member_id, 0))
+        return replace(report, reached=reached, pair=self._saved.pair, forcing=self._saved.forcing)
+
+    def learn(self, own: Report, survey: Survey) -> None:
+        """Note how far the other members have got. It is saved with the next change or by `save`."""
+        self._reached = merge_progress(own, survey.peers_of(own))
+
+    async def save(self) -> bool:
+        """Save the other members' progress, and return whether it had changed."""
+        has_changed = self._reached != self._saved.reached
+        await self._write(self._saved)
+        return has_changed
+
+    async def set_pair(self, pair: Pair | None) -> None:
+        """Save `pair` and then report it. Its absent member is ignored from the moment of this call."""
+        if pair == self._saved.pair:
+            return
+        if pair is not None:
+            self._ignored_id = pair.absent_id
+        await self._write(replace(self._saved, pair=pair))
+        self._ignored_id = self._saved.pair.absent_id if self._saved.pair else 0
+
+    async def set_forcing(self, forcing: Forcing) -> None:
+        """Save what --force-new-cluster has just discarded."""
+        await self._write(replace(self._saved, pair=None, forcing=forcing))
+        self._ignored_id = 0
+
+    async def _write(self, progress: Progress) -> None:
+        progress = replace(progress, reached=self._reached)
+        if progress == self._saved:
+            return
+        if await trio.to_thread.run_sync(write_progress, self._member_dir, self._owner, progress):
+            self._saved = progress

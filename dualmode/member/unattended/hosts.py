@@ -1,0 +1,98 @@
+"""The addresses to which an unattended member may connect.
+
+A data directory lists the addresses of the members among which it was written. If it is a copy, those belong to the
+original cluster, so they prove nothing. An address is used only if the operator has connected it with this member:
+
+- It is one of --cluster-hosts, or a member that responds there advertises it.
+- Its member has called this one, or one of those. That is how a new member with a longer host list becomes known.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Final
+
+import trio
+
+from dualmode.http.interface import RequestHead
+from dualmode.member.cluster.peer_urls import Resolve, resolve_host
+from dualmode.peer.identity_headers import sender_of
+from dualmode.urls import Url, parse_url
+
+#: How many addresses of each kind are kept. Those in use are renewed by every survey.
+MAX_ADDRESSES: Final = 256
+#: How long the addresses of the hosts are reused for checking another address.
+_RESOLVED_SECONDS: Final = 1.0
+_DIGEST_HEADER: Final = "x-dualmode-token-digest"
+
+
+class Hosts:
+    """The configured hosts, and the addresses that have become known through them."""
+
+    def __init__(
+        self, configured: Sequence[Url], own_urls: Sequence[str], token: str, resolve: Resolve = resolve_host
+    ) -> None:
+        self.configured = tuple(configured)
+        self._resolve = resolve
+        self._token_digest = hashlib.sha256(token.encode(errors="replace")).hexdigest()
+        #: The headers with which this member introduces itself in a survey.
+        self.introduction = {"X-PeerURLs": ",".join(own_urls), _DIGEST_HEADER: self._token_digest}
+        self._resolved: dict[Url, set[tuple[str, int]]] = {}
+        self._resolved_at = -math.inf
+        #: Ordered sets of URLs, with the most recently confirmed last.
+        self._trusted: dict[Url, None] = {}
+        self._callers: dict[Url, None] = {}
+
+    @property
+    def callers(self) -> tuple[str, ...]:
+        """The peer URLs of the members that have called this one."""
+        return tuple(map(str, self._callers))
+
+    def note_caller(self, head: RequestHead) -> None:
+        """Allow the peer URLs that the sender of a request advertises, unless it names another cluster token."""
+        if head.get(_DIGEST_HEADER.encode()) in (None, self._token_digest.encode()):
+            _renew(self._callers, sender_of(head)[1])
+
+    def trust(self, urls: Iterable[str]) -> None:
+        """Allow `urls`, which come from a member at an allowed address."""
+        _renew(self._trusted, urls)
+
+    async def resolve(self, host: Url) -> set[tuple[str, int]]:
+        """Return the current addresses of a configured host, and allow them."""
+        addresses = self._resolved[host] = await self._resolve(host.host, host.port)
+        return addresses
+
+    async def is_configured(self, url: Url) -> bool:
+        """Return whether `url` is a configured host, or shares an address with one."""
+        if url in self.configured or self._has_any({(url.host, url.port)}):
+            return True
+        if url.is_unix:
+            return False
+        if trio.current_time() - self._resolved_at >= _RESOLVED_SECONDS:
+            async with trio.open_nursery() as nursery:
+                for host in self.configured:
+                    nursery.start_soon(self.resolve, host)
+            self._resolved_at = trio.current_time()
+        return self._has_any(await self._resolve(url.host, url.port))
+
+    def _has_any(self, addresses: set[tuple[str, int]]) -> bool:
+        return any(not addresses.isdisjoint(resolved) for resolved in self._resolved.values())
+
+    async def check(self, url: Url) -> None:
+        """Raise `PermissionError` unless this member may connect to `url`."""
+        if url not in self._trusted and url not in self._callers and not await self.is_configured(url):
+            raise PermissionError("it is not an address of --cluster-hosts, and no member has called from there")
+
+
+def _renew(known: dict[Url, None], urls: Iterable[str]) -> None:
+    for text in islice(urls, MAX_ADDRESSES):
+        with suppress(ValueError):
+            url = parse_url(text)
+            known.pop(url, None)
+            known[url] = None
+    while len(known) > MAX_ADDRESSES:
+        del known[next(iter(known))]

@@ -1,0 +1,28 @@
+"""The files with which an operator ends the wait of a running process.
+
+A file works where flags do not: a waiting pod is not ready, so Kubernetes does not restart it with new ones.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from pathlib import Path
+
+
+class Override(StrEnum):
+    """The name of a file in the data directory. It takes effect once, and only if it is created during the wait."""
+
+    #: Continue without the members that do not respond.
+    START = "start-anyway"
+    #: Force a new cluster although another member has a longer log.
+    FORCE = "force-anyway"
+    #: Join a forced cluster although that lacks entries of this member's log.
+    JOIN = "join-anyway"
+
+    def take(self, data_dir: Path) -> bool:
+        """Delete the file, and return whether that succeeded. One that stays could take effect again."""
+        try:
+            (data_dir / self).unlink()
+        except OSError:
+            return False
+        return True

@@ -1,0 +1,82 @@
+"""What an unattended process knows and shows about itself, across the runs of its member."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+
+import trio
+
+from dualmode.config.settings import MemberSettings, UnattendedSettings
+from dualmode.edge.mux import MuxBuilder, text_route
+from dualmode.http.interface import RequestHead
+from dualmode.http.routing import Mux
+from dualmode.member.unattended.hosts import Hosts
+from dualmode.member.unattended.repairs import recent_repairs
+from dualmode.member.unattended.reporter import empty_report, report_route
+from dualmode.member.unattended.reports import REPORT_PATH, Report, State
+from dualmode.member.unattended.waiting import Waiting
+from dualmode.peer.responses import TEXT
+from dualmode.peer.routes import Endpoint
+from dualmode.runtime import log
+from dualmode.serving import Serving
+from dualmode.status.metrics import Bindings
+
+_NOT_RUNNING = "the member is waiting to start\n"
+
+_log = log.get("member")
+
+
+class Standing:
+    """The state that the starter and the supervisor maintain in turn."""
+
+    def __init__(self, settings: MemberSettings, unattended: UnattendedSettings) -> None:
+        self.empty = empty_report(settings)
+        self.hosts = Hosts(unattended.hosts, self.empty.peer_urls, self.empty.token)
+        self.witness_timeout_seconds = unattended.witness_timeout_seconds
+        self.waiting = Waiting()
+        #: The latest report on this member's data, or None if that has not been inspected or is being changed.
+        self.own: Report | None = None
+        #: The Unix times of earlier repairs.
+        self.repaired_at: list[float] = []
+        self._probes = trio.CancelScope()
+
+    def abandon(self, state: State, reason: str) -> None:
+        """Stop using the data. It stays in place until a leader has given this member a new identity."""
+        self.own = replace(self.own or self.empty, state=state, is_leader=False, has_waived=False)
+        self.waiting.reason = reason
+        report = _log.error if state is State.DAMAGED else _log.warning
+        report("this member's data cannot be used; it will be replaced automatically if possible", reason=reason)
+
+    def bindings(self) -> Bindings:
+        """Return the metrics of waiting and repairs."""
+        repairs = {"dualmode_recent_repairs": lambda: len(recent_repairs(self.repaired_at, time.time()))}
+        return {**self.waiting.bindings(), **repairs}
+
+    async def serve_probes(
+        self, serving: Serving, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        """Serve the metrics listeners until `end_wait` is called."""
+        self._probes = trio.CancelScope()
+        task_status.started()
+        with self._probes:
+            await serving.run_interim_metrics(self.waiting.mux(self.bindings()))
+
+    def end_wait(self) -> None:
+        """Note that the member is about to serve clients, and free the metrics listeners."""
+        self.waiting.reason = ""
+        self._probes.cancel()
+
+    def peer_mux(self) -> Mux:
+        """Return the mux that serves peers until the member runs."""
+
+        def report() -> Report | None:
+            return self.own and replace(self.own, callers=self.hosts.callers)
+
+        async def refuse_stream(head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
+            self.hosts.note_caller(head)
+            return 503, _NOT_RUNNING.encode(), TEXT
+
+        builder = MuxBuilder().path(REPORT_PATH.encode(), report_route(report, self.hosts.note_caller))
+        builder.prefix(b"/raft/stream/", Endpoint(refuse_stream))
+        return builder.fallback(text_route(503, _NOT_RUNNING)).build()

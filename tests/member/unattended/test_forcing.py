@@ -1,0 +1,38 @@
+"""When --force-new-cluster is refused, and which members give up their logs for a forced cluster."""
+
+from __future__ import annotations
+
+import pytest
+
+from dualmode.member.unattended.decision import Join, decide
+from dualmode.member.unattended.forcing import better_survivor
+from dualmode.member.unattended.reports import Forcing, LogEnd, State, Survey
+from tests.member.unattended.reports import restarting_report, running_report
+
+
+@pytest.mark.parametrize(
+    ("other", "is_better"),
+    [
+        (restarting_report(2), False),
+        (restarting_report(2, log_end=LogEnd(2, 51)), True),
+        (running_report(2, log_end=LogEnd(3, 40)), True),
+        (running_report(2, log_end=LogEnd(1, 90)), False),
+        (running_report(2, log_end=LogEnd(2, 51), state=State.DAMAGED, has_lost_log_end=True), True),
+        (running_report(2, log_end=LogEnd(2, 51), state=State.DAMAGED), False),
+        (restarting_report(2, log_end=LogEnd(2, 51), cluster_id=8), False),
+        (restarting_report(0, is_forcing=True), True),
+        (restarting_report(2, is_forcing=True), False),
+        (restarting_report(2, log_end=LogEnd(2, 40), removed=frozenset({2})), True),  # It has just been forced.
+    ],
+)
+def test_forcing_yields_to_a_longer_log_and_to_an_earlier_name(other, is_better: bool) -> None:
+    """The flag is given to m1, whose log ends at entry 50 of term 2."""
+    assert (better_survivor(restarting_report(1), Survey((other,))) is other) is is_better
+
+
+def test_a_member_with_entries_that_the_forced_cluster_lacks_joins_only_when_told_to() -> None:
+    leader = running_report(1, is_leader=True, term=3, forcing=Forcing(frozenset({1, 3}), LogEnd(2, 50)))
+    survey, ahead = Survey((leader,)), running_report(0, state=State.REMOVED, log_end=LogEnd(2, 51))
+    assert decide(running_report(0, state=State.REMOVED), survey) == Join(leader)
+    assert "join-anyway" in decide(ahead, survey).reason
+    assert decide(ahead, survey, discards_newer=True) == Join(leader)
