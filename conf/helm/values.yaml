@@ -19,8 +19,9 @@ storage:
   size: 8Gi
   className: ""
 
-# While one of three members is down, a second one that restarts waits for it, because it cannot otherwise tell whether its
-# volume is an older copy. A duration such as 5m limits that wait; use it only if volumes are never restored from copies.
+# If all members stop together and one does not return, the others wait for it, because they cannot otherwise tell whether
+# their volumes are older copies. A duration such as 5m limits that wait; use it only if volumes are never restored from
+# copies. It does not reach pods that are already waiting: docs/kubernetes.md has the command for those.
 witnessTimeout: ""
 
 # Whether members whose volumes are all empty wait for a backup instead of founding an empty cluster. Set it to true once the
