@@ -14,7 +14,7 @@ import json
 import os
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -31,7 +31,7 @@ from dualmode.peer.codec import encode_conf_state
 from dualmode.peer.identity_headers import release_of
 from dualmode.peer.member import Member
 from dualmode.raft import decode_change
-from dualmode.runtime.directories import make_private_directory
+from dualmode.runtime.directories import LOST_AND_FOUND, make_private_directory
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.load import Loaded, load
@@ -66,7 +66,7 @@ def restore_snapshot(source: Path, plan: RestorePlan, progress: ProgressCallback
     """
     check_members(plan)
     wal_dir = plan.wal_dir or plan.data_dir / Mode.MEMBER / "wal"
-    check_is_unused(plan.data_dir, wal_dir)
+    check_is_unused(plan.data_dir, wal_dir, accepts_wal_volume=True)
     with open_mapped(source) as mapped:
         if not plan.skip_hash_check:
             progress("verifying the hash", None)
@@ -99,18 +99,24 @@ def check_members(plan: RestorePlan) -> None:
                 raise StartError(f"initial cluster has duplicate url: {url} is given to both {owners[url]} and {name}")
 
 
-def check_is_unused(data_dir: Path, wal_dir: Path) -> None:
-    """Raise StartError, with etcd's message, if `data_dir` is not empty or `wal_dir` exists."""
-    try:
-        is_empty = not os.listdir(data_dir)
-    except FileNotFoundError:
-        is_empty = True
-    except OSError:
-        is_empty = False
-    if not is_empty:
+def check_is_unused(data_dir: Path, wal_dir: Path, accepts_wal_volume: bool = False) -> None:
+    """Raise StartError, with etcd's message, if `data_dir` is not empty or `wal_dir` exists.
+
+    With `accepts_wal_volume`, `wal_dir` may be an empty directory, as the top of a new volume is.
+    """
+    if not _is_empty(data_dir):
         raise StartError(f'data-dir "{data_dir}" not empty or could not be read')
-    if wal_dir.exists():
+    if wal_dir.exists() and not (accepts_wal_volume and _is_empty(wal_dir)):
         raise StartError(f'wal-dir "{wal_dir}" exists')
+
+
+def _is_empty(directory: Path) -> bool:
+    try:
+        return set(os.listdir(directory)) <= {LOST_AND_FOUND}
+    except FileNotFoundError:
+        return True
+    except OSError:
+        return False
 
 
 def check_file(mapped: MappedFile, progress: ProgressCallback) -> None:
@@ -126,7 +132,7 @@ def check_file(mapped: MappedFile, progress: ProgressCallback) -> None:
 def creating_member_dir(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
     """Create and yield the member directory. Mark it as complete on success, and remove it and the WAL on failure."""
     created = data_dir / Mode.MEMBER if data_dir.exists() else data_dir
-    member_dir = data_dir / Mode.MEMBER
+    member_dir, had_wal_dir = data_dir / Mode.MEMBER, wal_dir.exists()
     try:
         make_private_directory(member_dir)
         datadir.guard_against_etcd(member_dir)
@@ -137,7 +143,11 @@ def creating_member_dir(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
         datadir.claim(data_dir, Mode.MEMBER)
     except BaseException:
         shutil.rmtree(created, ignore_errors=True)
-        shutil.rmtree(wal_dir, ignore_errors=True)
+        if not had_wal_dir:
+            shutil.rmtree(wal_dir, ignore_errors=True)
+        for path in wal_dir.glob("*"):  # A volume keeps its lost+found.
+            with suppress(OSError):
+                path.unlink()
         raise
 
 

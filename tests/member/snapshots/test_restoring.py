@@ -175,3 +175,19 @@ def test_a_failed_restore_removes_a_separate_wal_directory(snapshot: Path, tmp_p
             restore_snapshot(snapshot, make_plan(tmp_path, wal_dir=wal_dir))
     assert not wal_dir.exists()
     assert restore_snapshot(snapshot, make_plan(tmp_path, wal_dir=wal_dir)).records == 2
+
+
+def test_a_snapshot_is_restored_onto_new_volumes_even_after_a_failure(snapshot: Path, tmp_path: Path) -> None:
+    plan = make_plan(tmp_path, wal_dir=tmp_path / "wal")
+    for volume in (plan.data_dir, plan.wal_dir):
+        (volume / "lost+found").mkdir(parents=True)
+
+    def fail_to_claim(data_dir: Path, mode: Mode) -> None:
+        raise StartError("no space left on device")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(datadir, "claim", fail_to_claim)
+        with pytest.raises(StartError, match="no space left"):
+            restore_snapshot(snapshot, plan)
+    assert [path.name for volume in (plan.data_dir, plan.wal_dir) for path in volume.iterdir()] == ["lost+found"] * 2
+    assert restore_snapshot(snapshot, plan).records == 2
