@@ -10,13 +10,12 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from importlib import import_module
-from importlib.util import find_spec
 
 from dualmode.runtime import log
 from tests.sim.run import Outcome
 
 #: The module whose `run_seed` runs each mode: members without HTTP, and the whole program.
-MODES = {mode: name for mode, name in (("fast", "tests.sim.run"), ("program", "tests.sim.program")) if find_spec(name)}
+MODES = {"fast": "tests.sim.run", "program": "tests.sim.program"}
 
 #: The counters of a run, with their labels in the summary. Those that stay at zero are left out.
 _SUMMARY_LABELS = {
@@ -34,7 +33,7 @@ _SUMMARY_LABELS = {
     "flap": "link flaps",
     "refused": "refused reconnections",
     "snapshot": "snapshots between members",
-    "large deletion": "deletions prepared in steps",
+    "paused entry": "revisions made in steps",
     "add done": "members added",
     "add refused": "additions refused",
     "promote done": "members promoted",
@@ -55,6 +54,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=100, help="number of seeds (default 100)")
     parser.add_argument("--first", type=int, default=0, help="first seed (default 0)")
     parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)), help="processes (default: all cores)")
+    parser.add_argument("--until-failure", action="store_true", help="stop at the first seed that fails")
     parser.add_argument("--log", default="error", help="with --seed, the log level of the members (default: error)")
     arguments = parser.parse_args()
     log.configure(arguments.log, "console")
@@ -62,7 +62,7 @@ def main() -> int:
     if arguments.seed is not None:
         return max([_replay(mode, arguments.seed) for mode in modes])
     seeds = range(arguments.first, arguments.first + arguments.seeds)
-    return max([_run_many(mode, seeds, arguments.jobs) for mode in modes])
+    return max([_run_many(mode, seeds, arguments.jobs, arguments.until_failure) for mode in modes])
 
 
 def runner_of(mode: str) -> Callable[..., Outcome]:
@@ -76,7 +76,7 @@ def _replay(mode: str, seed: int) -> int:
     return 1 if outcome.violation else 0
 
 
-def _run_many(mode: str, seeds: range, jobs: int) -> int:
+def _run_many(mode: str, seeds: range, jobs: int, until_failure: bool) -> int:
     began, failed, simulated = time.monotonic(), [], 0.0
     totals: Counter[str] = Counter()
     with multiprocessing.Pool(jobs, maxtasksperchild=1000) as pool:
@@ -86,6 +86,8 @@ def _run_many(mode: str, seeds: range, jobs: int) -> int:
             if outcome.violation is not None:
                 failed.append(outcome.seed)
                 print(describe_failure(outcome, mode), flush=True)
+                if until_failure:
+                    break
             if number % 50 == 0 or number == len(seeds):
                 hours = simulated / 3600
                 print(f"{mode}: {number} seeds, {len(failed)} failed, {hours:.2f} simulated hours", flush=True)
@@ -100,7 +102,7 @@ def describe_failure(outcome: Outcome, mode: str = "fast") -> str:
         (
             f"seed {outcome.seed} failed after {outcome.simulated_seconds:.3f} s:",
             *outcome.last_lines[-15:],
-            outcome.violation or "",
+            f"violation: {outcome.violation}",
             f"replay with: python -m tests.sim --mode {mode} --seed {outcome.seed}",
         )
     )

@@ -22,11 +22,15 @@ from tests.sim.files import FileSystem
 class Disk:
     """The disk of one machine. `directory` is the path of its files until the next crash."""
 
-    def __init__(self, name: str, rng: random.Random, slow_syncs: float, sync_seconds: float) -> None:
+    def __init__(
+        self, name: str, rng: random.Random, slow_syncs: float, sync_seconds: float, step_seconds: float = 0.0
+    ) -> None:
         self._name = name
         self._rng = rng
         self._slow_syncs = slow_syncs
         self._sync_seconds = sync_seconds
+        #: The duration of one step of incremental work on this machine.
+        self.step_seconds = step_seconds
         self._generation = 0
         self.files = FileSystem(rng)
         system_calls.MACHINES[self._mount] = self.files
@@ -110,7 +114,9 @@ class SimulatedDiskSync:
         await self._disk.wait()
 
     async def let_finish(self) -> None:
-        """Return immediately, because there is no thread."""
+        """Let the time of one step of incremental work pass. The member calls this before each step."""
+        if self._disk.step_seconds:
+            await trio.sleep(self._disk.step_seconds)
 
     def close(self) -> None:
         """Do nothing."""

@@ -99,7 +99,7 @@ class Ledger(Observer):
         for commit in commits:
             listed = commit
             if isinstance(commit, LargeCommit):  # Its changes are only in the store.
-                self._trace.note("large deletion", process.node.name)
+                self._trace.note("paused entry", process.node.name)
                 (listed,) = process.opened.store.changes(commit.revision, commit.revision, b"\0", b"\0")
             changes = tuple((change.key, change.is_delete, bytes(change.kv)) for change in listed.changes)
             known = self._oracle.model.changes[commit.revision : commit.revision + 1]

@@ -8,6 +8,7 @@ import trio
 
 from tests.sim.calls import checked_call
 from tests.sim.contenders import Contender
+from tests.sim.large_store import fill_store
 from tests.sim.leases import LeaseHolder
 from tests.sim.membership_changes import Operator
 from tests.sim.reference.accounts import Identity
@@ -28,7 +29,7 @@ class Load:
         plan = world.plan
         self._world = world
         self._rng = world.fork("load")
-        self._workload = Workload(world.oracle, plan.seed)
+        self._workload = Workload(world.oracle, plan.seed, is_light=plan.has_large_store)
         keys = self._workload.generator.keys
         self._watchers = [WatchClient(world, f"watcher {number}", keys) for number in range(plan.watchers)]
         self._holders = [LeaseHolder(world, f"holder {number}") for number in range(plan.lease_holders)]
@@ -42,6 +43,8 @@ class Load:
             fault_phase.start_soon(self._workload.run_client, self._send, world.is_over.is_set)
         for client in (*self._holders, *self._contenders):
             fault_phase.start_soon(client.run)
+        if world.plan.has_large_store:
+            fault_phase.start_soon(fill_store, world, self._workload.generator.wide_deletion)
         if world.plan.changes_members:
             fault_phase.start_soon(self.operator.run)
         for watcher in self._watchers:

@@ -57,9 +57,14 @@ class Clock(trio.abc.Clock):
             try:
                 heapq.heappop(actions)[2]()
             except Exception as error:
-                self._failure = error
-                self._failed.set()
+                self.fail(error)
         return 0.0
+
+    def fail(self, error: Exception) -> None:
+        """End the run with `error`, unless it has failed already. This can be called outside a task."""
+        if self._failure is None:
+            self._failure = error
+            self._failed.set()
 
     async def sleep(self, seconds: float) -> None:
         """Replace trio.sleep with a version that needs no cancel scope, which would dominate the cost of a run."""

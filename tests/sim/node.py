@@ -89,6 +89,7 @@ class MemberProcess:
             slow_apply_seconds=1e9,
             watch_progress_seconds=3.0,
             lease_checkpoint=plan.lease_checkpoints,
+            lease_checkpoint_interval_seconds=1.0,  # The simulation's leases last only seconds.
             lease_checkpoint_persist=plan.lease_checkpoints,
             corrupt_check_seconds=7.0,
             compact_hash_check_seconds=3.0,
@@ -97,8 +98,8 @@ class MemberProcess:
         client: Any = SimulatedPeerClient(node.network, self.opened.member_id)
         identity = PeerIdentity(self.opened.member_id, self.opened.cluster_id, (node.peer_url,), dualmode.ETCD_VERSION)
         self.transport: Any = SimulatedTransport(node.network, self, identity, node.snapshots)
-        # Each step deletes one key and takes simulated time, so that faults can interrupt the preparation.
-        budget = ApplyBudget(keys=plan.large_deletion_keys, pause_seconds=0.01)
+        # Each step of a paused entry takes simulated time, so that faults can interrupt it.
+        budget = ApplyBudget(keys=plan.apply_budget_keys, pause_seconds=0.01)
         self.member = MemberServer(
             options, self.opened, Flusher(), environment, peers=self.transport, peer_client=client, apply_budget=budget
         )
@@ -130,8 +131,6 @@ class MemberProcess:
             return trio.current_time() * rate
 
         member.lease_expiry._now = member.lease._now = member.replica.applier._leases._now = now
-        if self.node.plan.lease_checkpoints:
-            member.lessor._checkpoint_interval_seconds = 1.0  # The simulation's leases last only seconds.
 
     def _observe(self, observer: Observer) -> None:
         batches: Any = self.member.replica._batches

@@ -48,7 +48,9 @@ AIMED_FAULTS = (
     "fill its disk",
 )
 #: The share of runs with a member that stays alone. It serves several times as many requests per CPU second.
-_SINGLE_MEMBER_SHARE = 0.2
+_SINGLE_MEMBER_SHARE = 0.25
+#: The share of those that have a large store.
+_LARGE_STORE_SHARE = 0.25
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,8 +92,8 @@ class Plan:
     election_ticks: int
     #: How many of the initial members behave as etcd does.
     etcd_members: int = 0
-    #: The fewest keys of a deletion that is prepared in steps. A low value sends ordinary deletions down that path.
-    large_deletion_keys: int = 1000
+    #: The keys that one apply batch may touch. With a low value, ordinary entries are executed in steps.
+    apply_budget_keys: int = 1000
     #: The clients that compete for locks and elections.
     contenders: int = 0
     #: Pairs of a moment and the fault that often follows it.
@@ -102,6 +104,10 @@ class Plan:
     shrunk_share: float = 0.0
     #: How soon the workload's clients give up on most of their calls.
     shortest_timeout_seconds: float = 2.0
+    #: The duration of one step of incremental work, during which other requests arrive.
+    step_seconds: float = 0.0
+    #: Whether the store is filled with many keys and the work of each event-loop iteration is bounded.
+    has_large_store: bool = False
 
 
 def make_plan(seed: int) -> Plan:
@@ -137,13 +143,18 @@ def make_plan(seed: int) -> Plan:
         pre_vote=rng.random() < 0.8,
         election_ticks=rng.choice((5, 5, 10)),
         etcd_members=rng.choice((0, 0, 1, 2)),
-        large_deletion_keys=rng.choice((1, 2, 1000)),
+        apply_budget_keys=rng.choice((1, 2, 1000)),
         contenders=rng.choice((0, 0, 2, 4)),
         aimed_faults=tuple((rng.choice(MOMENTS), rng.choice(AIMED_FAULTS)) for _ in range(rng.choice((0, 2, 4)))),
         burstiness=rng.choice((0.0, 0.3, 0.6)),
         shrunk_share=rng.choice((0.0, 0.2, 0.5, 1.0)),
         shortest_timeout_seconds=rng.choice((0.15, 0.15, 0.5, 2.0)),
+        step_seconds=rng.choice((0.0, 0.001, 0.005)),
     )
     if rng.random() < _SINGLE_MEMBER_SHARE:
         plan = replace(plan, members=1, changes_members=False, delay_seconds=0.0005, etcd_members=0, writers=3)
+        if rng.random() < _LARGE_STORE_SHARE:
+            few_clients = {"writers": 1, "watchers": 1, "lease_holders": 0, "contenders": 0}
+            sizes = {"apply_budget_keys": 32, "segment_bytes": 200_000, "snapshot_count": 400}
+            plan = replace(plan, has_large_store=True, step_seconds=0.0, sync_seconds=0.0005, **few_clients, **sizes)
     return plan

@@ -6,7 +6,7 @@ compactions the history grows, and with three keys the clients conflict. A run w
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 from typing import Any, Final
@@ -17,7 +17,6 @@ from tests.differential.operation import Operation
 from tests.differential.operations import (
     KEYS,
     LEASE_IDS,
-    VALUES,
     KnownState,
     OperationGenerator,
     has_reversed_range,
@@ -40,10 +39,10 @@ _METHODS: Final = {
 class SwarmGenerator(OperationGenerator):
     """A generator whose mix is drawn from `random`. It leaves out the RPCs named in `without`."""
 
-    def __init__(self, random: Random, state: KnownState, without: frozenset[str]) -> None:
+    def __init__(self, random: Random, state: KnownState, without: frozenset[str], values: Sequence[bytes]) -> None:
         numbered = [b"n/%02d" % number for number in range(12, random.choice((12, 12, 30, 80)))]
         keys = sorted((*random.sample(KEYS, random.choice((4, 8, len(KEYS)))), *numbered))
-        super().__init__(random, state, keys, random.sample(VALUES, random.choice((2, 4, len(VALUES)))))
+        super().__init__(random, state, keys, random.sample(values, random.choice((2, 4, len(values)))))
         self._without = without
         self._option_factors = [random.choice(_OPTION_FACTORS) for _ in range(50)]
         self.auth = AuthGenerator(random, state.accounts)
@@ -60,7 +59,7 @@ class SwarmGenerator(OperationGenerator):
             (150, partial(self._one, self._typical)),
             (15, partial(self._one, self._several_puts)),
             (8, partial(self._one, self._several_gets)),
-            (8, partial(self._one, self._wide_deletion)),
+            (8, partial(self._one, self.wide_deletion)),
             (25, partial(self._one, self._page)),
             (25, self.polls),
             (60, self.transactions),
@@ -124,13 +123,13 @@ class SwarmGenerator(OperationGenerator):
         first = self.rng.choice((self.keys[0], self.rng.choice(self.keys)))
         return {"key": first, "range_end": self.rng.choice((b"\0", self.keys[-1] + b"\0"))}
 
-    def _wide_deletion(self) -> Any:
+    def wide_deletion(self) -> Any:
         """Return a deletion of many keys: alone, alone in a transaction, or with other operations."""
         deletion = pb.DeleteRangeRequest(**self._wide_range(), prev_kv=self.chance(50))
         parts = [pb.RequestOp(request_delete_range=deletion)]
-        if self.chance(50):
+        if self.chance(70):
             parts.insert(self.rng.randrange(2), self.request_op(depth=2, put_keys=set()))
-        return self.rng.choice((deletion, without_etcd_panics(pb.TxnRequest(success=parts))))
+        return without_etcd_panics(pb.TxnRequest(success=parts)) if self.chance(60) else deletion
 
     def _page(self) -> Any:
         """Return a page of a list, often at a recent revision that other pages share."""

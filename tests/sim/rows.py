@@ -107,7 +107,7 @@ def _as_rocksdb_errors() -> Iterator[None]:
         raise Exception(_NO_SPACE if error.errno == errno.ENOSPC else "IO error: the machine is off") from error
 
 
-class _Cursor:
+class Cursor:
     """See rocksdict.RdictIter."""
 
     def __init__(self, state: _State, upper: bytes | None) -> None:
@@ -226,13 +226,16 @@ class Database:
             raise Exception(_NO_SPACE if self._has_seen_full_disk else "IO error: the machine is off") from error
         self._directory.rows = self._state
 
-    def cursor(self, low: bytes, high: bytes, _: ReadOptions) -> _Cursor:
-        cursor = _Cursor(self._state, high)
+    def cursor(self, low: bytes, high: bytes, _: ReadOptions) -> Cursor:
+        cursor = self._cursor(high)
         cursor.seek(low)
         return cursor
 
-    def all_cursors(self, _: ReadOptions) -> tuple[_Cursor, _Cursor]:
-        return _Cursor(self._state, None), _Cursor(self._state, None)
+    def all_cursors(self, _: ReadOptions) -> tuple[Cursor, Cursor]:
+        return self._cursor(None), self._cursor(None)
+
+    def _cursor(self, upper: bytes | None) -> Cursor:
+        return Cursor(self._state, upper)
 
     def keys(self, low: bytes, high: bytes, _: ReadOptions) -> Iterator[bytes]:
         keys = self._state.keys
@@ -265,10 +268,10 @@ class Database:
 
 
 @contextmanager
-def in_place_of_rocksdb() -> Iterator[None]:
+def in_place_of_rocksdb(database: type[Database] = Database) -> Iterator[None]:
     """Make stores that are opened in the block use this module instead of RocksDB."""
     replacements: tuple[tuple[Any, str, Any], ...] = (
-        (backend, "Database", Database),
+        (backend, "Database", database),
         (table_files, "SstFileWriter", Table),
         (table_files, "options_for", lambda read_only: None),
         (backend, "ReadOptions", ReadOptions),

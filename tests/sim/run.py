@@ -27,10 +27,11 @@ from tests.sim.faults import FaultInjector
 from tests.sim.load import Load
 from tests.sim.logs import failing_on_tracebacks
 from tests.sim.plan import Plan, make_plan
-from tests.sim.rows import in_place_of_rocksdb
+from tests.sim.rows import Database, in_place_of_rocksdb
 from tests.sim.system_calls import simulated
-from tests.sim.thresholds import shrunk
+from tests.sim.thresholds import shrunk, shrunk_for_a_large_store
 from tests.sim.trace import Trace, Violation
+from tests.sim.work import MeteredDatabase, WorkMeter
 from tests.sim.world import World
 
 #: The free space required in /dev/shm. A run uses some tens of megabytes.
@@ -98,6 +99,8 @@ def run_plan(
 
     async def main(clock: loop.Clock) -> None:
         nonlocal seconds
+        meter = MeteredDatabase.meter = WorkMeter(clock)
+        trio.lowlevel.add_instrument(meter)
         try:
             world = World(plan, clock, directory, trace)
             prepare(world)
@@ -110,10 +113,10 @@ def run_plan(
     try:
         with (
             simulated(),
-            in_place_of_rocksdb(),
+            in_place_of_rocksdb(MeteredDatabase if plan.has_large_store else Database),
             _without_threads_or_entropy(plan.seed),
             failing_on_tracebacks(echo),
-            shrunk(plan.seed, plan.shrunk_share),
+            shrunk_for_a_large_store() if plan.has_large_store else shrunk(plan.seed, plan.shrunk_share),
         ):
             loop.run(plan.seed, main)
     except (Exception, BaseExceptionGroup) as error:

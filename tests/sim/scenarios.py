@@ -48,11 +48,12 @@ def frequent_faults_plan(seed: int, **changes: Any) -> Plan:
         changes_members=False,
         etcd_members=0,
         contenders=0,
+        has_large_store=False,
         shortest_timeout_seconds=2.0,
         aimed_faults=(),
         burstiness=0.0,
         shrunk_share=0.0,
-        large_deletion_keys=1000,
+        apply_budget_keys=1000,
     )
     return replace(plan, **changes)
 

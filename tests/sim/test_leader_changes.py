@@ -51,9 +51,9 @@ def deletions_take_any_waiting_proposal(process: MemberProcess) -> None:
 
 
 def deletion_plan(seed: int) -> Plan:
-    """Return a plan in which isolated leaders return with uncommitted writes, and most deletions count as large."""
+    """Return a plan in which isolated leaders return with uncommitted writes, and most entries are paused."""
     return replace(
-        single_fault_plan(seed, "isolate the leader"), writers=6, watchers=1, election_ticks=5, large_deletion_keys=1
+        single_fault_plan(seed, "isolate the leader"), writers=6, watchers=1, election_ticks=5, apply_budget_keys=1
     )
 
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import inspect
 import random
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import reduce
 from importlib import import_module
 from typing import Any, Final
@@ -49,7 +49,7 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
         "deltas": (4, 32),
         "past_rows": _ROWS,
         "step_keys": _ROWS,
-        "step_seconds": (0,),
+        "step_seconds": (-1,),  # The simulated clock stands still during a step.
     },
     "member.state.kv.ranges:execute": {"chunk_keys": _ROWS},
     "rpc.step_scheduler:StepScheduler.__init__": {"places": (1, 2)},
@@ -91,21 +91,32 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "storage.mvcc.store:Store.__init__": {"head_cache_bytes": _CACHE_BYTES},
     "storage.view": {"_CHUNK_ROWS": _ROWS},
 }
+#: Limits on a number of requests. Small ones would hide that the work of a batch is not bounded otherwise.
+_REQUEST_COUNTS: Final = ("LEASE_REVOKES_IN_FLIGHT", "per_batch", "bytes_per_batch")
 
 
-@contextmanager
-def shrunk(seed: int, share: float | None = None) -> Iterator[dict[str, int]]:
+def shrunk(seed: int, share: float | None = None) -> AbstractContextManager[dict[str, int]]:
     """Give a share of the thresholds small values during the block, and yield those. The seed selects the default."""
     rng = random.Random(f"thresholds {seed}")
     share = rng.choice((0.0, 0.2, 0.5, 1.0)) if share is None else share
+    return _replaced(lambda name, values: rng.choice(values) if rng.random() < share else None)
+
+
+def shrunk_for_a_large_store() -> AbstractContextManager[dict[str, int]]:
+    """Give all thresholds on keys and bytes the largest of their small values during the block."""
+    return _replaced(lambda name, values: None if name in _REQUEST_COUNTS else max(values))
+
+
+@contextmanager
+def _replaced(choose: Callable[[str, tuple[int, ...]], int | None]) -> Iterator[dict[str, int]]:
     chosen = {}
     with ExitStack() as stack:
         for path, thresholds in THRESHOLDS.items():
             module, _, attributes = path.partition(":")
             owner = reduce(getattr, filter(None, attributes.split(".")), import_module(f"dualmode.{module}"))
             for name, values in thresholds.items():
-                if rng.random() < share:
-                    value = chosen[f"{path} {name}"] = rng.choice(values)
+                if (value := choose(name, values)) is not None:
+                    chosen[f"{path} {name}"] = value
                     stack.callback(_exchange, owner, name, _exchange(owner, name, value))
         yield chosen
 

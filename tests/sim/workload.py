@@ -13,7 +13,7 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from tests.differential.accounts import PASSWORDS
 from tests.differential.operation import Operation
-from tests.differential.operations import LEASE_IDS, KnownState
+from tests.differential.operations import LEASE_IDS, VALUES, KnownState
 from tests.sim.reference.accounts import ROOT, Identity, password_matches
 from tests.sim.reference.oracle import Oracle
 from tests.sim.requests import SwarmGenerator
@@ -23,26 +23,32 @@ Send = Callable[[str, Any, Identity], Awaitable[Any]]
 
 #: After this many requests the clients slow down, which bounds the cost of a run.
 _BRISK_REQUESTS: Final = 600
+_LIGHT_VALUES: Final = VALUES[:-1]
 
 
 class Workload:
     """The requests of one run, which several clients share.
 
     Users have simple tokens in some runs and certificates in others, unless `has_certificates` is false. The RPCs named
-    in `without` are left out.
+    in `without` are left out. A light workload has no bursts, long pauses and small values.
     """
 
     def __init__(
-        self, oracle: Oracle, seed: int, has_certificates: bool = True, without: frozenset[str] = frozenset()
+        self,
+        oracle: Oracle,
+        seed: int,
+        has_certificates: bool = True,
+        without: frozenset[str] = frozenset(),
+        is_light: bool = False,
     ) -> None:
         self._oracle = oracle
         self._rng = rng = random.Random(f"workload {seed}")
         self._known = KnownState()
-        self.generator = SwarmGenerator(rng, self._known, without | {"Snapshot"})
+        self.generator = SwarmGenerator(rng, self._known, without | {"Snapshot"}, _LIGHT_VALUES if is_light else VALUES)
         self._uses_tokens = rng.random() < 0.5 or not has_certificates
-        self._pause_seconds = rng.choice((0.003, 0.01, 0.03))
+        self._pause_seconds = 0.05 if is_light else rng.choice((0.003, 0.01, 0.03))
         #: The share of turns in which a client sends several requests together.
-        self._bursts = rng.choice((0.0, 0.05, 0.3))
+        self._bursts = 0.0 if is_light else rng.choice((0.0, 0.05, 0.3))
         self._setup = deque(self.generator.auth.population() if self.generator.uses_auth else ())
         self._tokens: dict[str, str] = {}
         self._sent = 0

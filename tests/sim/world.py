@@ -54,7 +54,7 @@ class World:
     def add_node(self, name: str, bootstrap: Bootstrap, member_id: int) -> Node:
         """Add a machine without starting it."""
         plan, rng = self.plan, self.fork(f"node {name}")
-        disk = Disk(name, self.fork(f"disk {name}"), plan.slow_syncs, plan.sync_seconds)
+        disk = Disk(name, self.fork(f"disk {name}"), plan.slow_syncs, plan.sync_seconds, plan.step_seconds)
         node = Node(
             name,
             bootstrap,
