@@ -1,0 +1,235 @@
+"""The consistency and liveness bugs of the changelog and the git history, each as the reversal of its fix.
+
+Where the code has been rewritten since, the replacement restores the wrong behaviour rather than the old text.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.sim.planted.planting import Bug
+
+_REPLICA: Final = "member/replica/replica.py"
+_LOG_WRITER: Final = "member/replica/log_writer.py"
+_LEASE_SERVICE: Final = "member/lease/service.py"
+
+BUGS: Final = (
+    # --- Raft and the replica -----------------------------------------------------------------------------------
+    Bug(
+        "former-leader-applies-its-own-write",
+        "member/replica/proposals.py",
+        "if proposal is None or proposal.term != term:",
+        "if proposal is None:",
+    ),
+    Bug("forwarded-write-outlives-its-term", "raft/follower.py", "term=core.term, entries=entries", "entries=entries"),
+    Bug("only-voter-ignores-its-learner", _REPLICA, " and not self._batches.conf_state.learners", ""),
+    Bug("last-member-reads-before-catching-up", _REPLICA, " and is_caught_up", ""),
+    Bug(
+        "only-member-reads-before-its-first-entry",
+        _REPLICA,
+        "term == node.term and is_only_member",
+        "is_only_member",
+    ),
+    Bug(
+        "removed-leader-confirms-its-own-reads",
+        "raft/read_index.py",
+        " and core.id in core.tracker.configuration.incoming",
+        "",
+    ),
+    Bug(
+        "full-disk-withholds-a-durable-write",
+        _REPLICA,
+        "if self._log_writer.written:  # The write before",
+        "if False:  # The write before",
+    ),
+    Bug(
+        "slow-syncs-prevent-elections",
+        _REPLICA,
+        "if self._log_writer.is_durable(self.node.term, self.node.vote):",
+        "if True:",
+    ),
+    Bug("snapshot-leaves-applying-paused", _REPLICA, "self._resume_applying()  # The snapshot", "pass  # The snapshot"),
+    Bug("membership-change-applied-before-its-commit-is-logged", _REPLICA, "writer.settles_change(ready) or ", ""),
+    Bug(
+        "restart-forgets-applied-membership",
+        "member/replica/raft_node.py",
+        "storage.set_applied_conf_state(applied.conf_state)",
+        "pass",
+    ),
+    Bug(
+        "held-proposal-never-expires",
+        "member/replica/peer_messages.py",
+        " if earlier is None else earlier[0]",
+        "",
+    ),
+    Bug(
+        "abandoned-write-is-proposed",
+        "member/replica/pending_requests.py",
+        "(awaited if proposal.reply.is_awaited else given_up)",
+        "awaited",
+    ),
+    Bug(
+        "leader-exits-before-its-successor-commits",
+        "member/peering.py",
+        "while not self._is_succeeded:",
+        "while False:",
+    ),
+    # --- The log and the disk -----------------------------------------------------------------------------------
+    Bug("shutdown-logs-an-older-hard-state", _LOG_WRITER, "self._unsaved = None  # A shutdown", "pass  # A shutdown"),
+    Bug("start-revives-overruled-entries", "storage/wal/replay.py", "self.entries.clear()  # they", "pass  # they"),
+    Bug("snapshot-does-not-overrule-the-log", "storage/wal/replay.py", "self._restart_after(index, term)", "pass"),
+    Bug(
+        "old-snapshot-record-looks-like-a-gap",
+        "storage/wal/replay.py",
+        "if self._has_entries and entry.index >",
+        "if self.last_index and entry.index >",
+    ),
+    Bug("torn-length-looks-like-damage", "storage/wal/torn_writes.py", "if offset + 8 == end and", "if False and"),
+    Bug(
+        "log-trusts-a-second-sync", "storage/wal/segment_end.py", "if self.is_dropped and self._unsynced:", "if False:"
+    ),
+    Bug(
+        "start-relies-on-unsynced-data",
+        "storage/wal/tail.py",
+        "write_all(last.descriptor, content[doubtful:offset], doubtful)",
+        "pass",
+    ),
+    Bug("store-drops-a-refused-batch", "storage/backend.py", "self._postponed = rows", "pass"),
+    Bug("store-directory-is-not-synced", "storage/backend.py", "sync_directory(path.parent)", "pass"),
+    Bug("data-directory-is-not-synced", "datadir.py", "sync_directory(path.absolute().parent)", "pass"),
+    Bug(
+        "repeated-snapshot-is-not-synced",
+        "member/snapshots/receiver.py",
+        "    shutil.rmtree(loading, ignore_errors=True)\n    try:",
+        "    if incoming.exists():\n        return\n    shutil.rmtree(loading, ignore_errors=True)\n    try:",
+    ),
+    # --- Ranges, compaction and watches -------------------------------------------------------------------------
+    Bug(
+        "page-of-long-keys-ends-early", "storage/mvcc/large_records.py", "sum(map(len, heads)) >= limit_bytes", "False"
+    ),
+    Bug(
+        "range-stream-reports-its-last-revision",
+        "member/kv/large_responses.py",
+        "response.header_field + unsent",
+        "self._header_field(self._store.revision) + unsent",
+    ),
+    Bug(
+        "count-in-a-large-transaction-returns-keys",
+        "member/kv/incremental.py",
+        "if self._request.count_only:\n            yield from self._counted()",
+        "if False:\n            yield from self._counted()",
+    ),
+    Bug("interrupted-count-gets-no-response", "member/kv/service.py", "while pending is not None:", "if pending:"),
+    Bug("overtaken-compaction-leaves-a-deletion", "storage/mvcc/store.py", "state.compaction_sub = 0", "pass"),
+    Bug(
+        "watch-reports-a-value-from-inside-a-transaction",
+        "storage/mvcc/store.py",
+        "before.setdefault(key, change.previous)",
+        "change.previous",
+    ),
+    Bug("recreated-key-has-a-previous-value", "storage/mvcc/store.py", "created.add(key)", "pass"),
+    Bug(
+        "recreated-key-has-a-previous-value-in-catch-up",
+        "member/watch/encoding.py",
+        "keyvalue.CREATE_REVISION_TAG) == self.revision",
+        "keyvalue.CREATE_REVISION_TAG) == 0",
+    ),
+    # --- Leases -------------------------------------------------------------------------------------------------
+    Bug(
+        "renewal-shortens-a-new-leaders-extension",
+        "member/lease/lessor.py",
+        "max(lease.expiry, now + lease.ttl_seconds)",
+        "now + lease.ttl_seconds",
+    ),
+    Bug(
+        "successor-of-etcd-extends-leases-too-little",
+        "member/lease/expiry.py",
+        " if self._leader.may_follow_etcd else ",
+        " if False else ",
+    ),
+    Bug(
+        "etcd-leader-is-replaced-early",
+        "member/replica/peer_messages.py",
+        " and self._peers.runs_dualmode(member_id)",
+        "",
+    ),
+    Bug(
+        "leader-with-etcd-peers-renews-unconfirmed",
+        "member/lease/cluster_leader.py",
+        "0.0 if self._replica.may_have_etcd_peers else ",
+        "",
+    ),
+    Bug(
+        "replaced-leader-denies-a-new-lease",
+        _LEASE_SERVICE,
+        "not all(map(lessor.has, remaining))",
+        "not (self._leader.is_caught_up or all(map(lessor.has, remaining)))",
+    ),
+    Bug(
+        "ttl-query-skips-the-leadership-check",
+        _LEASE_SERVICE,
+        "if self._current_lease(lease_id) is None:",
+        "if False:",
+    ),
+    Bug(
+        "renewal-waits-for-the-leaders-disk",
+        "member/lease/cluster_leader.py",
+        "pending.wait_for_quorum",
+        "pending.wait_until_readable",
+    ),
+    # --- Locks and elections ------------------------------------------------------------------------------------
+    Bug(
+        "timed-out-lock-call-releases-its-repetition",
+        "member/concurrency/queue.py",
+        "concurrency.leave_unless_rewritten(",
+        "concurrency.leave(",
+    ),
+    Bug(
+        "repeated-lock-call-withdraws-a-held-key",
+        "member/concurrency/queue.py",
+        "concurrency.leave_unless_oldest(self._name, ",
+        "concurrency.leave(",
+    ),
+    Bug(
+        "campaign-wins-without-its-key",
+        "member/concurrency/election.py",
+        "if await place.confirm() is not None:",
+        "if True:",
+    ),
+    # --- The proxy and unattended members -----------------------------------------------------------------------
+    Bug(
+        "failover-skips-the-history-of-a-watch",
+        "proxy/sharing/subscriptions.py",
+        "self.progress.revision > upstream.made_at",
+        "True",
+        mode="program",
+    ),
+    Bug(
+        "shared-watch-skips-its-history",
+        "proxy/sharing/upstream_responses.py",
+        "upstream.position = start - 1",
+        "pass",
+        mode="program",
+    ),
+    Bug(
+        "progress-overtakes-missed-events",
+        "proxy/sharing/shared_watches.py",
+        "self._subscriptions.progress.repeat_requests(stream)",
+        "pass",
+        mode="program",
+    ),
+    Bug(
+        "cache-keeps-a-response-without-a-watch",
+        "proxy/cache/route.py",
+        " or not shared.call.connection.is_open",
+        "",
+        mode="program",
+    ),
+    Bug(
+        "founder-never-expires-leases",
+        "member/unattended/supervisor.py",
+        "expiry.on_term_begun()",
+        "pass",
+        mode="program",
+    ),
+)
