@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,9 @@ pytest.importorskip("hatchling")
 ROOT = Path(__file__).parents[1]
 sys.path.insert(0, str(ROOT))
 
-from hatch_build import MACHINES, Portable  # noqa: E402
+from hatchling.builders.wheel import WheelBuilder  # noqa: E402
+
+from hatch_build import MACHINES, CompiledHotPath, Portable  # noqa: E402
 from hatch_readme import absolute  # noqa: E402
 from tools import release  # noqa: E402
 
@@ -35,3 +38,18 @@ def test_a_portable_wheel_targets_manylinux(machine: str) -> None:
     assert toolchain.suffix.endswith(f"-{machine}-linux-gnu.so")
     assert f"{machine}-linux-gnu.2.17" in toolchain.compiler
     assert release.MACHINES == MACHINES
+
+
+def test_a_compiled_build_requires_the_optional_dependencies_at_their_locked_versions(monkeypatch) -> None:
+    """mypyc reads their types, and pip's isolated environment has only what the hook requests."""
+    monkeypatch.setenv("DUALMODE_COMPILED", "1")
+    builder = WheelBuilder(str(ROOT))
+    requirements = CompiledHotPath(str(ROOT), {}, builder.config, builder.metadata, "", "wheel").dependencies()
+    assert {"mypy", "trio", "obstore", "pyrage"} <= {re.match(r"[\w-]+", text)[0] for text in requirements}
+    assert [text for text in requirements if "==" not in text] == []
+
+
+def test_the_supported_versions_of_python_are_those_that_the_package_declares() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert project["requires-python"] == f">=3.{release.SUPPORTED.start},<3.{release.SUPPORTED.stop}"
+    assert re.findall(r"Python :: 3\.(\d+)", " ".join(project["classifiers"])) == list(map(str, release.SUPPORTED))
