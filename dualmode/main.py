@@ -28,7 +28,7 @@ EXIT_CONFIGURATION = 2
 
 _MODES = ("member", "proxy")
 #: etcd's commands that correspond to `dualmode proxy`.
-_ETCD_PROXIES = (("grpc-proxy", "start"), ("gateway", "start"))
+_ETCD_PROXIES = ("grpc-proxy", "gateway")
 
 
 def console() -> None:
@@ -104,10 +104,13 @@ def main(argv: Sequence[str], environ: Mapping[str, str], run_mode: Runner | Non
 def split_command(argv: Sequence[str]) -> tuple[str, list[str]]:
     """Return the subcommand and its arguments. The subcommand is empty if `argv` starts with a flag or an unknown word.
 
-    etcd starts its proxies as `grpc-proxy start` and `gateway start`.
+    etcd starts its proxies as `grpc-proxy start` and `gateway start`, with flags before or after `start`.
     """
-    if tuple(argv[:2]) in _ETCD_PROXIES:
-        return argv[0], list(argv[2:])
+    if argv and argv[0] in _ETCD_PROXIES:
+        from dualmode.config.proxy_commands import without_start
+
+        if (flags := without_start(argv[1:])) is not None:
+            return argv[0], flags
     if argv and (argv[0] in TOOLS or argv[0] in _MODES):
         return argv[0], list(argv[1:])
     return "", list(argv)
@@ -122,7 +125,7 @@ def _intended_command(word: str) -> str:
     from dualmode.ctl.etcdctl import CTL
 
     commands = {name: f"ctl {name}" for name in CTL.commands}
-    commands |= {name: name for name in (*_MODES, *TOOLS)} | {words[0]: " ".join(words) for words in _ETCD_PROXIES}
+    commands |= {name: name for name in (*_MODES, *TOOLS)} | {name: f"{name} start" for name in _ETCD_PROXIES}
     return next((commands[name] for name in get_close_matches(word, commands, n=1, cutoff=0.7)), "")
 
 

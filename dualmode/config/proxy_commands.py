@@ -24,6 +24,17 @@ _MEMBER_IDENTITY: Final = ("name", "data-dir", "advertise-client-urls")
 _UPSTREAM_TLS: Final = ("cacert", "cert", "key", "insecure-skip-tls-verify")
 
 
+def without_start(arguments: Sequence[str]) -> list[str] | None:
+    """Return `arguments` without the subcommand `start`, or None if it is not the first word other than a flag."""
+    is_value = False
+    for index, word in enumerate(arguments):
+        if not is_value and not word.startswith("-"):
+            return [*arguments[:index], *arguments[index + 1 :]] if word == "start" else None
+        option = None if is_value else BY_NAME.get(word.lstrip("-"))
+        is_value = option is not None and not option.kind.is_bool
+    return None
+
+
 def join_repeated(flags: Sequence[RawValue]) -> list[RawValue]:
     """Return `flags` with the values of each repeated list flag joined, as etcd's proxy commands do."""
     joined = list(flags)

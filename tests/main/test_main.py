@@ -56,6 +56,11 @@ def dualmode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Cap
         (["gateway"], "", ["gateway"]),
         (["gateway", "start", "--endpoints=a:1"], "gateway", ["--endpoints=a:1"]),
         (["grpc-proxy", "start", "--endpoints=a:1"], "grpc-proxy", ["--endpoints=a:1"]),
+        (["gateway", "--endpoints=a:1", "start"], "gateway", ["--endpoints=a:1"]),
+        (["gateway", "--listen-addr", "a:1", "start", "--debug"], "gateway", ["--listen-addr", "a:1", "--debug"]),
+        (["grpc-proxy", "--auto-tls", "start"], "grpc-proxy", ["--auto-tls"]),
+        (["grpc-proxy", "--namespace", "start", "start"], "grpc-proxy", ["--namespace", "start"]),
+        (["grpc-proxy", "--namespace", "start"], "", ["grpc-proxy", "--namespace", "start"]),
         (["--name", "member"], "", ["--name", "member"]),
     ],
 )
