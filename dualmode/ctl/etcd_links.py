@@ -23,13 +23,22 @@ def _installed_program() -> Path:
     raise ValueError("cannot find the dualmode command to link to; install dualmode with pip")
 
 
+def _default_directory(program: Path) -> Path:
+    """Return the directory of `program`, unless only a link to it is on the PATH, as after `pipx install`."""
+    on_path = [Path(entry).absolute() for entry in os.get_exec_path() if entry]
+    providing = [one for one in on_path if os.path.realpath(one / program.name) == str(program)]
+    return providing[0] if providing and program.parent not in map(Path.resolve, providing) else program.parent
+
+
 def _link(words: Sequence[str], dir: str, shadow: bool, remove: bool) -> None:  # noqa: A002
     """Create or remove all three links, or change nothing. Raises OSError, ValueError or UsageError."""
     if words:
         raise UsageError(f"link-etcd accepts only flags, got {words[0]}")
     program = _installed_program()
-    directory = Path(dir).absolute() if dir else program.parent
+    directory = Path(dir).absolute() if dir else _default_directory(program)
     links = [directory / name for name in NAMES]
+    if remove and not dir and directory != program.parent:
+        links += [program.parent / name for name in NAMES]  # the PATH may have differed when they were added
     existing = [link for link in links if link.is_symlink() and os.path.realpath(link) == str(program)]
     if remove:
         for link in existing:
@@ -57,7 +66,7 @@ LINK_ETCD: Final = Command(
     _link,
     help="Provide the commands etcd, etcdctl and etcdutl as links to dualmode. No existing file is replaced.",
     flags=[
-        text("dir", "Directory for the links. The default is that of the dualmode command.", ""),
+        text("dir", "Directory for the links. The default is that of the dualmode command on the PATH.", ""),
         boolean("shadow", "Add the links even if other programs with these names are on the PATH."),
         boolean("remove", "Remove the links instead."),
     ],

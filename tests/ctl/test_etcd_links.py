@@ -65,3 +65,16 @@ def test_an_existing_file_with_the_name_of_a_link_is_never_replaced_or_removed(d
 def test_a_symlink_that_points_to_itself_is_never_replaced_or_removed(directory, flag, code):
     (directory / "etcd").symlink_to("etcd")
     assert (link(directory, flag), names_in(directory)) == (code, ["etcd"])
+
+
+def test_links_go_to_the_directory_that_puts_a_private_installation_on_the_path(directory, tmp_path, monkeypatch):
+    """pipx keeps the program in an environment of its own, and links to it from a directory on the PATH."""
+    program = tmp_path / "private" / "dualmode"
+    program.parent.mkdir()
+    program.touch(mode=0o755)
+    (directory / "dualmode").symlink_to(program)
+    monkeypatch.setattr("sys.argv", [str(directory / "dualmode")])
+    assert (main(["link-etcd"], {}), names_in(directory)) == (0, ["dualmode", *NAMES])
+    assert (names_in(program.parent), link(program.parent)) == (["dualmode"], 0)
+    assert main(["link-etcd", "--remove"], {}) == 0
+    assert names_in(directory) == names_in(program.parent) == ["dualmode"]
