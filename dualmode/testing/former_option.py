@@ -42,6 +42,18 @@ class FormerOption:
         if _FORMER_DESTINATION not in values:
             values[_FORMER_DESTINATION] = values[DESTINATION]
             self._values = values
+        getoption = config.getoption
+
+        def with_default(name: str, *arguments: Any, **named: Any) -> Any:
+            """Honour `default`, which pytest ignores for a stored None, as for any option that is not defined."""
+            is_undefined = (name == OPTION and not is_defined(self._parser)) or (
+                name == _FORMER_DESTINATION and self._values is not None
+            )
+            if is_undefined and values[name] is None and (arguments or "default" in named):
+                return arguments[0] if arguments else named["default"]
+            return getoption(name, *arguments, **named)
+
+        config.getoption = with_default  # type: ignore[method-assign]
 
     def pytest_plugin_registered(self, plugin: object) -> None:
         """Give the name up to a conftest.py that is found during collection and defines the option."""

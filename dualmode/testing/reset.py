@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dualmode import Client, Code, EtcdError
+from dualmode import Client, Code, CompactedError, EtcdError
 from dualmode.client.core.cluster import CLIENT_CALL_SECONDS
 from dualmode.client.core.watching import is_watching
 from dualmode.embed.monitoring import has_watchers
@@ -38,13 +38,22 @@ def needs_replacing(client: Client, size: int) -> bool:
 def restore_member(member: Member, client: Client) -> None:
     """Make a member run again, at the same URL, and discard its revision history if its data is temporary.
 
-    The history is kept for a watch that outlives a test, which would otherwise end and miss the deletions.
+    The history is kept for a watch that outlives a test, which would otherwise end and miss the deletions. A compacted
+    history is discarded even then, because it would make later tests fail.
     """
     member.start()
-    if member._plan.directory and client.status().revision > 1 and not _is_watched(member):
+    if member._plan.directory and client.status().revision > 1 and (not _is_watched(member) or _is_compacted(client)):
         member.kill()
         shutil.rmtree(Path(member._plan.directory, "data", "member"))
         member.start()
+
+
+def _is_compacted(client: Client) -> bool:
+    try:
+        client.get("any", revision=1)
+    except CompactedError:
+        return True
+    return False
 
 
 def _is_watched(member: Member) -> bool:

@@ -1,0 +1,40 @@
+"""Neither the plugin nor an earlier test changes what a test sees."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.testing.test_plugin import _run_pytest
+
+LEAKED_WATCH = """
+kept = []
+
+def test_leaves_a_watch(etcd_member):
+    kept.append(etcd_member.client().watch("a"))
+
+def test_compacts(etcd):
+    etcd.compact(etcd.put("a", "1").revision)
+
+def test_replays(etcd):
+    etcd.put("b", "1")
+    assert etcd.watch("b", from_revision=1).next(30).text == "1"
+"""
+DEFAULTS = """
+def test_option(pytestconfig):
+    for name in ("--etcd-endpoints", "etcd_endpoints"):
+        assert pytestconfig.getoption(name, default="x") == pytestconfig.getoption(name, "x") == {!r}
+    assert pytestconfig.getoption("--dualmode-endpoints", "x") != "x"
+"""
+
+
+@pytest.mark.slow
+def test_a_leaked_watch_does_not_pass_a_compaction_on_to_later_tests(tmp_path: Path) -> None:
+    output = _run_pytest(LEAKED_WATCH, tmp_path)
+    assert "3 passed" in output, output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("options", "expected"), [((), "x"), (("--dualmode-endpoints=a:1",), "a:1")])
+def test_the_former_option_has_the_callers_default(options: tuple[str, ...], expected: str, tmp_path: Path) -> None:
+    output = _run_pytest(DEFAULTS.format(expected), tmp_path, *options)
+    assert "1 passed" in output, output
