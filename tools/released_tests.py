@@ -35,6 +35,8 @@ class Release:
 
 
 _PRIVATE: Final = "uses private names"
+_REUSED: Final = "relies on a context that outlives its holder, which a server reuses for unrelated requests"
+_HOLDERS: Final = "client/recipes/test_holders.py"
 _PRIVATE_MEMBER_TESTS: Final = {
     "embed/test_member.py::test_a_forked_child_leaves_the_member_alone": _PRIVATE,
     "embed/test_member.py::test_clients_neither_hold_up_a_stop_nor_are_lost_by_it": _PRIVATE,
@@ -91,6 +93,27 @@ RELEASES: Final = {
             "client/recipes/test_contention.py": "a long campaign, which the current suite runs",
         },
         replaced={"dualmode.client.public.environment import": "dualmode.client.core.endpoints import"},
+    ),
+    # Its examples directory is that of b7e8cec, whose `test_projects.py` runs it.
+    "08eb9d1": Release(
+        """client/public/test_*.py client/recipes/test_*.py client/core/test_cluster_guard.py
+        client/core/test_watching.py client/test_values.py embed/test_cluster.py embed/test_examples.py
+        embed/test_member.py embed/test_tls.py testing/test_plugin.py""",
+        excluded={
+            "client/public/test_compatibility.py::test_the_api_reference_is_generated": "compares the old manual",
+            "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
+            "client/recipes/test_contention.py": "a long campaign, which the current suite runs",
+            f"{_HOLDERS}::test_a_pool_job_cannot_use_or_release_the_lock_of_a_successor": (
+                "conflicts with b7e8cec, where a periodic pool job can lead again after a loss"
+            ),
+            f"{_HOLDERS}::test_a_task_started_by_a_former_holder_cannot_use_or_release_the_next_holders_lock": _REUSED,
+            f"{_HOLDERS}::test_a_task_started_by_a_former_holder_cannot_use_the_lock_of_a_sibling_task": _REUSED,
+        },
+        # The model's pooled workers expect what the excluded test of pool jobs does, so only its other styles run.
+        replaced={
+            '(("block", "call"), ("pooled",), ("block", "call", "pooled"))[seed % 3]': '("block", "call")',
+            'LOCK_SEEDS", "3"': 'LOCK_SEEDS", "1"',
+        },
     ),
 }
 

@@ -30,7 +30,6 @@ _OF_RESET: Final = {
 
 CLOSED: Final = "the client is closed"
 NO_RESPONSE: Final = "no response in time"
-STOPPED_RESPONDING: Final = "stopped responding"
 
 _PICKLED: Final = frozenset({"may_have_left", "trailers", "__notes__"})
 
@@ -47,8 +46,10 @@ class CallError(RpcError):
         self.trailers = trailers
         #: The WatchResponse with which the server cancelled a watch.
         self.response: Any = None
-        #: For a call that timed out, the error of an earlier attempt that did not.
-        self._earlier_failure: CallError | None = None
+        #: Whether the call failed for lack of any response, rather than through a refusal or a reported error.
+        self.is_silence = code == Code.DEADLINE_EXCEEDED
+        #: After silence, the error of an earlier attempt that failed for another reason.
+        self.earlier_failure: CallError | None = None
 
     @property
     def retry_after_seconds(self) -> float | None:
@@ -143,15 +144,11 @@ def describe_failure(error: BaseException) -> str:
     return str(getattr(error, "strerror", None) or error) or type(error).__name__
 
 
-def lost(reason: str, may_have_left: bool) -> CallError:
+def lost(reason: str, may_have_left: bool, *, is_silence: bool = False) -> CallError:
     """Return the error of a call whose connection failed."""
-    return CallError(Code.UNAVAILABLE, reason, may_have_left=may_have_left)
-
-
-def is_silence(error: CallError) -> bool:
-    """Return whether a call failed for lack of any response, rather than through a refusal or a reported error."""
-    is_unanswered = error.code == Code.UNAVAILABLE and error.message.endswith((NO_RESPONSE, STOPPED_RESPONDING))
-    return is_unanswered or error.code == Code.DEADLINE_EXCEEDED
+    error = CallError(Code.UNAVAILABLE, reason, may_have_left=may_have_left)
+    error.is_silence = is_silence or reason == NO_RESPONSE
+    return error
 
 
 def cancelled() -> CallError:

@@ -9,8 +9,8 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, suppress
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import nullcontext, suppress
 from typing import Any
 
 import dualmode
@@ -20,31 +20,34 @@ TTL_SECONDS = 3
 LIMITS = {"lock": 1, "election": 1, "semaphore": 3}
 _WRITE_INTERVAL_SECONDS = 0.3
 _WRITES_AFTER_LOSS = 2
-#: How the workers of a process use their claim. In a pool, each step of a worker is a separate job of a thread pool.
-_STYLES = ("shared object", "thread pool", "own object")
+_WORKERS = 2
+#: How the workers of a process use their claim. With a pool or helpers, each step of a worker gets the handle and runs
+#: as a separate pool job, or in a new task or thread.
+_STYLES = ("thread pool", "shared object", "helpers")
 
 Sleep = Callable[[float], Awaitable[None]]
-InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
+Elsewhere = Callable[[Callable[[], Any]], Awaitable[Any]]
 
 
 class Contender:
     """The workers of one process."""
 
-    def __init__(self, client: Any, name: str, style: str, sleep: Sleep, in_thread: InThread, log: int) -> None:
+    def __init__(self, client: Any, name: str, style: str, sleep: Sleep, elsewhere: Elsewhere, log: int) -> None:
         self._client = client
         self._name = name
         self._style = style
         self._sleep = sleep
-        self._in_thread = in_thread
+        self._elsewhere = elsewhere
         self._log = log
-        self._acquisitions = 0
-        self._shared = self._create()
-        self.worker_count = 1 if style == "own object" else 2
+        self._acquisitions = self._overlapping = 0
+        self._claim = self._create()
+        #: A released handle, which is used again while a successor holds the claim.
+        self._previous: Any = None
 
     async def work(self) -> None:
         while True:
             with suppress(dualmode.EtcdError):
-                await self._hold_once(self._create() if self._style == "own object" else self._shared)
+                await self._hold_once()
             await self._sleep(0.1)
 
     def _create(self) -> Any:
@@ -59,47 +62,62 @@ class Contender:
             os.write(self._log, f"{action} {key.decode()} {os.getpid()} {timestamp or time.monotonic()}\n".encode())
 
     async def _step(self, step: Callable[[], Any]) -> Any:
-        result = await self._in_thread(step) if self._style == "thread pool" else step()
-        return await result if isinstance(result, Awaitable) else result
+        return await (_call(step) if self._style == "shared object" else self._elsewhere(step))
 
-    async def _hold_once(self, claim: Any) -> None:
-        async with AsyncExitStack() as stack:
-            if self._style == "thread pool":
-                key = await self._step(lambda: claim.acquire() and claim.key)
-                stack.push_async_callback(self._step, claim.release)
+    async def _hold_once(self) -> None:
+        if self._style == "shared object":
+            async with self._claim as held:
+                await self._use(self._claim)
+        else:
+            held = await self._step(self._claim.hold)
+            try:
+                await self._use(held)
+            finally:
+                await self._step(held.release)
+        self._previous = held
+        self._report("kept" if await self._step(lambda: self._client.get(held.key)) else "freed", held.key)
+
+    async def _use(self, held: Any) -> None:
+        key = held.key
+        self._acquisitions += 1
+        acquisitions = self._acquisitions
+        if (previous := self._previous) is not None:
+            await self._write(previous, previous.key)
+            await self._step(previous.release)
+        # Most holds outlast a TTL, so that an unreported loss would show.
+        until, stale_writes = time.monotonic() + random.uniform(0.5, 3) * TTL_SECONDS, 0
+        while stale_writes < _WRITES_AFTER_LOSS and (now := time.monotonic()) < until:
+            if await self._step(lambda: held.is_held):
+                self._report("held", key, now)
             else:
-                key = (await stack.enter_async_context(claim)).key
-            self._acquisitions += 1
-            acquisitions = self._acquisitions
-            # Most holds outlast a TTL, so that an unreported loss would show.
-            until, stale_writes = time.monotonic() + random.uniform(0.5, 3) * TTL_SECONDS, 0
-            while stale_writes < _WRITES_AFTER_LOSS and (now := time.monotonic()) < until:
-                if await self._step(lambda: claim.is_held):
-                    self._report("held", key, now)
-                else:
-                    stale_writes += 1
-                await self._write(claim, key)
-                await self._sleep(_WRITE_INTERVAL_SECONDS)
-            if stale_writes and self.worker_count > 1 and not await self._step(lambda: claim.is_held):
-                # The former holder stays until the other worker has the same object, and then writes once more.
-                while self._acquisitions == acquisitions:
-                    await self._sleep(0.05)
-                await self._write(claim, key)
-                self._report("overlapped", key)
-            self._report("released", key)
+                stale_writes += 1
+            await self._write(held, key)
+            await self._sleep(_WRITE_INTERVAL_SECONDS)
+        if stale_writes and self._overlapping < _WORKERS - 1:
+            # The former holder stays until the other worker has the same object, and then writes and releases.
+            self._overlapping += 1
+            while self._acquisitions == acquisitions:
+                await self._sleep(0.05)
+            self._overlapping -= 1
+            await self._write(held, key)
+            self._report("overlapped", key)
+        self._report("released", key)
 
-    async def _write(self, claim: Any, key: bytes) -> None:
+    async def _write(self, held: Any, key: bytes) -> None:
         """Attempt a fenced write that names the acquisition of its author."""
         put = dualmode.Put(f"writes/{self._name}", key)
         with suppress(dualmode.EtcdError):
-            await self._step(lambda: self._client.transact(claim.condition, then=[put], timeout=1))
+            await self._step(lambda: self._client.transact(held.condition, then=[put], timeout=1))
+
+
+async def _call(step: Callable[[], Any]) -> Any:
+    result = step()
+    return await result if isinstance(result, Awaitable) else result
 
 
 def main(number: int, endpoints: str, options: dict[str, Any], log: int) -> None:
     name, driver = list(LIMITS)[number % 3], (number + number // 3) % 3
     style = _STYLES[(number // 3 + number // 9) % 3]
-    if (name, style) == ("semaphore", "thread pool"):
-        style = "shared object"  # pool jobs may release each other's permits, so a write would have no known author
     is_pooled = style == "thread pool"
     if driver == 0:
         _on_threads(dualmode.Client(endpoints, **options), is_pooled, name, style, log)
@@ -109,18 +127,33 @@ def main(number: int, endpoints: str, options: dict[str, Any], log: int) -> None
         import asyncio
 
         async def on_asyncio(contender: Contender) -> None:
-            await asyncio.gather(*(contender.work() for _ in range(contender.worker_count)))
+            await asyncio.gather(*(contender.work() for _ in range(_WORKERS)))
 
-        asyncio.run(on_asyncio(Contender(client, name, style, asyncio.sleep, asyncio.to_thread, log)))
+        elsewhere = asyncio.to_thread if is_pooled else lambda step: asyncio.create_task(_call(step))
+        asyncio.run(on_asyncio(Contender(client, name, style, asyncio.sleep, elsewhere, log)))
     else:
         import trio
 
         async def on_trio(contender: Contender) -> None:
             async with trio.open_nursery() as nursery:
-                for _ in range(contender.worker_count):
+                for _ in range(_WORKERS):
                     nursery.start_soon(contender.work)
 
-        trio.run(on_trio, Contender(client, name, style, trio.sleep, trio.to_thread.run_sync, log))
+        async def in_task(step: Callable[[], Any]) -> Any:
+            result: Future[Any] = Future()
+
+            async def run() -> None:
+                try:
+                    result.set_result(await _call(step))
+                except dualmode.EtcdError as error:
+                    result.set_exception(error)
+
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(run)
+            return result.result()
+
+        elsewhere = trio.to_thread.run_sync if is_pooled else in_task
+        trio.run(on_trio, Contender(client, name, style, trio.sleep, elsewhere, log))
 
 
 def _on_threads(client: dualmode.Client, is_pooled: bool, name: str, style: str, log: int) -> None:
@@ -129,7 +162,8 @@ def _on_threads(client: dualmode.Client, is_pooled: bool, name: str, style: str,
     pool, crashed = ThreadPoolExecutor(2), threading.Event()
 
     async def in_pool(step: Callable[[], Any]) -> Any:
-        return pool.submit(step).result()
+        with nullcontext(pool) if is_pooled else ThreadPoolExecutor(1) as threads:
+            return threads.submit(step).result()
 
     def work() -> None:
         try:
@@ -138,8 +172,10 @@ def _on_threads(client: dualmode.Client, is_pooled: bool, name: str, style: str,
             crashed.set()
 
     inner = client._inner
-    contender = Contender(client if is_pooled else inner, name, style, inner.cluster.link.pause, in_pool, log)
-    for _ in range(contender.worker_count):
+    contender = Contender(
+        inner if style == "shared object" else client, name, style, inner.cluster.link.pause, in_pool, log
+    )
+    for _ in range(_WORKERS):
         threading.Thread(target=work, daemon=True).start()
     crashed.wait()
 

@@ -2,14 +2,16 @@
 
     python -m tests.client.contention --processes 20 --seconds 600
 
-The three members use mutual TLS and authentication. The processes are spread over the three drivers. A process has one
-worker with a new object for each acquisition, or two workers that share an object, either directly or through the jobs
-of a thread pool. Faults kill, freeze or partition a process, delete a holder's key, revoke its lease, and kill or
-isolate a member. A holder keeps attempting fenced writes after it has lost its claim, and again once the other worker
-has acquired the shared object. The run fails if:
+The three members use mutual TLS and authentication. The processes are spread over the three drivers. A process has two
+workers that share a lock object. They use it in `with` blocks, or pass handles between pool jobs, tasks or threads.
+Faults kill, freeze or partition a process, delete a holder's key, revoke its lease, and kill or isolate a member. A
+holder keeps attempting fenced writes after it has lost its claim. Once the other worker has acquired the object, it
+writes again and releases. Released handles are used and released again too. The run fails if:
 
 - a fenced write succeeded although its author was not a holder at that revision;
 - `is_held` was true after the holder's lease had expired, or more than one TTL after its key was deleted;
+- a key disappeared although its holder had neither lost nor released it;
+- a key still existed after its release had returned, or 10 TTLs after its release had failed;
 - `on_lost` was not called within one TTL of a loss, plus an allowance for scheduling;
 - a watch on any driver missed or repeated an event.
 """
@@ -43,6 +45,8 @@ from tests.interop.servers import make_certificates
 
 FAULTS = ("delete", "kill", "partition", "revoke", "kill member", "freeze", "isolate member")
 _END = "end"
+#: How long a lease may outlast a failed release. Each election extends it.
+_EXPIRY_SECONDS = 10 * TTL_SECONDS
 
 
 @dataclass
@@ -53,6 +57,8 @@ class Hold:
     last_held_at: float = 0.0
     lost_at: float = math.inf
     released_at: float = math.inf
+    #: When a read after a successful release still found the key.
+    kept_at: float = math.inf
 
 
 @dataclass
@@ -87,8 +93,13 @@ def check(history: History, allowance_seconds: float) -> tuple[list[str], Counte
             counts["holds"] += 1
             if hold.last_held_at > seen_at + (TTL_SECONDS if event.name in history.deleted else 0):
                 violations.append(f"{event.name} was held {hold.last_held_at - seen_at:.2f} s after its deletion")
+            stops = history.stopped.get(hold.process, ())
+            was_stopped = any(seen_at < end and start < hold.released_at + TTL_SECONDS for start, end in stops)
+            is_explained = event.name in history.deleted or hold.lost_at < math.inf or was_stopped
+            if seen_at < hold.released_at < math.inf and not is_explained:
+                violations.append(f"{event.name} was freed by another holder's release")
             since = seen_at
-            for started_at, resumed_at in history.stopped.get(hold.process, ()):
+            for started_at, resumed_at in stops:
                 if started_at < since + TTL_SECONDS + allowance_seconds and started_at < hold.lost_at:
                     since = max(since, resumed_at)  # a stopped process cannot be notified
             delay_seconds = min(hold.lost_at, hold.released_at) - since if since < math.inf else 0.0
@@ -97,6 +108,10 @@ def check(history: History, allowance_seconds: float) -> tuple[list[str], Counte
             if hold.lost_at < math.inf:
                 counts["reported losses"] += 1
                 longest_seconds = max(longest_seconds, delay_seconds)
+    deleted_at = {event.name: seen_at for event, seen_at in history.events if event.is_delete}
+    for key, hold in history.holds.items():
+        if hold.kept_at < math.inf or deleted_at.get(key, history.events[-1][1]) > hold.released_at + _EXPIRY_SECONDS:
+            violations.append(f"{key} stayed held after its release")
     return violations, counts, longest_seconds
 
 
@@ -182,7 +197,7 @@ class Run:
             member.kill() if fault == "kill member" else cluster.isolate(member)
             time.sleep(TTL_SECONDS)
             cluster.heal()
-            cluster.start()
+            member.start()
 
 
 async def _record(endpoints: list[str], options: dict[str, Any], events: list[Any], open_client: OpenClient) -> None:
@@ -222,11 +237,12 @@ def run(processes: int, seconds: float, faults: tuple[str, ...] = FAULTS, allowa
         for watcher in watchers:
             watcher.join(120)
         history = campaign.history
-        fields = {"held": "last_held_at", "lost": "lost_at", "released": "released_at"}
+        fields = {"held": "last_held_at", "lost": "lost_at", "released": "released_at", "kept": "kept_at"}
         for action, key, pid, timestamp in campaign.reports():
             if action in fields:
                 setattr(history.holds.setdefault(key, Hold(pid)), fields[action], timestamp)
         overlap_count = campaign.overlap_count()
+        freed_count = sum(action == "freed" for action, *_ in campaign.reports())
     # The earliest sighting of an event is the tightest bound on when it happened.
     history.events = [
         min(sightings, key=lambda sighting: sighting[1]) for sightings in zip(*views.values(), strict=False)
@@ -240,7 +256,8 @@ def run(processes: int, seconds: float, faults: tuple[str, ...] = FAULTS, allowa
     if not (counts["fenced writes"] and counts["reported losses"]):
         violations.append("the run had no fenced write or no loss to check")
     print(f"faults: {dict(injected)}\nchecked: {dict(counts)}, {len(expected)} events on each of 3 watches")
-    print(f"writes attempted after a successor had acquired the same object: {overlap_count}")
+    print(f"releases after which a read found the key gone: {freed_count}")
+    print(f"writes and releases after a successor had acquired the same object: {overlap_count}")
     print(f"longest delay of a loss report: {longest_seconds:.2f} s with a TTL of {TTL_SECONDS} s")
     print("\n".join(violations) or "no violations")
     return not violations
@@ -254,6 +271,10 @@ def _secure_cluster(directory: Path, stack: ExitStack) -> tuple[dualmode.Cluster
         key_file=str(files.peer_key),
         trusted_ca_file=str(files.authority),
         client_cert_auth=True,
+        peer_cert_file=str(files.peer_certificate),
+        peer_key_file=str(files.peer_key),
+        peer_trusted_ca_file=str(files.authority),
+        peer_client_cert_auth=True,
         bcrypt_cost=4,
     )
     stack.enter_context(cluster)

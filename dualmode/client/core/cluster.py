@@ -124,6 +124,7 @@ class Cluster:
         self._trace = trace
         self._auto_sync_seconds = auto_sync_seconds
         self._auto_sync_pid = 0
+        self._has_ignored_list = False
 
     async def call(
         self,
@@ -266,7 +267,7 @@ class Cluster:
     async def sync_endpoints(self, timeout: float | None = None) -> None:
         """Add the client URLs of the voting members to the endpoints, and drop those of removed members.
 
-        Nothing changes if the responding member does not advertise the address at which it was reached.
+        Nothing changes if the member may have been reached through a proxy, which its own addresses would bypass.
         """
         from dualmode.api import etcdserverpb as pb
         from dualmode.client.core.discovery import may_follow
@@ -284,8 +285,13 @@ class Cluster:
         if await may_follow(self.link, server.url, response, deadline - monotonic()):
             urls = [url for member in response.members if not member.isLearner for url in member.clientURLs]
             self.servers = synchronized(self.servers, self._configured, urls)
-        else:
-            LOGGER.info("ignoring the member list, because the member at %s does not advertise that URL", server.url)
+        elif not self._has_ignored_list:
+            self._has_ignored_list = True
+            LOGGER.warning(
+                "ignoring the member list, because the member at %s does not advertise that URL and may be behind a"
+                " proxy; to follow the list, configure one of its advertised client URLs",
+                server.url,
+            )
 
     def _start_auto_sync(self) -> None:
         """Start the auto-sync job once in each process."""
@@ -363,7 +369,7 @@ class Retries:
             raise status.closed(error.may_have_left) from None
         if OTHER_CLUSTER in error.message:
             self._stray_message = error.message
-        if error.code == Code.UNAVAILABLE and not status.is_silence(error):
+        if error.code == Code.UNAVAILABLE and not error.is_silence:
             self._failure = error, server
         delay_seconds = self._delay_seconds(error, server, metadata, repeatable)
         if delay_seconds is None or monotonic() + delay_seconds + _SHORTEST_ATTEMPT_SECONDS > self.deadline:
@@ -408,8 +414,8 @@ class Retries:
             error.add_note(remedy)
         if self._stray_message and error.code == Code.UNAVAILABLE and OTHER_CLUSTER not in error.message:
             error.add_note(f"An earlier attempt failed with: {self._stray_message}")
-        if self._failure is not None and status.is_silence(error):
-            error._earlier_failure = self._explained(*self._failure)
+        if self._failure is not None and error.is_silence:
+            error.earlier_failure = self._explained(*self._failure)
         return error.with_traceback(None)
 
 

@@ -366,7 +366,8 @@ class Session:
 
     def not_sent(self, reason: str) -> CallError:
         """Return the error of a call that never reached the server."""
-        return status.lost(f"connection error: {self.server.url}: {reason}", may_have_left=False)
+        message = f"connection error: {self.server.url}: {reason}"
+        return status.lost(message, may_have_left=False, is_silence=reason == status.NO_RESPONSE)
 
     def _open(self, exchange: Exchange, now: float) -> None:
         stream_id = self._http.open_stream(exchange.head, exchange.body, exchange.is_half_closed)
@@ -451,7 +452,8 @@ class Session:
         if now < due_at:
             exchange.check_at = due_at
         elif exchange.is_repeatable:
-            self._give_up(exchange, status.lost(f"{self.server.url} {status.STOPPED_RESPONDING}", may_have_left=True))
+            reason = f"{self.server.url} stopped responding"
+            self._give_up(exchange, status.lost(reason, may_have_left=True, is_silence=True))
         else:
             self.is_suspect = True
             exchange.check_at = now + silence_seconds

@@ -36,7 +36,7 @@ from dualmode.client.recipes.leases import (
     decorate,
 )
 from dualmode.client.recipes.ownership import Kind, Owner, Owners
-from dualmode.client.status import CallError, CompactedError, is_silence
+from dualmode.client.status import CallError, CompactedError
 from dualmode.client.transactions import Condition
 from dualmode.client.values import Text, as_bytes
 from dualmode.errors import Code
@@ -169,23 +169,22 @@ class AsyncClaim(AsyncHold):
         acquisition = self._new_acquisition()
         lease = acquisition.lease
         lease._current()  # creates the grant whose end other users of this object wait for
-        owner = owners.begin(kind, acquisition, cluster.link)
-        replaced = owners.replaced_by(owner, has_permits=self._limit > 1)
+        owner = owners.begin(kind, acquisition, cluster.link, has_permits=self._limit > 1)
         try:
             while (other := owners.admit(owner, takes_turns=self._takes_turns)) is not None:
                 await self._wait_for_local_holder(cluster, other.lease._current(), limits.deadline)
             if kind != "hold":
                 self._block = None
             await lease.grant(timeout=limits.call_seconds())
-            await self._wait_in_queue(owner, replaced, limits)
+            await self._wait_in_queue(owner, limits)
         except BaseException as error:
             acquisition.end()
             owners.close(owner)
             grant = lease._current()
-            if isinstance(error, CallError) and limits.is_call_shortened and is_silence(error):
+            if isinstance(error, CallError) and limits.is_call_shortened and error.is_silence:
                 _revoke_in_background(grant)
-                if error._earlier_failure is not None:
-                    raise error._earlier_failure from None
+                if error.earlier_failure is not None:
+                    raise error.earlier_failure from None
                 if self._silence.is_tolerable(monotonic() - limits.called_at, cluster.timeout):
                     raise self._timed_out() from error
             elif grant.is_granted:
@@ -204,7 +203,7 @@ class AsyncClaim(AsyncHold):
         else:  # its flag belongs to another event loop
             await cluster.link.pause(min(seconds, RETRY_SECONDS))
 
-    async def _wait_in_queue(self, owner: Owner, replaced: Owner | None, limits: _TimeLimits) -> None:
+    async def _wait_in_queue(self, owner: Owner, limits: _TimeLimits) -> None:
         acquisition = owner.acquisition
         lease, grant = acquisition.lease, acquisition.lease._current()
         cluster = grant.cluster
@@ -229,7 +228,7 @@ class AsyncClaim(AsyncHold):
                 break
             await self._wait_for_deletion(acquisition, blockers, revision, limits.deadline)
         grant.confirmed_until = read_at + lease.ttl_seconds
-        if not self._owners.confirm(owner, replaced, key, joined_at):
+        if not self._owners.confirm(owner, key, joined_at):
             raise queue.left_queue()
         guard = _KeyGuard(grant, lease.ttl_seconds, key, joined_at, revision)
         cluster.link.start(guard.run, grant.stop)

@@ -1,8 +1,7 @@
 """The rule for which acquisition the methods of a lock object refer to. A handle needs no such rule.
 
-They refer to the acquisition of the running `with` block or `on_lost` callback, or to the one that the same thread or
-task made with `acquire` and has not released. For any other caller they refer to the object's current acquisition,
-except that each lost `acquire` still takes one `release`.
+In a running `with` block or `on_lost` callback they refer to its acquisition, and otherwise to the current one. Each
+exception is marked "Compatibility", with the program that would admit two holders or hang without it.
 """
 
 from __future__ import annotations
@@ -34,8 +33,8 @@ class Owner:
         self.is_open = True
         #: The caller's owner when this one began to acquire.
         self.outer = owners.innermost()
-        #: Whether this acquisition took the place of a lost one that was not released.
-        self.is_replacement = False
+        #: The block or call whose ended acquisition this one takes the place of.
+        self.replaces: Owner | None = None
         self._link = link
         self.caller = _caller(link)
 
@@ -89,6 +88,7 @@ class Owners:
 
     def innermost(self) -> Owner | None:
         """Return the caller's own owner. Tasks inherit a block or callback, but not an `acquire` call."""
+        # Compatibility: a thread that calls `acquire`, loses the lock and releases in `finally` must not free the next.
         scopes = (one for one in reversed(_SCOPES.get()) if one.owners is self and one.is_open)
         return next((one for one in scopes if one.kind != "acquire" or one.is_caller), None)
 
@@ -97,18 +97,27 @@ class Owners:
         return [one.acquisition for one in self._resolve()] or [self._last]
 
     def would_wait_for_itself(self) -> bool:
-        """Return whether the caller holds the claim already. A worker thread may be serving another request by now."""
+        """Return whether the caller holds the claim already."""
+        # Compatibility: a second `acquire` raises instead of hanging, but waits in a thread that may serve requests.
         own = self.innermost()
         if own is None or not (own.is_caller and own.acquisition.is_held):
             return False
         is_worker = isinstance(own.caller, threading.Thread) and own.caller is not threading.main_thread()
         return own.kind == "with" or not is_worker
 
-    def begin(self, kind: Kind, acquisition: Acquisition, link: Link) -> Owner:
+    def begin(self, kind: Kind, acquisition: Acquisition, link: Link, *, has_permits: bool) -> Owner:
         """Return the owner of a new attempt, which `admit` must accept next."""
-        if (own := self.innermost()) is not None and own.kind == "acquire" and own.acquisition.is_released:
-            self.close(own)
-        return Owner(self, kind, acquisition, link)
+        owner = Owner(self, kind, acquisition, link)
+        if (outer := owner.outer) is None or kind == "hold" or not outer.acquisition.is_over:
+            return owner
+        # Compatibility: after acquiring again, one release or the exit of the block frees the lock.
+        if outer.kind == "with" and kind == "acquire" and (outer.is_caller or outer.acquisition.is_released):
+            owner.replaces = outer
+        elif outer.kind == "acquire" and outer.acquisition.is_released:
+            self.close(outer)
+        elif outer.kind == "acquire" and not has_permits:  # a lost permit may have been handed on
+            owner.replaces = outer
+        return owner
 
     def admit(self, owner: Owner, *, takes_turns: bool) -> Acquisition | None:
         """Record an attempt, or return the acquisition that it must wait for first."""
@@ -121,29 +130,17 @@ class Owners:
             _SCOPES.set((*_pruned(_SCOPES.get()), owner))
         return None
 
-    def replaced_by(self, owner: Owner, *, has_permits: bool) -> Owner | None:
-        """Return the block or call whose ended acquisition the new attempt `owner` is going to replace, if any."""
-        outer = owner.outer
-        if outer is None or owner.kind == "hold" or not outer.acquisition.is_over:
-            return None
-        if outer.kind == "with":
-            return outer if owner.kind == "acquire" and (outer.is_caller or outer.acquisition.is_released) else None
-        return outer if outer.kind == "acquire" and not has_permits else None  # a lost permit may have been handed on
-
-    def confirm(self, owner: Owner, replaced: Owner | None, key: bytes, revision: int) -> bool:
+    def confirm(self, owner: Owner, key: bytes, revision: int) -> bool:
         """Record that the claim is acquired. Return False if the wait was abandoned first."""
         with self._mutex:
             acquisition = owner.acquisition
             if acquisition.is_released:
                 return False
             acquisition.revision, acquisition.key, self._last = revision, key, acquisition
+            replaced, owner.replaces = owner.replaces, None
             if replaced is not None and replaced.is_open and replaced.acquisition.is_over:
-                if replaced.kind == "with":
-                    replaced.acquisition = acquisition
-                    self.close(owner)
-                else:
-                    owner.is_replacement = True
-                    self.close(replaced)
+                replaced.acquisition = acquisition
+                self.close(owner if replaced.kind == "with" else replaced)
         return True
 
     def close(self, owner: Owner) -> None:
@@ -165,7 +162,7 @@ class Owners:
         try:
             yield acquisition
         except Exception:
-            is_finished &= owner is not own  # its retry must not release the next holder
+            is_finished &= owner is not own  # Compatibility: a retry of this release must not free the next holder.
             raise
         finally:
             if owner is not None and is_finished:
@@ -184,13 +181,13 @@ class Owners:
 
     @contextmanager
     def reporting_loss(self, acquisition: Acquisition, link: Link) -> Iterator[None]:
-        """Make `acquisition` that of an `on_lost` callback. If it acquires the claim again, the holder gets it."""
+        """Make `acquisition` that of an `on_lost` callback."""
         callback = Owner(self, "on_lost", acquisition, link)
         _SCOPES.set((*_SCOPES.get(), callback))
         try:
             yield
         finally:
-            with self._mutex:
+            with self._mutex:  # Compatibility: the holder's release frees a lock that the callback has acquired again.
                 lost = next((one for one in self._open if one.acquisition is acquisition and one.kind != "hold"), None)
                 regained = self.innermost()
                 if lost and acquisition.key and regained and regained.kind == "acquire":
@@ -199,7 +196,8 @@ class Owners:
                 self.close(callback)
 
     def _current(self) -> list[Owner]:
-        """Return the owners that hold the claim. A lost block hides them, because its helpers may still be running."""
+        """Return the owners that hold the claim."""
+        # Compatibility: pool jobs that a lost block has started must not write under the next holder's condition.
         unreleased = [one for one in self._open if not one.acquisition.is_released]
         return (
             [one for one in self._open if one.kind == "with" and one.acquisition.is_lost][:1]
@@ -213,14 +211,14 @@ class Owners:
             is_stale = own.kind == "acquire" and own.acquisition.is_over
             self._warn_if(is_stale and any(one.acquisition.is_held for one in self._open))
             return [own]
-        if held := [one for one in self._open if one.acquisition.is_held]:
+        if any(one.acquisition.is_held for one in self._open):
             acquired = [one for one in self._open if one.acquisition.key and not one.acquisition.is_released]
-            has_outlived_block = any(one.owners is self and one.kind == "with" for one in _SCOPES.get())
-            self._warn_if(len(acquired) > 1 or held[0].is_replacement or has_outlived_block)
+            self._warn_if(len(acquired) > 1 or any(one.owners is self and one.kind == "with" for one in _SCOPES.get()))
         return self._current()
 
     def _unmatched_call(self, own: Owner | None) -> Owner | None:
         """Return the `acquire` call that a release matches, if the caller may have made it through another task."""
+        # Compatibility: a task that acquires through `wait_for` or `to_thread` and loses must not free the next holder.
         if own is not None and own.is_caller:
             return None
         calls = [one for one in self._open if one.kind == "acquire" and (own is None or one.outer is own)]
@@ -228,7 +226,7 @@ class Owners:
 
     def _pick(self, owners: list[Owner]) -> Owner | None:
         """Return the owner to release: one that has ended, since that frees no holder, or else the newest."""
-        self._warn_if(len(owners) > 1 or any(one.is_replacement and not one.is_caller for one in owners))
+        self._warn_if(len(owners) > 1)
         return next((one for one in owners if one.acquisition.is_over), owners[-1] if owners else None)
 
     def _warn_if(self, is_ambiguous: bool) -> None:

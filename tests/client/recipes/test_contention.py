@@ -38,6 +38,9 @@ def history_of(*changes: tuple[str, str | None], **holds: Hold) -> History:
         (history_of(("lock/a", ""), ("lock/a", None), a=Hold(1, last_held_at=1.5, lost_at=2)), "after its deletion"),
         (history_of(("lock/a", ""), ("lock/a", None), a=Hold(1, lost_at=9)), "was reported after"),
         (history_of(("lock/a", ""), ("lock/a", None), a=Hold(1)), "was reported after"),
+        (history_of(("lock/a", ""), ("lock/a", None), a=Hold(1, released_at=2)), "freed by another"),
+        (history_of(("lock/a", ""), a=Hold(1, released_at=0, kept_at=1)), "stayed held"),
+        (history_of(("lock/a", ""), ("end", ""), a=Hold(1, released_at=-30)), "stayed held"),
     ],
 )
 def test_the_lock_history_checker_detects_each_kind_of_violation(history: History, violation: str) -> None:

@@ -201,8 +201,12 @@ def test_a_refused_connection_is_raised(method: str) -> None:
 
 @pytest.mark.slow
 def test_an_untrusted_certificate_is_raised(tls_etcd: Server) -> None:
-    with dualmode.Client(tls_etcd.url) as client, pytest.raises(dualmode.EtcdError, match="certificate verify failed"):
-        client.lock("a").hold(timeout=1)
+    """On a busy machine an attempt may time out before the handshake fails, so there are several."""
+    with (
+        dualmode.Client(tls_etcd.url, timeout=600) as client,
+        pytest.raises(dualmode.EtcdError, match="certificate verify failed"),
+    ):
+        any(client.lock("a").hold(timeout=1) for _ in range(20))
 
 
 @pytest.mark.usefixtures("short_calls")
