@@ -99,7 +99,7 @@ class Dump:
 
     def _write_records(self, bucket: BucketWriter) -> Iterator[None]:
         """Copy the revision rows, and raise `CorruptionError` unless they are as many as the store has counted."""
-        # Rows beyond the current revision belong to a deletion that is still being prepared, and are not counted yet.
+        # Rows beyond the current revision belong to a paused entry, and are not counted yet.
         end = rows.revision_row(self._state.revision + 1, 0)
         self.records_written = 0
         for items in _chunks(self._view, rows.REVISION, end):

@@ -23,6 +23,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.leases import lease_row
 from dualmode.storage.mvcc import history, keyvalue, large_records, rows
 from dualmode.storage.mvcc.budget import ApplyBudget, Meter
+from dualmode.storage.mvcc.changes import Change
 from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import FROM_KEY, interval
 
@@ -74,6 +75,9 @@ class StagedRevision:
         #: A half-open interval that contains all changed keys.
         self.low = b""
         self.high = b""
+        #: The changes, for as long as they and their previous values fit into one budget.
+        self.changes: list[Change] | None = []
+        self._listed = Meter(budget)
         #: The leases to which keys were attached.
         self.attached: set[int] = set()
         #: The changes that publish the revision.
@@ -186,6 +190,7 @@ class StagedRevision:
             insort(self._head_order, row)
         self._heads[row] = head
         self.batch.put(row, head)
+        self._list(Change(key, kv, False, previous))
         self._note_changes(key, key, 1, len(kv) + _RECORD_KEY_BYTES)
         return previous
 
@@ -194,17 +199,22 @@ class StagedRevision:
         low, high = head_rows(key, range_end)
         # Only its record names a key's lease, so the records are needed unless no key has one.
         has_leases = bool(self.attached or self._backend.rows(rows.ATTACHMENT, rows.BUCKET, 1))
+        number = varint(self.revision + 1)
         detached: dict[int, int] = {}
         first_keys: list[bytes] = []
         for page in self._pages(low, high):
             keys = [row[1:] for row, _ in page]
-            if has_leases:
-                for row, head in page:
-                    lease = keyvalue.lease_of(self._record_of(head))
-                    if lease:
-                        self._detach(lease, row, high, detached)
-                    if large_records.is_reference(head):
-                        yield None
+            for row, head in page:
+                if not has_leases and not self._is_listing:
+                    break
+                previous = self._record_of(head)
+                lease = keyvalue.lease_of(previous)
+                if lease:
+                    self._detach(lease, row, high, detached)
+                if self._is_listing:
+                    self._list(Change(row[1:], keyvalue.encode_deleted(row[1:], number), True, previous))
+                if large_records.is_reference(head):
+                    yield None
             if len(first_keys) < self._page_rows:
                 first_keys += keys
             self._write_tombstones(keys)
@@ -247,6 +257,7 @@ class StagedRevision:
         """Delete a lease and its keys, without reading their values. Nothing else may be done in this revision."""
         backend, prefix = self._backend, rows.attachment_prefix(lease)
         position, end = prefix, prefix_end(prefix)
+        self.changes = None
         #: The head rows in [run_low, run_high) all belong to the lease. `run_high` is empty if there is no such run.
         run_low, run_high = b"", b""
         while True:
@@ -295,6 +306,18 @@ class StagedRevision:
         size_bytes = sum(map(len, records))
         self.meter.note(len(keys), size_bytes)
         self._note_changes(keys[0], keys[-1], len(keys), size_bytes + len(keys) * (_RECORD_KEY_BYTES + 1))
+
+    @property
+    def _is_listing(self) -> bool:
+        return self.changes is not None
+
+    def _list(self, change: Change) -> None:
+        changes, listed, previous = self.changes, self._listed, change.previous
+        if changes is not None:
+            changes.append(change)
+            listed.note(1, 0 if previous is None else len(previous))
+            if listed.keys_left < 0 or listed.bytes_left < 0:
+                self.changes = None
 
     def _note_changes(self, first_key: bytes, last_key: bytes, count: int, record_bytes: int) -> None:
         self.low = min(self.low, first_key) if self.count else first_key

@@ -532,7 +532,8 @@ class Store:
     def publish(self, staged: StagedRevision, applied_index: int, applied_term: int) -> list[Commit]:
         """Make a complete and flushed revision take effect, together with its applied index. Call it between batches.
 
-        Returns a `LargeCommit`, or no commit if nothing was changed. Raises `NoSpaceError` without any effect.
+        Returns its commit, if it changed anything: a `LargeCommit` if the changes exceed a budget. Raises
+        `NoSpaceError` without any effect.
         """
         assert self._batch is None, "a revision is published between batches"
         assert staged.revision == self.revision, "something was written since the revision was staged"
@@ -549,11 +550,19 @@ class Store:
             return []
         self.revision = after.revision
         self._next_varint = varint(self.revision + 1)
-        self._heads.clear()
         for lease in staged.attached:
             self.leases.on_attach(lease)
-        self.on_change(None)
-        return [LargeCommit(self.revision, staged.low, staged.high)]
+        written = staged.changes
+        if written is None:
+            self._heads.clear()
+            self.on_change(None)
+            return [LargeCommit(self.revision, staged.low, staged.high)]
+        for change in written:
+            self._heads.forget(rows.HEAD + change.key)
+        _set_previous_values(written)
+        commits = [Commit(self.revision, written)]
+        self.on_change(commits)
+        return commits
 
     # --- Compaction ------------------------------------------------------------------------------------------
 

@@ -70,6 +70,7 @@ def requests_of_a_round(rng: random.Random, revision: int) -> list[Any]:
         pb.TxnRequest(success=[pb.RequestOp(request_put=one) for one in puts]),
         transaction(rng, revision + 1, 2),
         transaction(rng, revision + 1, 2),
+        pb.RangeRequest(**interval(rng), limit=rng.choice((0, 2)), revision=revision + rng.choice((-revision, 1))),
         *rng.choice(([deletion(rng)], [pb.LeaseRevokeRequest(ID=lease), pb.LeaseGrantRequest(ID=lease, TTL=600)])),
     ]
 

@@ -71,7 +71,7 @@ def test_a_staged_deletion_between_two_puts_equals_a_direct_one(tmp_path: Path, 
     direct.delete_range(key, range_end)
     direct.put(b"k022", b"after", 7)
     direct.commit_transaction()
-    direct.end_batch(61, 1)
+    [expected] = direct.end_batch(61, 1)
     before, staged = readable_state(store), stage(store)
     staged.put(b"k0205", bytes(5000), 7)
     run(staged, staged.delete_range(key, range_end))
@@ -81,12 +81,17 @@ def test_a_staged_deletion_between_two_puts_equals_a_direct_one(tmp_path: Path, 
     notifications: list[object] = []
     store.on_change = notifications.append
     [commit] = store.publish(staged, 61, 1)
-    assert notifications == [None], "caches must be invalidated"
     assert all_rows(store) == all_rows(direct)
     assert readable_state(store) == readable_state(direct)
-    [listed] = direct.changes(direct.revision, direct.revision, b"\0", b"\0")
-    keys = [change.key for change in listed.changes]
-    assert (commit.revision, commit.low, commit.high) == (direct.revision, min(keys), max(keys) + b"\0")
+    keys = [change.key for change in expected.changes]
+    assert commit.revision == expected.revision
+    if len(keys) > 4:
+        assert (commit.low, commit.high, notifications) == (min(keys), max(keys) + b"\0", [None])
+    else:
+        assert notifications == [[commit]], "a few changes are listed, so that caches and quotas can follow them"
+        assert [(one.kv, one.previous) for one in commit.changes] == [
+            (one.kv, one.previous) for one in expected.changes
+        ]
 
 
 @pytest.mark.parametrize("adjacent", [range(0), range(3, 20), [*range(12), *range(13, 50)]])

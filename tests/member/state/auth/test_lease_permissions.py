@@ -1,0 +1,51 @@
+"""The permission check for a lease's keys, which seeks from one permission to the next."""
+
+from pathlib import Path
+
+import pytest
+
+from dualmode import errors
+from dualmode.api import authpb
+from dualmode.api import etcdserverpb as pb
+from dualmode.member.state import requests
+from dualmode.member.state.auth.authorization import Authorizer
+from dualmode.member.state.auth.caller import Caller
+from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc.store import Store
+from tests.member.state.harness import ApplierHarness
+
+
+class CountedKeys:
+    def __init__(self, keys: list[bytes]) -> None:
+        self._keys = sorted(keys)
+        self.reads = 0
+
+    def keys_from(self, lease_id: int, start: bytes, limit: int) -> list[bytes]:
+        self.reads += 1
+        return [key for key in self._keys if key >= start][:limit]
+
+
+@pytest.mark.parametrize("forbidden", [None, b"0", b"b", b"c\0", b"w"])
+def test_a_lease_is_checked_with_one_read_per_permission(tmp_path: Path, forbidden: bytes | None) -> None:
+    """The user may write [a, b), the key c, and everything from x on."""
+    harness = ApplierHarness(Store(Backend.open(tmp_path)))
+    writable = [(b"a", b"b"), (b"c", b""), (b"x", b"\0")]
+    permissions = [authpb.Permission(permType=authpb.Permission.WRITE, key=key, range_end=end) for key, end in writable]
+    for request in (
+        pb.AuthUserAddRequest(name="u", options=authpb.UserAddOptions(no_password=True)),
+        pb.AuthRoleAddRequest(name="r"),
+        pb.AuthUserGrantRoleRequest(user="u", role="r"),
+        *(pb.AuthRoleGrantPermissionRequest(name="r", perm=one) for one in permissions),
+    ):
+        harness.apply(requests.kind_of(request), request, pb.AuthRoleAddResponse)
+    accounts = harness.applier.accounts
+    keys = [b"c", *(b"%b%d" % (prefix, number) for prefix in (b"a", b"y") for number in range(100))]
+    attached = CountedKeys(keys if forbidden is None else [*keys, forbidden])
+    authorizer, caller = Authorizer(accounts, attached), Caller("u", accounts.revision)
+    if forbidden is None:
+        authorizer.check_lease(7, caller)
+    else:
+        with pytest.raises(errors.RpcError) as caught:
+            authorizer.check_lease(7, caller)
+        assert caught.value == errors.PERMISSION_DENIED
+    assert attached.reads <= len(writable)
