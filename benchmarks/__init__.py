@@ -13,6 +13,7 @@ BENCHMARKS: Final = {
     "proxy": ("reference.proxy", "CPU per call of the gRPC proxy"),
     "workloads": ("workloads", "CPU per operation of one member, for many kinds of request"),
     "interference": ("interference", "Latency of small requests during large reads and maintenance"),
+    "pauses": ("pauses", "How long reads and keep-alives wait while very large entries are applied"),
     "leases": ("reference.leases", "Whether leases survive a leader kill and a reconnect storm"),
     "scale": ("scale", "One member with very many connections or leases"),
     "pagination": ("pagination", "What each read cache contributes to a paginated list"),

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from benchmarks import BENCHMARKS, interference, publishing, workloads
+from benchmarks import BENCHMARKS, interference, pauses, publishing, workloads
 from benchmarks.__main__ import main
 from benchmarks.reference import cpu, leases, proxy
 from benchmarks.reference.deployment import deployed
@@ -81,6 +81,11 @@ def test_a_cpu_benchmark_measures_every_row(arguments: list[str], rows: dict[str
 def test_the_interference_benchmark_prints_a_row_for_every_phase() -> None:
     output = run("interference", "--program=plain", "--members=1", "--keys=100", "--seconds=0")
     assert row_names(output) == list(interference.PHASES)
+
+
+@pytest.mark.slow
+def test_the_pauses_benchmark_measures_a_deleting_transaction() -> None:
+    assert row_names(run("pauses", "--program=plain", "--scale=0.01", "--only=Txn")) == list(pauses.EVENTS)[1:2]
 
 
 @pytest.mark.slow

@@ -1,0 +1,198 @@
+"""How long other clients wait while three members with mutual TLS and authentication apply very large entries.
+
+At each member, a client alternates between a serializable read and the keep-alive of a 3 s session. On a busy machine
+the waits include time without a processor, so the table also has the most CPU time that a member's event loop used
+during one call. That is an upper bound for its longest iteration.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import click
+import grpc
+
+from benchmarks.costs import forget_peak, peak_mib, resident_mib
+from benchmarks.load.session import after
+from benchmarks.options import ONLY_OPTION, programs_options, selected
+from benchmarks.programs import is_etcd, label
+from benchmarks.reference.deployment import PREFIX, Deployment, deployed
+from benchmarks.tables import table
+from dualmode.api import etcdserverpb as pb
+from tests.interop.grpc_client import Client, RequestFeed, connect
+from tests.interop.servers import Server
+
+_LOW, _HIGH = PREFIX + b"bulk/", PREFIX + b"bulk0"
+_TXN_KEYS: Final = 1000
+_LEASE_KEYS: Final = 900
+_BULK_TTL_SECONDS: Final = 15
+_SESSION_TTL_SECONDS: Final = 3
+_PROBE_INTERVAL_SECONDS: Final = 0.01
+_TIMEOUT_SECONDS: Final = 600.0
+_ELECTIONS: Final = "etcd_server_leader_changes_seen_total"
+_HEAD: Final = (
+    *("Event", "Scale", "Program", "Longest read, ms", "Longest keep-alive, ms", "Loop CPU during a call, ms"),
+    *("Memory growth, MiB", "Lost sessions", "Elections"),
+)
+
+#: Starts the event that its maker has prepared.
+Trigger = Callable[[], object]
+
+
+def _put_keys(client: Client, group: int, count: int, lease: int = 0) -> None:
+    puts = [pb.PutRequest(key=b"%b%05d/%03d" % (_LOW, group, number), lease=lease) for number in range(count)]
+    client.Txn(success=[pb.RequestOp(request_put=put) for put in puts])
+
+
+def _renew(client: Client, leases: list[int]) -> None:
+    if not all(one.TTL for one in client.keep_alive(pb.LeaseKeepAliveRequest(ID=lease) for lease in leases)):
+        raise click.ClickException("a lease expired while the keys were written; the machine is too busy")
+
+
+def expiring_leases(client: Client, scale: float) -> Trigger:
+    """Prepare leases that expire together, because their last renewals coincide."""
+    leases: list[int] = []
+    is_due = after(_BULK_TTL_SECONDS / 5)
+    for group in range(round(100 * scale)):
+        leases.append(client.LeaseGrant(TTL=_BULK_TTL_SECONDS).ID)
+        _put_keys(client, group, _LEASE_KEYS, leases[-1])
+        if is_due():
+            _renew(client, leases)
+            is_due = after(_BULK_TTL_SECONDS / 5)
+    _renew(client, leases)
+    return lambda: None
+
+
+def deleting_transaction(client: Client, scale: float) -> Trigger:
+    """Prepare a transaction that deletes many keys and puts one."""
+    for group in range(round(200 * scale)):
+        _put_keys(client, group, _TXN_KEYS)
+    deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=_LOW, range_end=_HIGH))
+    return lambda: client.Txn(success=[deletion, pb.RequestOp(request_put=pb.PutRequest(key=PREFIX + b"done"))])
+
+
+def large_values(client: Client, scale: float) -> Trigger:
+    """Prepare a deletion that returns 300 values of 1 MiB, or fewer at a scale below 1."""
+    for number in range(round(300 * min(scale, 1))):
+        client.Put(key=b"%b%03d" % (_LOW, number), value=bytes(1 << 20))
+    return lambda: client.DeleteRange(key=_LOW, range_end=_HIGH, prev_kv=True)
+
+
+EVENTS: Final = {
+    "100 leases of 900 keys expire": expiring_leases,
+    "A Txn deletes 200,000 keys and puts one": deleting_transaction,
+    "A DeleteRange returns 300 values of 1 MiB": large_values,
+}
+
+
+@dataclass
+class _Waits:
+    """What the client of one member saw."""
+
+    read_seconds: float = 0.0
+    keep_alive_seconds: float = 0.0
+    loop_cpu_seconds: float = 0.0
+    has_lost_session: bool = False
+
+
+def _main_thread_seconds(member: Server) -> float:
+    return int(Path(f"/proc/{member.process.pid}/schedstat").read_text().split()[0]) / 1e9
+
+
+def _probe(member: Server, is_ready: threading.Barrier, is_over: threading.Event) -> _Waits:
+    """Read and renew a session at `member` until `is_over` is set."""
+    waits, feed = _Waits(), RequestFeed()
+
+    def timed(call: Callable[[], Any]) -> float:
+        began, used = time.monotonic(), _main_thread_seconds(member)
+        call()
+        waits.loop_cpu_seconds = max(waits.loop_cpu_seconds, _main_thread_seconds(member) - used)
+        return time.monotonic() - began
+
+    def renew() -> None:
+        feed.send(pb.LeaseKeepAliveRequest(ID=session))
+        waits.has_lost_session |= not next(responses).TTL
+
+    with connect(member) as client:
+        session, responses = client.LeaseGrant(TTL=_SESSION_TTL_SECONDS).ID, client.keep_alive(feed)
+        renew()
+        is_ready.wait(_TIMEOUT_SECONDS)
+        try:
+            while not is_over.wait(_PROBE_INTERVAL_SECONDS):
+                waits.read_seconds = max(waits.read_seconds, timed(lambda: client.Range(key=PREFIX, serializable=True)))
+                waits.keep_alive_seconds = max(waits.keep_alive_seconds, timed(renew))
+        except grpc.RpcError:
+            waits.has_lost_session = True
+        feed.close()
+    return waits
+
+
+def _wait_until_empty(member: Server) -> None:
+    is_overdue = after(_TIMEOUT_SECONDS)
+    with Client(member.target, member.tls, _TIMEOUT_SECONDS) as client:
+        while client.Range(key=_LOW, range_end=_HIGH, limit=1, keys_only=True, serializable=True).count:
+            if is_overdue():
+                raise click.ClickException("the keys were not deleted")
+            time.sleep(0.5)
+
+
+def _measure(
+    cluster: Deployment, prepare: Callable[[Client, float], Trigger], scale: float, has_loop: bool
+) -> list[Any]:
+    """Run one event, and return its figures."""
+    leader, members = cluster.leader(), cluster.members
+    is_ready, is_over = threading.Barrier(len(members) + 1), threading.Event()
+    with Client(leader.target, leader.tls, _TIMEOUT_SECONDS) as client, ThreadPoolExecutor(len(members)) as pool:
+        trigger = prepare(client, scale)
+        probes = [pool.submit(_probe, member, is_ready, is_over) for member in members]
+        try:
+            is_ready.wait(_TIMEOUT_SECONDS)
+            elections = cluster.metric(leader, _ELECTIONS)
+            before_mib = {member.process.pid: resident_mib(member.process.pid) for member in members}
+            for pid in before_mib:
+                forget_peak(pid)
+            with suppress(grpc.RpcError):  # A request that times out is still applied once it is in the log.
+                trigger()
+            for member in members:
+                _wait_until_empty(member)
+        finally:
+            is_over.set()
+    waits = [probe.result() for probe in probes]
+    return [
+        1e3 * max(one.read_seconds for one in waits),
+        1e3 * max(one.keep_alive_seconds for one in waits),
+        1e3 * max(one.loop_cpu_seconds for one in waits) if has_loop else "",
+        max(peak_mib(pid) - mib for pid, mib in before_mib.items()),
+        sum(one.has_lost_session for one in waits),
+        int(cluster.metric(leader, _ELECTIONS) - elections),
+    ]
+
+
+@click.command()
+@programs_options
+@ONLY_OPTION
+@click.option(
+    "--scale", "scales", multiple=True, default=(1.0, 10.0), help="Factor for the number of keys. Repeatable."
+)
+def main(programs: list[str], only: str, scales: tuple[float, ...]) -> None:
+    """Measure how long reads and keep-alives wait while very large entries are applied."""
+    rows = []
+    for name in selected(list(EVENTS), only):
+        for scale in scales[:1] if EVENTS[name] is large_values else scales:
+            for program in programs:
+                with (
+                    tempfile.TemporaryDirectory(prefix="bench-") as root,
+                    deployed([program] * 3, Path(root), (f"--max-txn-ops={_TXN_KEYS}",)) as cluster,
+                ):
+                    figures = _measure(cluster, EVENTS[name], scale, has_loop=not is_etcd(program))
+                rows.append([name, f"{scale:g}", label(program), *figures])
+                click.echo(rows[-1], err=True)
+    click.echo(table(_HEAD, rows))
