@@ -77,7 +77,7 @@ class BucketsRun:
 
 def _rows_of(bucket: bytes, revision: int) -> tuple[bytes, bytes]:
     if bucket == b"key":
-        # Rows beyond the current revision belong to a deletion that is still being prepared.
+        # Rows beyond the current revision belong to a paused entry.
         return rows.REVISION, rows.revision_row(revision + 1, 0)
     prefix = rows.bucket_prefix(bucket)
     return prefix, prefix_end(prefix)
