@@ -64,6 +64,8 @@ class RemotePeer:
         self.has_new_data_dir = False
         #: Whether a different member responds at the peer's address.
         self.is_address_taken = False
+        #: Whether the last attempt to connect was refused, so that the peer's process has probably exited.
+        self.is_refusing = False
         self.is_remote = is_remote
         self.counters = PeerCounters()
         self._scope = trio.CancelScope()
@@ -192,9 +194,11 @@ class RemotePeer:
     def dialled(self, *, is_connected: bool) -> None:
         """Record whether a connection for a stream could be established."""
         self._failed_dials = 0 if is_connected else self._failed_dials + 1
+        self.is_refusing = False
 
     def connection_refused(self, url: str) -> None:
         """Record a refused connection, and report the peer down once all its URLs have refused one."""
+        self.is_refusing = True
         refusing = self._refusing_urls
         if refusing is not None:
             refusing.add(url)

@@ -15,13 +15,26 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from dualmode.member.unattended.reports import Pair, Phase, Report, State, Survey
 from dualmode.peer.member import Member
 
-#: How long the third voter must have been absent before the other two form a pair.
-PAIR_AFTER_SECONDS: Final = 3.0
+#: How long the third voter must have been absent before the other two form a pair. One that has exited needs both of
+#: them to start anyway. One that may only be cut off could stand in for either, which a pair prevents.
+EXITED_SECONDS: Final = 3.0
+UNREACHABLE_SECONDS: Final = 20.0
+
+
+class Absence(NamedTuple):
+    """How long a member has shown no sign of life, and whether its host refuses connections to it."""
+
+    seconds: float
+    has_exited: bool
+
+    @property
+    def is_lasting(self) -> bool:
+        return self.seconds >= (EXITED_SECONDS if self.has_exited else UNREACHABLE_SECONDS)
 
 
 def vouches_for(witness: Report, own: Report, members: Sequence[Member]) -> bool:
@@ -49,11 +62,11 @@ def pair_at_start(own: Report, peers: Sequence[Report]) -> Pair | None:
     return own.pair and replace(own.pair, phase=Phase.WITHDRAWN)
 
 
-def next_pair(own: Report, survey: Survey, absent_seconds: Mapping[int, float], may_offer: bool) -> Pair | None:
-    """Return a running member's pair after a survey. `absent_seconds` has the members that show no sign of life."""
+def next_pair(own: Report, survey: Survey, absences: Mapping[int, Absence], may_offer: bool) -> Pair | None:
+    """Return a running member's pair after a survey. `absences` is indexed by member ID."""
     pair, peers = own.pair, survey.peers_of(own)
     if pair is None:
-        return _offer(own, peers, absent_seconds) if may_offer else None
+        return _offer(own, peers, absences) if may_offer else None
     if pair.partner_id in own.removed or pair.absent_id in own.removed:
         return None
     partner = next((report for report in peers if report.member_id == pair.partner_id), None)
@@ -70,20 +83,20 @@ def next_pair(own: Report, survey: Survey, absent_seconds: Mapping[int, float], 
         may_still_offer = pair.phase is Phase.OFFERED and partner.pair is None and pair.absent_id in partner.absent
         if not may_still_offer:
             return replace(pair, phase=Phase.WITHDRAWN)
-    if pair.absent_id not in absent_seconds or len(own.members) != 3:
+    if pair.absent_id not in absences or len(own.members) != 3:
         return replace(pair, phase=Phase.WITHDRAWN)
     if is_running and theirs is not None and _has_reached(own, theirs):
         return replace(pair, phase=Phase.CONFIRMED)
     return pair
 
 
-def _offer(own: Report, peers: Sequence[Report], absent_seconds: Mapping[int, float]) -> Pair | None:
+def _offer(own: Report, peers: Sequence[Report], absences: Mapping[int, Absence]) -> Pair | None:
     for partner in peers:
         if partner.state is not State.RUNNING or (partner.pair is not None and _promise_to(own, partner) is None):
             continue
         for absent_id in partner.absent:
             pair = Pair(Phase.OFFERED, partner.member_id, absent_id, own.term, own.log_end.last_index)
-            is_away = absent_seconds.get(absent_id, 0.0) >= PAIR_AFTER_SECONDS
+            is_away = absent_id in absences and absences[absent_id].is_lasting
             if is_away and _are_all_voters(own, pair, partner, own.members):
                 return pair
     return None

@@ -18,7 +18,7 @@ from dualmode.member.unattended import advice
 from dualmode.member.unattended.decision import Start, decide, find_defect, find_rival, is_outvoted, is_waived
 from dualmode.member.unattended.evidence import Evidence
 from dualmode.member.unattended.overrides import Override
-from dualmode.member.unattended.pairing import next_pair, pair_without
+from dualmode.member.unattended.pairing import Absence, next_pair, pair_without
 from dualmode.member.unattended.reporter import running_report
 from dualmode.member.unattended.reports import Phase, Report, State, Survey
 from dualmode.member.unattended.standing import Standing
@@ -118,7 +118,7 @@ class Supervisor:
             await self._check_own_data(peering, own, survey)
             self._learn(peering, own, survey)
             self._explain(own, survey)
-            await self._keep_pair(survey)
+            await self._keep_pair(peering, survey)
             has_changed = own.is_leader and await self._keep_up(peering, own, survey)
             responding = {report.member_id for report in (own, *survey.reports) if report.state is State.RUNNING}
             is_settled = self._member.replica.has_leader and all(one.id in responding for one in own.members)
@@ -197,11 +197,13 @@ class Supervisor:
         else:
             waiting.warn("waiting for a leader", reason)
 
-    async def _keep_pair(self, survey: Survey) -> None:
+    async def _keep_pair(self, peering: Peering, survey: Survey) -> None:
         own, replica, now = self.report(), self._member.replica, trio.current_time()
         # An offer names the end of this member's log, so no message from the absent member may still be queued.
         may_offer = replica.has_leader and not replica.peer_messages.has_arrived
-        pair = next_pair(own, survey, {one: now - since for one, since in self._absent_since.items()}, may_offer)
+        refusing = {member_id for member_id, peer in peering.transport.peers.items() if peer.is_refusing}
+        absences = {one: Absence(now - since, one in refusing) for one, since in self._absent_since.items()}
+        pair = next_pair(own, survey, absences, may_offer)
         if pair == own.pair:
             return
         await self._evidence.set_pair(pair)

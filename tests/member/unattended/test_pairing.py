@@ -8,13 +8,13 @@ from dataclasses import replace
 import pytest
 
 from dualmode.member.unattended.decision import Start, Wait, decide
-from dualmode.member.unattended.pairing import next_pair
+from dualmode.member.unattended.pairing import Absence, next_pair
 from dualmode.member.unattended.reports import LogEnd, Pair, Phase, Report, Survey
 from dualmode.member.unattended.vote_floor import VoteFloor
 from tests.member.unattended.reports import empty_report, members, restarting_report, running_report
 
 #: m2, whose ID is 3, has been absent for long enough.
-AWAY = {3: 60.0}
+AWAY = {3: Absence(60.0, has_exited=False)}
 WITH_LEARNER = (*members(3), replace(members(4)[3], is_learner=True))
 
 
@@ -25,10 +25,12 @@ def paired(number: int, phase: Phase | None, last_index: int = 50, term: int = 2
 
 
 @pytest.mark.parametrize(
-    ("own", "partner", "absent_seconds", "expected"),
+    ("own", "partner", "absences", "expected"),
     [
         (paired(0, None), paired(1, None), AWAY, Phase.OFFERED),
-        (paired(0, None), paired(1, None), {3: 1.0}, None),
+        (paired(0, None), paired(1, None), {3: Absence(1.0, has_exited=True)}, None),
+        (paired(0, None), paired(1, None), {3: Absence(5.0, has_exited=True)}, Phase.OFFERED),
+        (paired(0, None), paired(1, None), {3: Absence(15.0, has_exited=False)}, None),
         (paired(0, None), paired(1, None, absent=frozenset()), AWAY, None),  # m1 sees m2, or is an earlier release
         (paired(0, None, members=WITH_LEARNER), paired(1, None), AWAY, None),
         (paired(0, None, members=members(5)), paired(1, None), AWAY, None),
@@ -49,8 +51,8 @@ def paired(number: int, phase: Phase | None, last_index: int = 50, term: int = 2
         (paired(0, Phase.WITHDRAWN), empty_report(1), {}, None),
     ],
 )
-def test_a_pair_advances_only_on_the_partners_report(own, partner, absent_seconds, expected) -> None:
-    pair = next_pair(own, Survey((partner,) if partner else ()), absent_seconds, may_offer=True)
+def test_a_pair_advances_only_on_the_partners_report(own, partner, absences, expected) -> None:
+    pair = next_pair(own, Survey((partner,) if partner else ()), absences, may_offer=True)
     assert (pair and pair.phase) == expected
 
 
