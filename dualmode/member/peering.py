@@ -17,7 +17,6 @@ from dualmode.errors import OtherHistoryError, RpcError
 from dualmode.http.routing import Mux, Route
 from dualmode.member.cluster.autopilot import AUTOPILOT_SECONDS, AutopilotTask
 from dualmode.member.cluster.corruption import CorruptionChecks
-from dualmode.member.cluster.etcd_members import EtcdMembers
 from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor
 from dualmode.member.cluster.overview import Overview, client_watches
 from dualmode.member.cluster.peer_service import MemberPeerService
@@ -73,9 +72,7 @@ class Peering:
             member.settings.highest_cluster_version,
             member.settings.downgrade_check_seconds,
         )
-        self.etcd_members = EtcdMembers(
-            self._replica, self.client, self.transport.server_version, member.request_ids.next
-        )
+        self.etcd_members = member.etcd_members
         self.legacy_entries = LegacyEntryCompactor(member.membership, member.opened.raft_storage, member.log_compactor)
         self.checks = CorruptionChecks(
             self._replica,
@@ -95,15 +92,9 @@ class Peering:
             quota_bytes=member.settings.quota_bytes or 0,
             watches=lambda: client_watches(member.watch_hub, member.access.name_of),
         )
-        member.compactor.before_deletion = self._keep_compaction_hash
         self.overview = Overview(self._replica, self.client, self._peer_service)
         #: The caller starts its task once the replica runs, because no leader can be known before that.
         self.quorum = QuorumMonitor(self._replica, self.transport.active_since, member.settings.election_seconds)
-
-    async def _keep_compaction_hash(self, previous: int, revision: int) -> None:
-        """Hash a compaction as etcd does. That reads the whole store, so it is only done if etcd members compare it."""
-        if self.etcd_members.compare_compaction_hashes:
-            await self._member.maintenance.hasher.keep_compaction_hash(previous, revision)
 
     def mux(self, more: Mapping[str, Route] | None = None) -> Mux:
         """Return the mux of the peer listener, with `more` routes by path."""

@@ -16,6 +16,7 @@ from dualmode.member.auth.method_rules import after_pending_login, guarded
 from dualmode.member.auth.passwords import Passwords, VerifiedPasswords
 from dualmode.member.auth.service import AuthService
 from dualmode.member.cluster.announcing import Announcer
+from dualmode.member.cluster.etcd_members import EtcdMembers
 from dualmode.member.cluster.prechecks import PrecheckingProposer
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.concurrency.election import ElectionService
@@ -109,6 +110,12 @@ class MemberServer:
         #: Set when this member has been removed from the cluster.
         self.left = trio.Event()
         self.management = make_management(self.store, settings.auth, trio.current_time, self._has_early_members)
+        self.access = Access(
+            self.management.accounts,
+            self.management.tokens,
+            self.store.leases,
+            trusts_certificates=settings.auth.trusts_certificates,
+        )
         self.watch_hub = WatchHub(
             self.store,
             self.headers.field,
@@ -138,12 +145,18 @@ class MemberServer:
             until_writable=self.replica.applying.until_writable,
             run_blocking=run_blocking,
             store_guard=self.store_guard,
+            before_deletion=self._keep_compaction_hash,
         )
         self.auto_compactor = self._make_auto_compactor()
         self.log_compactor = self._make_log_compactor()
         self._make_snapshot_services()
         self._compacted = self.store.compacted
         self._make_services(peer_client)
+
+    async def _keep_compaction_hash(self, previous: int, revision: int) -> None:
+        """Hash a compaction as etcd does. That reads the whole store, so it is only done if etcd members compare it."""
+        if self.etcd_members.compare_compaction_hashes:
+            await self.maintenance.hasher.keep_compaction_hash(previous, revision)
 
     def _make_snapshot_services(self) -> None:
         """Create the components that write, send and receive snapshots."""
@@ -190,6 +203,7 @@ class MemberServer:
             next_request_id=self.request_ids.next,
             admit=self.space_guard.admit if self.prefix_quotas is None else self._admit,
             publish=self.watch_hub.publish if self.prefix_quotas is None else self._publish,
+            party_of=self.access.party_of,
             on_applied=self._on_applied,
             install=lambda ready, snapshot: self.snapshot_receiver.install(ready, snapshot),
         )
@@ -327,13 +341,6 @@ class MemberServer:
         """Create the services that clients call."""
         self.peer_client = peer_client or PeerClient(None)
         settings, replica, accounts = self.settings, self.replica, self.management.accounts
-        self.access = Access(
-            accounts,
-            self.management.tokens,
-            self.store.leases,
-            trusts_certificates=settings.auth.trusts_certificates,
-        )
-        replica.pending.party_of = self.access.party_of
         self.prechecks = PrecheckingProposer(replica.pending, replica.applier)
         self.leader_streams = LeaderStreams()
         self._keep_alive_streams = LeaderStreams()
@@ -360,6 +367,7 @@ class MemberServer:
         self.range_stream = RangeStream(replica, self.kv.large_responses)
         passwords = Passwords(settings.auth.bcrypt_cost, VerifiedPasswords(secrets.token_bytes(32)))
         self.announcer = Announcer(replica, self.request_ids.next, self.peers.server_version)
+        self.etcd_members = EtcdMembers(replica, self.peer_client, self.peers.server_version, self.request_ids.next)
         self.auth = AuthService(
             replica, accounts, self.access, self.management.tokens, passwords, self.announcer.has_old_members
         )

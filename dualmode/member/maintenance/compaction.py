@@ -102,7 +102,9 @@ class Compactor:
         until_writable: Callable[[], Awaitable[None]],
         run_blocking: RunBlocking,
         store_guard: trio.Lock,
+        before_deletion: Callable[[int, int], Awaitable[None]] | None = None,
     ) -> None:
+        """`before_deletion` gets the previous and the new compacted revision while their history is still complete."""
         self._store = store
         self._pace = pace
         self._until_writable = until_writable
@@ -111,8 +113,7 @@ class Compactor:
         self._wake = WakeUp()
         self._waiting: list[PhysicalReply] = []
         self._is_deleting = False
-        #: Awaited with the previous and the new compacted revision, while the history between them is still complete.
-        self.before_deletion: Callable[[int, int], Awaitable[None]] | None = None
+        self._before_deletion = before_deletion
         self._backend, self._target = store.backend, store.compacted
         #: The number of records removed, and the Unix time at which the last compaction ended (0 if none has).
         self.removed = 0
@@ -165,8 +166,8 @@ class Compactor:
         backlog_seconds, records_left = 0.0, self._store.state.record_count
         while not is_done:
             await self._until_writable()
-            if self.before_deletion is not None and self._is_new_compaction():
-                await self.before_deletion(self._target, self._store.compacted)
+            if self._before_deletion is not None and self._is_new_compaction():
+                await self._before_deletion(self._target, self._store.compacted)
                 await self._until_writable()
             self._backend, self._target = self._store.backend, self._store.compacted
             started, records = trio.current_time(), self._store.state.record_count

@@ -87,8 +87,12 @@ class PendingRequests:
         flush: Callable[[], None],
         wake: Callable[[], None],
         admit: Callable[[Request, Reply], Reply],
+        party_of: Callable[[ClientCall], Party],
     ) -> None:
-        """`admit` checks a request that may grow the store. It raises `RpcError` or returns the `Reply` to use."""
+        """`admit` checks a request that may grow the store. It raises `RpcError` or returns the `Reply` to use.
+
+        `party_of` identifies a call's client when a queue is full.
+        """
         self._leadership = leadership
         self._counters = counters
         self._free_space = free_space
@@ -102,8 +106,7 @@ class PendingRequests:
         self.waiting = WaitingProposals()
         self.changes = ProposedChanges()
         self.reads = LinearizableReads(next_request_id)
-        #: Identifies a call's client when a queue is full. It is set once the member's access checks exist.
-        self.party_of: Callable[[ClientCall], Party] | None = None
+        self._party_of = party_of
         self.large_writes = LargeWrites()
         self._proposal_reserve = Reserve(WAITING_PROPOSALS)
         self._read_reserve = Reserve(WAITING_READS)
@@ -204,8 +207,8 @@ class PendingRequests:
 
     def _client_of(self, reply: Reply) -> str:
         """Return the user or the host that waits for `reply`, or "" if that is unknown."""
-        call, party_of = call_of(reply), self.party_of
-        return "" if call is None or party_of is None else party_of(call).user
+        call = call_of(reply)
+        return "" if call is None else self._party_of(call).user
 
     async def wait_until_readable(self) -> None:
         """Wait until every write acknowledged before this call is visible on this member."""

@@ -49,7 +49,8 @@ from dualmode.raft import (
     Snapshot,
     StateType,
 )
-from dualmode.rpc.calls import Reply
+from dualmode.rpc.calls import ClientCall, Reply
+from dualmode.rpc.fair_queue import Party
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.changes import Commit
@@ -113,6 +114,8 @@ class ReplicaHooks:
     next_request_id: Callable[[], int]
     #: Checks a request against the quotas. It raises `RpcError` or returns the `Reply` to use.
     admit: Callable[[Request, Reply], Reply]
+    #: Identifies a call's client.
+    party_of: Callable[[ClientCall], Party]
     #: Receives the revisions of each apply batch.
     publish: Callable[[list[Commit]], None]
     #: Called after each apply batch.
@@ -159,6 +162,7 @@ class Replica:
             flush=flusher.flush,
             wake=self._wake_up,
             admit=hooks.admit,
+            party_of=hooks.party_of,
         )
         self._batches = BatchApplier(node, conf_state, applier, pending.waiting, pending.changes, hooks.publish)
         self.on_term_begun = self._batches.on_term_begun

@@ -22,6 +22,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import PeerError, RpcError, StartError
 from dualmode.member.cluster import corruption
 from dualmode.member.cluster.corruption import UNKNOWN_MEMBER, CorruptionChecks, differing_members, members_ahead
+from dualmode.member.cluster.etcd_members import EtcdMembers
 from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.server import MemberServer
 from dualmode.peer.client import PeerClient
@@ -113,9 +114,10 @@ def corrupt_hash(found: KvHash) -> KvHash:
 
 
 @pytest.mark.slow
-async def test_consistent_members_pass_the_periodic_and_compaction_checks(cluster: Cluster) -> None:
-    for member in (cluster.leader, cluster.follower):
-        member.compactor.before_deletion = member.maintenance.hasher.keep_compaction_hash
+async def test_consistent_members_pass_the_periodic_and_compaction_checks(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(EtcdMembers, "compare_compaction_hashes", True)
     await submit(cluster.leader, PUT)
     await submit(cluster.leader, pb.CompactionRequest(revision=3))
     await until(lambda: all(member.store.state.compaction_finished == 3 for member in cluster.group.members.values()))

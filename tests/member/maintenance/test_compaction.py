@@ -11,6 +11,7 @@ import trio.lowlevel
 import trio.testing
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.member.cluster.etcd_members import EtcdMembers
 from dualmode.member.maintenance.compaction import COMPACTION_STEP_SECONDS, CompactionPace, Compactor
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.backend import Backend
@@ -42,13 +43,13 @@ async def test_a_physical_compaction_requested_while_the_compactor_pauses_respon
             assert store.state.record_count == 1
 
 
-async def test_compaction_hashes_match_etcd(tmp_path: Path) -> None:
+async def test_compaction_hashes_match_etcd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The expected values are the responses of etcd 3.5.30 after the same requests.
 
     A step puts (+), deletes (-) or compacts (@). A result is (hash, compacted revision, current revision).
     """
+    monkeypatch.setattr(EtcdMembers, "compare_compaction_hashes", True)
     async with running_member(tmp_path) as member:
-        member.compactor.before_deletion = member.maintenance.hasher.keep_compaction_hash
         for step in ("+a", "+b", "+c", "+a", "-b", "@6", "+c", "+d", "-a", "+d", "@9"):
             action, key = step[0], step[1:].encode()
             if action == "+":
