@@ -8,6 +8,7 @@
     procedures.py    what an operator does: replace, resize, force, restore, and copy or damage volumes
     history.py       the record against which responses are checked
     applications/    the programs that use the cluster
+    whole_api.py     clients of the whole API, checked against the reference model
     liveness.py      the checks that the cluster recovers
     run.py           the phases of a run
     reach.py         the share of dualmode's functions that the runs enter

@@ -30,11 +30,11 @@ class Faults:
         self._rng = world.plan.fork("faults")
         self._is_active = False
         self._logged: Counter[str] = Counter()
+        if world.plan.faults:
+            self._schedule()
 
     def begin(self) -> None:
         self._is_active, self._world.on_log = True, self._aim
-        if self._world.plan.faults:
-            self._schedule()
 
     def end(self) -> None:
         """Inject no further faults, and make the current ones last until they are repaired."""
@@ -61,8 +61,8 @@ class Faults:
 
     def _schedule(self) -> None:
         def strike() -> None:
+            self._schedule()
             if self._is_active:
-                self._schedule()
                 self._inject(self._rng.choice(self._world.plan.faults), self._rng.choice(self._world.servers))
 
         KERNEL.after(self._rng.expovariate(1 / self._world.plan.seconds_between_faults), strike)

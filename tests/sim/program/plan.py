@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 FAULTS: Final = (
@@ -11,7 +11,7 @@ FAULTS: Final = (
     *("isolate", "partition", "block_link", "reset_connections", "lose_dns", "stall_disk", "fail_sync", "set_date"),
 )
 APPLICATIONS: Final = ("json", "watches", "readers", "locks", "counters", "monitoring", "maintenance")
-_MANUAL_PROCEDURES: Final = ("replace", "resize", "force", "restart_all", "restore")
+_MANUAL_PROCEDURES: Final = ("replace", "resize", "force", "restart_all", "restart_degraded", "restore")
 _UNATTENDED_PROCEDURES: Final = (*_MANUAL_PROCEDURES, "roll_back", "damage", "copy_volumes", "start_afresh")
 
 
@@ -51,6 +51,8 @@ class Plan:
     forms_under_faults: bool
     #: Whether the run continues until no fault can excuse a failed request any more.
     settles: bool
+    #: Whether `whole_api` runs instead of the applications and procedures.
+    uses_whole_api: bool = False
 
     def fork(self, purpose: str) -> random.Random:
         """Return a random generator that is independent of the others."""
@@ -79,7 +81,9 @@ def make_plan(seed: int) -> Plan:
             ("--share-watches=false", "--advertise-client-url=proxy:2379 --resolver-prefix=proxies --resolver-ttl=5"),
             0.2,
         )
-    return Plan(
+        if "--cache-bytes=100000" in proxy:  # The cache needs shared watches.
+            proxy = tuple(flag for flag in proxy if "share-watches" not in flag)
+    plan = Plan(
         seed=seed,
         size=rng.choice((3, 3, 3, 3, 3, 5) if is_unattended else (1, 3, 3, 3, 3, 3, 5)),
         is_unattended=is_unattended,
@@ -101,11 +105,18 @@ def make_plan(seed: int) -> Plan:
         applications=some(APPLICATIONS, 0.45),
         pause_seconds=rng.choice((0.1, 0.3, 1.0)),
         large_values=rng.choice((0.0, 0.0, 0.0, 0.1)),
-        fault_seconds=rng.choice((10.0, 20.0, 30.0)),
+        fault_seconds=rng.choice((6.0, 12.0, 20.0)),
         faults=some(FAULTS, rng.choice((0.0, 0.2, 0.2, 0.5, 0.5, 1.0))),
-        seconds_between_faults=rng.choice((1.5, 3.0, 6.0)),
+        seconds_between_faults=rng.choice((1.0, 2.0, 5.0)),
         aimed_faults=rng.choice((0.0, 0.03, 0.1)),
         procedures=some(_UNATTENDED_PROCEDURES if is_unattended else _MANUAL_PROCEDURES, rng.choice((0.0, 0.2, 0.4))),
         forms_under_faults=rng.random() < 0.3,
         settles=rng.random() < 0.25,
     )
+    if plan.large_values:  # Megabytes take long through a small window.
+        plan = replace(plan, window_bytes=max(plan.window_bytes, 256 << 10))
+    if rng.random() < 0.2:  # The model knows nothing of a namespace or of the keys that a proxy registers.
+        proxy = tuple(flag for flag in proxy if "resolver" not in flag)
+        changes = {"has_auth": False, "namespace": b"", "large_values": 0.0, "fault_seconds": 6.0}
+        return replace(plan, uses_whole_api=True, proxy_command=proxy, **changes)
+    return plan

@@ -18,7 +18,13 @@ from dualmode.client.status import CallError
 from tests.sim.files import Directory, File
 from tests.sim.program.faults import Faults
 from tests.sim.program.history import CHECKED, History
-from tests.sim.program.liveness import RECOVERY_SECONDS, NotYetError, keep_trying, read_whole_cluster
+from tests.sim.program.liveness import (
+    RECOVERY_SECONDS,
+    NotYetError,
+    check_quorum_serves,
+    keep_trying,
+    read_whole_cluster,
+)
 from tests.sim.program.world import MOST_MEMBERS, PASSWORD, Machine, World, until
 from tests.sim.trace import Violation
 
@@ -54,7 +60,10 @@ class Operator:
             await trio.sleep(5)
             faults.end()
             faults.repair_all()
-        await self._wait_until_whole()
+        if self._plan.uses_whole_api:  # Its model would not expect the operator's requests.
+            await until(lambda: all(one.is_ready for one in world.members))
+        else:
+            await self._wait_until_whole()
         if self._plan.has_auth:
             async with world.client(world.members[0].url) as client:
                 for user in ("root", "app"):
@@ -86,11 +95,23 @@ class Operator:
     def choose_quorum(self) -> list[Machine]:
         """Return a random majority of the members, or nothing while a procedure makes it uncertain who they are."""
         members = self._world.members
-        if self._is_busy:
-            return []
-        quorum = self._rng.sample(members, len(members) // 2 + 1)
-        # An unattended member that restarts waits for witnesses, which the manual lists as an exception.
-        return [] if self._plan.is_unattended and not all(one.is_ready for one in quorum) else quorum
+        return [] if self._is_busy else self._rng.sample(members, len(members) // 2 + 1)
+
+    async def check_quorum(self, quorum: list[Machine]) -> None:
+        """Raise Violation unless these members serve, if need be after the way out that the manual gives."""
+        async with trio.open_nursery() as nursery:
+            if self._plan.is_unattended:
+                nursery.start_soon(self._start_anyway, quorum)
+            await check_quorum_serves(self._world, quorum)
+            nursery.cancel_scope.cancel()
+
+    async def _start_anyway(self, machines: list[Machine]) -> None:
+        while True:
+            await trio.sleep(_OBSERVATION_SECONDS)
+            self._world.trace.note("start anyway")
+            for machine in machines:
+                with open(f"{machine.data_dir}/start-anyway", "wb"):  # noqa: ASYNC230 - the file is simulated
+                    pass
 
     async def check_cluster(self, history: History) -> None:
         """Raise Violation unless the cluster becomes whole, and every member has exactly the keys of the history."""
@@ -137,6 +158,15 @@ class Operator:
             raise Violation(f"{replaced} had intact data, but got new member IDs")
         self._ids = ids
         return lists
+
+    async def _suspend_faults(self) -> None:
+        self._faults.end()
+        self._faults.repair_all()
+        await self._wait_until_whole()
+
+    def _resume_faults(self) -> None:
+        if not self.is_done:
+            self._faults.begin()
 
     def _start(self, machines: list[Machine], *flags: str) -> None:
         for machine in machines:
@@ -196,6 +226,20 @@ class Operator:
     async def _restart_all(self) -> None:
         for machine in self._world.members:
             await self._restart(machine)
+
+    async def _restart_degraded(self) -> None:
+        """Restart a member while another has long been down. The rest must serve without an operator."""
+        if self._world.size < 3:
+            return
+        await self._suspend_faults()
+        absent, *others = self._rng.sample(self._world.members, self._world.size)
+        absent.is_wanted = False
+        absent.crash(is_power_cut=self._rng.random() < 0.5)
+        await trio.sleep(_OBSERVATION_SECONDS)
+        await self._restart(others[0])
+        await check_quorum_serves(self._world, others)
+        absent.is_wanted = True
+        self._resume_faults()
 
     async def _resize(self) -> None:
         world = self._world
@@ -272,11 +316,9 @@ class Operator:
     async def _force(self) -> None:
         """Lose all members but the leader, which has every acknowledged write, and force a new cluster on it."""
         world = self._world
-        self._faults.end()
-        self._faults.repair_all()
-        await self._wait_until_whole()
+        await self._suspend_faults()
         async with world.client(world.members[0].url) as client:
-            leader_id = (await keep_trying("no status", RECOVERY_SECONDS, client.status)).leader
+            leader_id = (await keep_trying("no status", RECOVERY_SECONDS, client.status)).leader_id
         if not (leaders := [one for one in world.members if self._ids[one.name] == leader_id]):
             return
         survivor, lost = leaders[0], [one for one in world.members if one is not leaders[0]]
@@ -288,8 +330,7 @@ class Operator:
         await survivor.retire()
         survivor.flags.append("--force-new-cluster")
         survivor.is_wanted = True
-        if not self.is_done:
-            self._faults.begin()
+        self._resume_faults()
         for machine in lost:
             if self._plan.is_unattended:
                 machine.is_wanted = True

@@ -9,7 +9,6 @@ from typing import Any, Final
 
 import trio
 
-from tests.sim.program import liveness
 from tests.sim.program.applications import Applications
 from tests.sim.program.faults import Faults
 from tests.sim.program.history import SETTLING_SECONDS, History
@@ -17,6 +16,7 @@ from tests.sim.program.plan import make_plan
 from tests.sim.program.procedures import Operator
 from tests.sim.program.system.install import seed_system
 from tests.sim.program.system.kernel import KERNEL
+from tests.sim.program.whole_api import observed, use_whole_api
 from tests.sim.program.world import World, spawn, until
 from tests.sim.thresholds import shrunk
 from tests.sim.trace import Trace, Violation
@@ -50,6 +50,11 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
 async def _run(world: World) -> None:
     with trio.fail_after(_LONGEST_RUN_SECONDS):
         operator, faults = Operator(world), Faults(world)
+        if world.plan.uses_whole_api:
+            with observed(world) as oracle:
+                await operator.form_cluster(faults)
+                await use_whole_api(world, oracle, faults)
+            return
         await operator.form_cluster(faults)
         history = History(world, *await operator.read_everything())
         await _use(world, history, operator, faults)
@@ -87,7 +92,7 @@ async def _disturb(world: World, operator: Operator, faults: Faults) -> None:
         if (world.plan.faults or world.plan.aimed_faults) and (quorum := operator.choose_quorum()):
             with world.disturbed():
                 faults.repair(quorum)
-                await liveness.check_quorum_serves(world, quorum)
+                await operator.check_quorum(quorum)
         faults.repair_all()
 
 

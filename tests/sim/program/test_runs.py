@@ -27,6 +27,7 @@ SHORT = {
     "procedures": (),
     "forms_under_faults": False,
     "settles": False,
+    "uses_whole_api": False,
 }
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final
 
 import trio
 
@@ -13,6 +13,8 @@ from dualmode.client.status import CallError
 from tests.sim.program.history import History
 from tests.sim.program.system.kernel import KERNEL
 from tests.sim.program.world import World
+
+_BRISK_PAUSES: Final = 100
 
 
 @dataclass
@@ -22,6 +24,7 @@ class Shared:
     world: World
     history: History
     is_over: bool = False
+    pauses: int = 0
     #: The periods in which clients believed that they held a lock.
     holdings: list[Any] = field(default_factory=list)
 
@@ -33,14 +36,19 @@ class Application:
         self.shared, self.world, self.history, self.name = shared, shared.world, shared.history, name
         world = self.world
         self.rng = world.plan.fork(name)
-        if world.proxy is not None and (world.plan.namespace or self.rng.random() < 0.8):
+        self.uses_proxy = world.proxy is not None and bool(world.plan.namespace or self.rng.random() < 0.8)
+        if self.uses_proxy:
             self.urls = [world.proxy.url]
         else:
             self.urls = self.rng.sample(world.endpoints, len(world.endpoints))
-        self.client = world.client(*self.urls, user="app", auto_sync_interval=self.rng.choice((None, None, 5.0)))
+        self.user = self.rng.choice(("app", "root"))
+        self.client = world.client(*self.urls, user=self.user, auto_sync_interval=self.rng.choice((None, None, 5.0)))
 
     async def pause(self, factor: float = 1.0) -> None:
-        await trio.sleep(self.rng.expovariate(1 / (self.world.plan.pause_seconds * factor)))
+        """Sleep for a random time, which grows with the number of pauses so far to bound the cost of a run."""
+        self.shared.pauses += 1
+        mean_seconds = min(1.0, self.world.plan.pause_seconds * (1 + self.shared.pauses / _BRISK_PAUSES))
+        await trio.sleep(self.rng.expovariate(1 / (mean_seconds * factor)))
 
     @contextmanager
     def may_fail(self, what: str) -> Iterator[None]:

@@ -72,7 +72,7 @@ async def write_json(app: Application) -> None:
             _, path, response_class = _METHODS[type(request)]
             token = ""
             if app.world.has_auth:
-                login = await post("/v3/auth/authenticate", json.dumps({"name": "app", "password": PASSWORD}))
+                login = await post("/v3/auth/authenticate", json.dumps({"name": app.user, "password": PASSWORD}))
                 token = json.loads(login)["token"]
             return json_format.Parse(
                 await post(f"/v3/kv/{path}", json_format.MessageToJson(request), token), response_class()
@@ -83,12 +83,12 @@ async def write_json(app: Application) -> None:
 
 async def _send_requests(app: Application, send: Callable[[Any], Awaitable[Any]], has_bursts: bool = True) -> None:
     history, rng, large_values = app.history, app.rng, app.world.plan.large_values
-    # A restored cluster has no revisions before its first.
-    traffic = Traffic(rng, FEW, MANY, lambda: history.store.revision, 20, 0.02)
+    may_compact = app.user == "root" or not app.world.has_auth
+    traffic = Traffic(rng, FEW, MANY, lambda: history.store.revision, 20, 0.02 * may_compact)
 
     def draw(number: int) -> Any:
         request = traffic.draw(number)
-        if 0 < getattr(request, "revision", 0) < history.first_revision:
+        if 0 < getattr(request, "revision", 0) < history.first_revision:  # A restore has compacted it.
             request.revision = history.first_revision
         return request
 

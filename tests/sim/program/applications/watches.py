@@ -104,12 +104,15 @@ class _Watches:
                 check.take(response)
         elif watch_id in self._checks:
             check = self._checks[watch_id]
-            check.take(response)
+            # A proxy resumes a watch from its own record of the progress, which is older than the client's.
+            if not (app.uses_proxy and 0 < response.compact_revision <= check.next_revision):
+                check.take(response)
             app.world.trace.note("watch response", f"{app.name} {watch_id} {check.next_revision}")
             if response.canceled:
                 # A watch from an old revision has caught up after a second.
                 created_at = self._created_at.pop(watch_id, KERNEL.now)
-                if KERNEL.now > created_at + 1 and app.history.is_settled(KERNEL.now - 10):
+                keeps_connections = not any("connection-age" in flag for flag in app.world.plan.member_flags)
+                if KERNEL.now > created_at + 1 and keeps_connections and app.history.is_settled(KERNEL.now):
                     raise Violation(
                         f"{app.name}: an established watch was cancelled in a healthy cluster: {brief(response)}"
                     )

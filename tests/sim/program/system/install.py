@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import _socket
+import _thread
 import datetime
 import gc
 import importlib
@@ -12,6 +14,7 @@ import random
 import select
 import signal
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -25,10 +28,19 @@ from tests.sim.program.system.kernel import KERNEL
 #: The wall-clock time at which every simulation starts.
 START_DATE_SECONDS: Final = 1_800_000_000.0
 #: These subclass the real system's classes, or use them while they are imported.
-_IMPORTED_FIRST: Final = ("asyncio", "ssl", "logging", "concurrent.futures.thread", "cryptography.x509", "subprocess")
+_IMPORTED_FIRST: Final = ("asyncio", "ssl", "logging", "concurrent.futures.thread", "cryptography.x509")
 #: These start real processes or load test frameworks.
 _NOT_SIMULATED: Final = ("dualmode.__main__", "dualmode.embed", "dualmode.testing")
 _LIBRARIES: Final = ("httpx", "httpcore", "h11", "anyio", "encodings.idna")
+_FORBIDDEN: Final = (
+    (_thread, ("start_new_thread",)),
+    (threading, ("_start_new_thread", "Condition")),
+    (_socket, ("socket", "socketpair", "getaddrinfo", "getnameinfo")),
+    (socket, ("gethostbyname", "gethostbyname_ex", "gethostbyaddr", "getnameinfo")),
+    (select, ("select",)),
+    (subprocess, ("Popen",)),
+    (os, ("system", "posix_spawn", "kill", "pipe")),
+)
 
 
 def install() -> None:
@@ -49,6 +61,7 @@ def install() -> None:
     disks.install()
     _install_trio()
     _import_program()
+    _forbid_the_rest()
     gc.freeze()
 
 
@@ -113,6 +126,14 @@ def _install_randomness() -> None:
 
     random.Random.seed = seed_from_kernel
     os.urandom = random._urandom = KERNEL.rng.randbytes
+
+
+def _forbid_the_rest() -> None:
+    """Make the remaining ways to a real thread, process, socket or wait end the run."""
+    for module, names in _FORBIDDEN:
+        for name in names:
+            error = RuntimeError(f"{module.__name__}.{name} is not simulated; add it to {__package__}")
+            setattr(module, name, lambda *_, error=error, **__: KERNEL.abort(error))
 
 
 def _install_trio() -> None:
