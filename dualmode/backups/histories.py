@@ -99,7 +99,8 @@ def _relation(history: History, origin: Origin, lineage: Lineage) -> _Relation:
         return _Relation.PRESUMED
     if any(map(lineage.contradicts, evidence.samples)):
         return _Relation.NONE
-    has_all = tip.revision <= 1 or (evidence is tip and any(map(lineage.has, tip.samples[-1:])))
+    # The tip's last write has no sample if it was a deletion that has been compacted.
+    has_all = tip.revision <= 1 or any(one.revision == tip.revision and lineage.has(one) for one in tip.samples)
     if is_same and lineage.restored_at <= tip.revision:
         return _Relation.SAME_AND_CONTAINS if has_all else _Relation.SAME
     if has_all:

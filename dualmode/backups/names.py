@@ -70,7 +70,7 @@ class Record(NamedTuple):
     cluster_id: int
     #: The store's revision. The one in the stem is lower if the last deletions have been compacted.
     revision: int
-    #: Oldest first. The last one is the snapshot's last write.
+    #: Oldest first. The last one is the last write that the snapshot still has.
     samples: tuple[Sample, ...] = ()
 
     @property

@@ -196,7 +196,7 @@ def test_an_interrupted_upload_does_not_hide_a_later_one_with_the_same_name(s3, 
     assert newest_backup(location).size_bytes == 10
 
 
-def test_a_replica_that_has_only_the_markers_of_release_08eb9d1_offers_a_candidate(s3):
+def test_a_replica_that_has_only_the_markers_of_release_0_2_0_offers_a_candidate(s3):
     """That release confirmed an upload by deleting its marker, and replication does not copy deletions."""
     location, names = open_location(s3.url), [backup_name(1e9 + hour * 3600, hour, False) for hour in range(2)]
     (s3.files / f"uploading-1-bytes-{names[0]}").touch()
@@ -210,23 +210,34 @@ def test_a_replica_that_has_only_the_markers_of_release_08eb9d1_offers_a_candida
     assert newest_backup(location, names[1]).name == names[1]
 
 
-@pytest.mark.parametrize("status_of_objects", [200, 403, 404])
-def test_a_web_page_is_not_an_empty_listing(s3, monkeypatch, status_of_objects):
-    """The server responds to a listing with a page and status 200, as a load balancer or a console does."""
+PAGE = b"<!DOCTYPE html><html><body><h1>We will be back soon</h1></body></html>"
+DENIED = b"<Error><Code>AccessDenied</Code></Error>"
 
-    class Maintenance(http.server.BaseHTTPRequestHandler):
+
+@pytest.mark.parametrize(
+    ("listing", "status", "body", "error", "message"),
+    [
+        *((PAGE, status, PAGE, LocationError, "does not come from an object store") for status in (200, 403, 404)),
+        (b"<ListBucketResult></ListBucketResult>", 403, DENIED, NoBackupsError, "has no backups"),
+    ],
+    ids=["page", "forbidden page", "missing page", "credentials that may not read"],
+)
+def test_only_an_object_store_can_report_an_empty_listing(s3, monkeypatch, listing, status, body, error, message):
+    """A listing gets status 200 and `listing`. Other requests get `status` and `body`."""
+
+    class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            page = b"<!DOCTYPE html><html><body><h1>We will be back soon</h1></body></html>"
-            self.send_response(200 if "list-type" in self.path else status_of_objects)
-            self.send_header("Content-Length", str(len(page)))
+            code, data = (200, listing) if "list-type" in self.path else (status, body)
+            self.send_response(code)
+            self.send_header("Content-Length", str(len(data)))
             self.end_headers()
-            self.wfile.write(page)
+            self.wfile.write(data)
 
-    with http.server.HTTPServer(("127.0.0.1", 0), Maintenance) as server:
+    with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
         try:
             monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
-            with pytest.raises(LocationError, match="does not come from an object store; check"):
+            with pytest.raises(error, match=message):
                 newest_backup(open_location(s3.url))
         finally:
             server.shutdown()

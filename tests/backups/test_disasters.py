@@ -16,8 +16,8 @@ pytestmark = pytest.mark.slow
 
 
 # 367: an upload that would have superseded a history is interrupted.
-# 418: a superseded cluster returns, with a wrong clock.
-@pytest.mark.parametrize("seed", [*range(24), 367, 418])
+# 418: a superseded cluster returns, with a wrong clock. 995: the last deletions were compacted.
+@pytest.mark.parametrize("seed", [*range(24), 367, 418, 995])
 def test_no_disaster_loses_a_sound_backup_or_restores_the_wrong_one(seed):
     assert run(seed)["restores"]
 
