@@ -143,7 +143,7 @@ def make_plan(seed: int) -> Plan:
         pre_vote=rng.random() < 0.8,
         election_ticks=rng.choice((5, 5, 10)),
         etcd_members=rng.choice((0, 0, 1, 2)),
-        apply_budget_keys=rng.choice((1, 2, 1000)),
+        apply_budget_keys=rng.choice((1, 4, 1000, 1000)),
         contenders=rng.choice((0, 0, 2, 4)),
         aimed_faults=tuple((rng.choice(MOMENTS), rng.choice(AIMED_FAULTS)) for _ in range(rng.choice((0, 2, 4)))),
         burstiness=rng.choice((0.0, 0.3, 0.6)),

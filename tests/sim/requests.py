@@ -61,9 +61,10 @@ class SwarmGenerator(OperationGenerator):
             (8, partial(self._one, self._several_gets)),
             (8, partial(self._one, self.wide_deletion)),
             (25, partial(self._one, self._page)),
+            (20, partial(self._one, self._overlapping_operations)),
             (25, self.polls),
             (60, self.transactions),
-            (10, self._range_stream),
+            (25, self._range_stream),
             (8, lambda: [Operation("Compact", self._recent_compaction())]),
             (15, self.lease_grant),
             (8, self.lease_revoke),
@@ -131,10 +132,21 @@ class SwarmGenerator(OperationGenerator):
             parts.insert(self.rng.randrange(2), self.request_op(depth=2, put_keys=set()))
         return without_etcd_panics(pb.TxnRequest(success=parts)) if self.chance(60) else deletion
 
+    def _overlapping_operations(self) -> Any:
+        """Return a transaction that reads, deletes and puts one key in any order, which needs an open-ended range."""
+        put = self.put()
+        put.key = self.rng.choice(self.keys[-3:])
+        parts = [
+            pb.RequestOp(request_put=put),
+            pb.RequestOp(request_delete_range={"key": put.key, "range_end": b"\0", "prev_kv": self.chance(50)}),
+            pb.RequestOp(request_range=self._page()),
+        ]
+        return without_etcd_panics(pb.TxnRequest(success=self.rng.sample(parts, self.rng.randint(2, 3))))
+
     def _page(self) -> Any:
         """Return a page of a list, often at a recent revision that other pages share."""
         recent = max(1, self.state.revision - self.state.revision % 10)
-        revision, limit = self.rng.choice((0, recent, recent)), self.rng.choice((0, 1, 3, 3, 10))
+        revision, limit = self.rng.choice((0, recent)), self.rng.choice((0, 1, 3, 3, 10))
         return pb.RangeRequest(**self._wide_range(), revision=revision, limit=limit, keys_only=self.chance(20))
 
     def _range_stream(self) -> list[Operation]:

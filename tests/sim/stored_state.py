@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dualmode.member.server import MemberServer
+from dualmode.storage.mvcc import rows
 from tests.sim.reference.calls import brief
 from tests.sim.reference.oracle import Oracle
 from tests.sim.trace import Violation
@@ -33,8 +34,13 @@ def check_stored_state(name: str, member: MemberServer, oracle: Oracle) -> None:
 
 
 def check_stored_history(name: str, member: MemberServer, oracle: Oracle) -> None:
-    """Raise Violation unless a member has the model's changes for each revision after its last compaction."""
+    """Raise Violation unless a member has exactly the model's history. Its last compaction must have finished."""
     store = member.store
+    if store.compacted > 0:
+        older = [record for _, record in store.backend.scan(rows.REVISION, rows.revision_row(store.compacted, 0))]
+        alive = [kv for kv in oracle.model.history[store.compacted].values() if kv.mod_revision < store.compacted]
+        if sorted(older) != sorted(kv.SerializeToString() for kv in alive):
+            raise Violation(f"{name} has {len(older)} records before its compaction; the model has {len(alive)}")
     first = max(2, store.compacted + 1)
     found = [
         tuple((change.key, change.is_delete, bytes(change.kv)) for change in commit.changes)

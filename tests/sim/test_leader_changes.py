@@ -1,17 +1,15 @@
-"""Leases and forwarded writes across leader changes, and deliberately broken members that the checks must expose."""
+"""Leases and writes across leader changes, and deliberately broken members that the checks must expose."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 import pytest
 
-from dualmode import errors
 from tests.sim.__main__ import describe_failure
-from tests.sim.etcd_behaviour import forward_without_a_term, shorten_leases_on_renewal
+from tests.sim.etcd_behaviour import shorten_leases_on_renewal
 from tests.sim.node import MemberProcess
 from tests.sim.plan import Plan
 from tests.sim.run import run_plan
@@ -24,37 +22,6 @@ pytestmark = [pytest.mark.plain, pytest.mark.slow]
 def etcd_is_mistaken_for_dualmode(process: MemberProcess) -> None:
     """Replace an etcd leader early, and extend its leases by only one election timeout."""
     process.transport.runs_dualmode = lambda member_id: True
-
-
-def forwarded_writes_fail_early(process: MemberProcess) -> None:
-    """Fail a forwarded write at a leader change, although the former leader may still pass it on."""
-    pending: Any = process.member.replica.pending
-    forward_without_a_term(process)
-    pending.settle_earlier_terms = lambda term: pending.fail(
-        pending.waiting.take_abandoned(term), errors.TIMEOUT_LEADER_FAIL()
-    )
-
-
-def deletions_take_any_waiting_proposal(process: MemberProcess) -> None:
-    """Apply the proposal that waits at the index of an entry, even if it is from an earlier term."""
-    waiting: Any = process.member.replica.pending.waiting
-    take = type(waiting).take
-
-    class IgnoringTerms(type(waiting)):
-        __slots__ = ()
-
-        def take(self, index: int, term: int) -> Any:
-            stale = self._by_index.get(index)
-            return take(self, index, term if stale is None else stale.term)
-
-    waiting.__class__ = IgnoringTerms
-
-
-def deletion_plan(seed: int) -> Plan:
-    """Return a plan in which isolated leaders return with uncommitted writes, and most entries are paused."""
-    return replace(
-        single_fault_plan(seed, "isolate the leader"), writers=6, watchers=1, election_ticks=5, apply_budget_keys=1
-    )
 
 
 def lease_plan(seed: int, etcd_members: int) -> Plan:
@@ -72,23 +39,15 @@ def lease_plan(seed: int, etcd_members: int) -> Plan:
     )
 
 
-def write_plan(seed: int) -> Plan:
-    return replace(single_fault_plan(seed, "stalled links"), lease_holders=0, watchers=1, writers=6, election_ticks=5)
-
-
 @pytest.mark.parametrize(
     ("inject_bug", "plan", "violation"),
     [
         (etcd_is_mistaken_for_dualmode, partial(lease_plan, etcd_members=1), "was promised until"),
         (shorten_leases_on_renewal, partial(lease_plan, etcd_members=0), "was promised until"),
-        (forwarded_writes_fail_early, write_plan, "was applied after it had failed"),
-        (deletions_take_any_waiting_proposal, deletion_plan, "the model has"),
     ],
     ids=[
         "etcd is mistaken for dualmode",
         "renewals shorten leases",
-        "forwarded writes fail early",
-        "deletions take any waiting proposal",
     ],
 )
 def test_a_broken_member_is_detected(

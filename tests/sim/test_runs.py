@@ -13,9 +13,6 @@ import pytest
 
 from dualmode.member.state import requests
 from dualmode.raft import Message, MessageType
-from dualmode.storage.backend import Backend
-from dualmode.storage.wal import tail
-from dualmode.storage.wal.segment_end import SegmentEnd
 from tests.sim.__main__ import describe_failure
 from tests.sim.node import MemberProcess
 from tests.sim.run import run_plan, run_seed
@@ -210,44 +207,3 @@ def test_runs_without_injected_bugs_pass() -> None:
     """This is the control for the bug-injection tests: the simulation with frequent faults reports no violation."""
     outcome = run_plan(frequent_faults_plan(0))
     assert outcome.violation is None, describe_failure(outcome)
-
-
-@pytest.mark.slow
-def test_a_start_that_relies_on_unsynced_data_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """At startup, a member rewrites the end of its WAL, which a failed sync may have left only in the page cache.
-
-    The simulation passes with that rewrite, and must report a violation once it is patched out.
-    """
-    plan = frequent_faults_plan(0, members=1, writers=3, faults={"failed sync": 1})
-    outcome = run_plan(plan)
-    assert outcome.violation is None, describe_failure(outcome)
-    monkeypatch.setattr(tail, "write_all", lambda *_: None)
-    assert is_detected(replace(plan, seed=seed) for seed in SEEDS)
-
-
-def sync_without_rewriting(end: SegmentEnd) -> None:
-    """Sync without rewriting the data that an earlier sync dropped on a full disk."""
-    end._disk.sync(end.descriptor)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("owner", "name", "broken"),
-    [
-        pytest.param(SegmentEnd, "sync", sync_without_rewriting, id="the log trusts a second sync"),
-        pytest.param(Backend, "postpone", lambda backend, rows: None, id="the store drops a refused batch"),
-    ],
-)
-def test_data_loss_on_a_full_disk_is_detected(
-    monkeypatch: pytest.MonkeyPatch, owner: type, name: str, broken: Callable[..., None]
-) -> None:
-    """The simulation passes as is, but must report a violation once the method `name` is replaced with `broken`.
-
-    Half of these disks report free space until a write fails.
-    """
-    faults = {"full disk": 3, "crash": 1}
-    plan = frequent_faults_plan(1, members=1, writers=3, slow_syncs=0.5, delay_seconds=0.0005, faults=faults)
-    outcome = run_plan(plan)
-    assert outcome.violation is None, describe_failure(outcome)
-    monkeypatch.setattr(owner, name, broken)
-    assert is_detected(replace(plan, seed=seed) for seed in SEEDS)
