@@ -9,9 +9,10 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code, RpcError
+from dualmode.http.routing import PeerIdentity
 from dualmode.rpc.local_calls import LocalCall
 from tests.differential.methods import METHODS
-from tests.sim.credentials import AS_ROOT, credentials_of
+from tests.sim.credentials import AS_ROOT, Metadata, credentials_of
 from tests.sim.node import MemberProcess
 from tests.sim.reference.accounts import Identity
 from tests.sim.reference.oracle import Oracle
@@ -36,12 +37,12 @@ class _Task:
         self._scope.cancel()
 
 
-class _Call(LocalCall):
-    """A unary call whose tasks are cancelled when its client leaves, and fail the run if they crash."""
+class UnaryCall(LocalCall):
+    """A unary call whose tasks end when its client leaves or its process exits, and fail the run if they crash."""
 
-    def __init__(self, process: MemberProcess, identity: Identity) -> None:
-        super().__init__(*credentials_of(identity))
-        self._process = process
+    def __init__(self, metadata: Metadata, peer: PeerIdentity) -> None:
+        super().__init__(metadata, peer)
+        self._process = metadata.process
         self._scopes: list[trio.CancelScope] = []
         self._on_disconnect: Callable[[], None] = lambda: None
 
@@ -73,7 +74,7 @@ class _Call(LocalCall):
         except* RpcError as group:
             self.fail(group.exceptions[0])
         except* Exception:
-            if self._process.is_alive:  # Otherwise this step has outlived its process.
+            if self._process.is_alive and not self._process.may_fail:  # Otherwise the process is exiting.
                 raise
         finally:
             del self._process.calls[task]
@@ -117,7 +118,7 @@ async def call_member(
 
 
 async def _call_unary(process: MemberProcess, method: str, request: Any, identity: Identity) -> Any:
-    call = _Call(process, identity)
+    call = UnaryCall(*credentials_of(process, identity))
     process.calls[call] = None
     try:
         process.read(lambda: process.handlers[method](call, request.SerializeToString()))

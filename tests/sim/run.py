@@ -21,8 +21,10 @@ import bcrypt
 import trio
 
 from dualmode.member.auth import passwords
+from dualmode.member.concurrency import local_client
 from tests.sim import loop
 from tests.sim.agreement import wait_for_convergence
+from tests.sim.calls import UnaryCall
 from tests.sim.faults import FaultInjector
 from tests.sim.load import Load
 from tests.sim.logs import failing_on_tracebacks
@@ -115,6 +117,8 @@ def run_plan(
             simulated(),
             in_place_of_rocksdb(MeteredDatabase if plan.has_large_store else Database),
             _without_threads_or_entropy(plan.seed),
+            # The calls that a member makes for locks would otherwise have tasks that outlive its crash.
+            patch.object(local_client, "LocalCall", UnaryCall),
             failing_on_tracebacks(echo),
             shrunk_for_a_large_store() if plan.has_large_store else shrunk(plan.seed, plan.shrunk_share),
         ):

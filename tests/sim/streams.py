@@ -24,7 +24,7 @@ class ClientStream:
     def __init__(
         self, process: MemberProcess, on_message: Callable[[bytes], None], identity: Identity = AS_ROOT
     ) -> None:
-        self.metadata, self.peer = credentials_of(identity)
+        self.metadata, self.peer = credentials_of(process, identity)
         #: The error with which the member ended the call.
         self.error: RpcError | None = None
         self._scope = trio.CancelScope()
@@ -48,7 +48,7 @@ class ClientStream:
         except RpcError as error:
             self.error = error
         except Exception:
-            if self._process.is_alive:  # Otherwise this step has outlived its process.
+            if self._process.is_alive and not self._process.may_fail:  # Otherwise the process is exiting.
                 raise
         finally:
             self._process.calls.pop(self, None)
