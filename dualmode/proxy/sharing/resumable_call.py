@@ -7,6 +7,7 @@ member refuses it or if no member accepts it in time.
 from __future__ import annotations
 
 import math
+from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
 import trio
@@ -78,8 +79,13 @@ class ResumableCall:
         *,
         renew: Renew | None = None,
         has_one_request: bool = False,
+        before_move: Callable[[], Awaitable[object]] | None = None,
     ) -> None:
-        """Start the call on `connection`, or as after a lost member if that cannot open a stream."""
+        """Start the call on `connection`, or as after a lost member if that cannot open a stream.
+
+        `before_move` is awaited before the call leaves a connection that its member has retired but still serves.
+        """
+        self._before_move = before_move
         self._has_one_request = has_one_request
         self._upstreams = upstreams
         self._cluster_generation = upstreams.cluster_generation
@@ -198,8 +204,12 @@ class ResumableCall:
         A stream outlives its token, but could not be reopened with it. It then stays for as long as the member allows.
         """
         await self.connection.leaving.wait()
-        if not (self.connection.is_retired_by_server and await self._has_stale_token()):
-            scope.cancel()
+        if self.connection.is_retired_by_server:
+            if await self._has_stale_token():
+                return
+            if self._before_move is not None:
+                await self._before_move()
+        scope.cancel()
 
     async def _has_stale_token(self) -> bool:
         identity = identity_from(self.metadata)

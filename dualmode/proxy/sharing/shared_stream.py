@@ -2,23 +2,30 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Final
 
+import trio
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb
 from dualmode.client.connection import UpstreamConnection
-from dualmode.errors import Code, LimitReached, RpcError
+from dualmode.errors import COMPACTED, Code, LimitReached, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.limits import QUEUED_REQUESTS
 from dualmode.proxy.sharing.identities import Identity, Renew, identity_from, metadata_of
 from dualmode.proxy.sharing.resumable_call import ResumableCall
 from dualmode.proxy.sharing.shared_watches import SharedWatches
+from dualmode.proxy.sharing.token_users import probe_token
 from dualmode.proxy.sharing.watches import ClientStream
 from dualmode.runtime.waking import Signal
 
 _PATH: Final = b"/etcdserverpb.Watch/Watch"
+#: The interval between progress requests while a move waits for them.
+_PROGRESS_SECONDS: Final = 1.0
+#: How long a move waits. Progress takes this long only while another watch on the stream is catching up.
+_MOVE_SECONDS: Final = 30.0
 
 
 class SharedStream:
@@ -35,10 +42,14 @@ class SharedStream:
     ) -> None:
         #: The identity with which the current upstream stream was opened.
         self.identity = identity
+        self._upstreams = upstreams
+        self._progress_noted_at = -math.inf
         self._is_resuming = False
         #: The key under which new clients find this stream; None if it was private from the start.
         self.key: Identity | None = None
-        self.call = ResumableCall(upstreams, _PATH, metadata_of(identity), connection, self, renew=renew)
+        self.call = ResumableCall(
+            upstreams, _PATH, metadata_of(identity), connection, self, renew=renew, before_move=self.until_movable
+        )
         self._on_end = on_end
         self._caught_up = Signal()
         self.watches = SharedWatches(self.call.send, on_message)
@@ -60,6 +71,31 @@ class SharedStream:
     def _wake_if_caught_up(self) -> None:
         if self._caught_up.is_awaited and self.watches.unanswered <= QUEUED_REQUESTS:
             self._caught_up.set()
+
+    async def until_movable(self, client: ClientStream | None = None, identity: Identity | None = None) -> bool:
+        """Wait until the watches of `client`, or of all clients, can be recreated on another stream.
+
+        The last revision known for a quiet watch may have been compacted, although the watch has missed nothing. It
+        then stays until progress responses have advanced it. Returns False if that takes too long.
+        """
+        with trio.move_on_after(_MOVE_SECONDS):
+            while (oldest := self.watches.oldest(client)) is not None:
+                if not await self._is_compacted(identity or identity_from(self.call.metadata), *oldest):
+                    break
+                if trio.current_time() - self._progress_noted_at >= _PROGRESS_SECONDS:
+                    self._progress_noted_at = trio.current_time()
+                    self.watches.note_progress()
+                await trio.sleep(_PROGRESS_SECONDS)
+            return True
+        return False
+
+    async def _is_compacted(self, identity: Identity, key: bytes, revision: int) -> bool:
+        request = etcdserverpb.RangeRequest(key=key or b"\0", revision=revision, serializable=True, count_only=True)
+        try:
+            await probe_token(self._upstreams, identity, request.SerializeToString())
+        except RpcError as error:
+            return error.message == COMPACTED.message
+        return False
 
     def leave(self, client: ClientStream) -> None:
         """Remove a client, and end the stream if it was the last."""

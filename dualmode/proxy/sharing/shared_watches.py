@@ -13,6 +13,7 @@ another separate watch. Both have then delivered everything up to that revision 
 A watch that is behind, or starts at a future revision, blocks progress responses for its whole upstream stream. A
 client that is kept waiting by this, or that creates such a future watch (`on_future`), is moved to a private stream
 with `take_over`. So is a client whose requests a member might refuse for the whole stream (see `watch_service.py`).
+A move recreates the client's watches, so it waits while their last known revision is compacted (`shared_stream.py`).
 
 Responses that the proxy generates itself, such as the cancellation of a shared watch or a duplicate ID error, need the
 current revision in their header. The proxy obtains it by creating a watch and cancelling it immediately.
@@ -92,6 +93,26 @@ class SharedWatches:
     def has_one_client(self) -> bool:
         """Whether exactly one client uses the stream."""
         return len(self._subscriptions.streams) == 1
+
+    def oldest(self, stream: ClientStream | None = None) -> tuple[bytes, int] | None:
+        """Return the key and the first needed revision of the running watch that a move would set back furthest.
+
+        Only the watches of `stream` count, if it is given. Returns None if there is no such watch.
+        """
+        needs = (
+            (watch.request.key, max(watch.floor, watch.upstream.progress[0]) + 1)
+            for client in (self._subscriptions.streams if stream is None else (stream,))
+            for watch in client.watches.values()
+            if watch.is_confirmed and watch.upstream is not None
+        )
+        return min(needs, key=lambda need: need[1], default=None)
+
+    def pause_future(self, stream: ClientStream) -> None:
+        """Pause a client's watches that start at a future revision until `drained`. They block progress responses."""
+        for watch in stream.watches.values():
+            upstream, start = watch.upstream, watch.request.start_revision
+            if upstream is not None and upstream.is_created and start > max(watch.floor, upstream.made_at + 1):
+                self._subscriptions.pause(watch)
 
     def take_over(self, other: SharedWatches, stream: ClientStream) -> None:
         """Move a client from `other` to this stream, with its watches and pending responses."""

@@ -142,9 +142,13 @@ class Subscriptions:
         """Advance each watch's known progress and request more. Call this every few seconds."""
         for upstream in self.upstream.by_id.values():
             if upstream.is_created:
-                newest = upstream.progress[1]
+                trusted, newest = upstream.progress
+                # A watch that still receives events may be behind, whatever an etcd before 3.5.8 has reported.
+                if upstream.noted_position == upstream.position:
+                    trusted = newest
+                upstream.noted_position = upstream.position
                 is_spoken_of = self.progress.revision > upstream.made_at
-                upstream.progress = (newest, max(newest, self.progress.revision) if is_spoken_of else newest)
+                upstream.progress = (trusted, max(newest, self.progress.revision) if is_spoken_of else newest)
         if self.upstream.by_id:
             self.progress.request_internally()
 

@@ -62,6 +62,7 @@ class Delivery:
             stream.send_outgoing()  # queued output counts as unsent only once it is written
             stream.capacity = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
         if stream.capacity < 0 and not watch.sent_events:
+            watch.floor = max(watch.floor, response.oldest - 1)  # it has missed nothing before this response
             self._pause(watch)
             return
         message = response.addressed_above(watch.watch_id, watch.floor, watch.known_events)

@@ -132,12 +132,31 @@ class SharedWatchService:
         An expired token keeps its existing watches but could not recreate them.
         """
         attachment = self._attachments.get(client)
-        if attachment is None or attachment.shared.watches.has_one_client:
+        if attachment is None or attachment.is_leaving or attachment.shared.watches.has_one_client:
             return
+        attachment.is_leaving = True
         with contained(), suppress(RpcError):
             await attachment.renew_token()
-            if await self._users.refusal(attachment.identity) is None:
+            if await self._users.refusal(attachment.identity) is None and await attachment.until_movable(client):
                 self._isolate(client)
+        attachment.is_leaving = False
+
+    def _on_future(self, client: ClientStream) -> None:
+        """Isolate a client that watches from a future revision, which blocks the progress responses of all."""
+        assert self._nursery is not None, "run() has started"
+        attachment = self._attachments.get(client)
+        if attachment is None or len(client.watches) == 1 or attachment.shared.watches.has_one_client:
+            self._isolate(client)
+        else:
+            attachment.shared.watches.pause_future(client)
+            self._nursery.start_soon(self._isolate_and_resume, attachment, client)
+
+    async def _isolate_and_resume(self, attachment: _Attachment, client: ClientStream) -> None:
+        with contained():
+            await attachment.until_movable(client)
+            self._isolate(client)
+            if not client.is_gone:
+                attachment.shared.watches.drained(client)
 
     def _isolate(self, client: ClientStream) -> None:
         """Give a client a private upstream stream.
@@ -171,7 +190,9 @@ class SharedWatchService:
                 self._inside.on_create(request.create_request)
             refusal = await self._refusal(attachment, client)
             if not attachment.is_isolated:
-                self._isolate_if_needed(attachment.shared, client, request.create_request)
+                await self._isolate_if_needed(attachment, client, request.create_request)
+            if client.is_gone:
+                return
             if refusal is None:
                 attachment.shared.watches.create(client, request.create_request)
             else:
@@ -181,14 +202,17 @@ class SharedWatchService:
         elif kind == "progress_request":
             attachment.shared.watches.request_progress(client)
 
-    def _isolate_if_needed(
-        self, shared: SharedStream, client: ClientStream, request: etcdserverpb.WatchCreateRequest
+    async def _isolate_if_needed(
+        self, attachment: _Attachment, client: ClientStream, request: etcdserverpb.WatchCreateRequest
     ) -> None:
+        shared = attachment.shared
         if shared.watches.upstream_watches >= PROXY_SHARED_WATCHES:
             self._make_private(shared)  # new clients share a new stream
         # Each of a client's watches needs its own upstream watch again after a pause.
         is_crowded = shared.watches.upstream_watches + len(client.watches) >= PROXY_SHARED_WATCHES
         if is_crowded or request.ByteSize() > SHARED_REQUEST_BYTES or len(UnknownFieldSet(request)):
+            if not shared.watches.has_one_client:
+                await attachment.until_movable(client)
             self._isolate(client)
 
     async def _refusal(self, attachment: _Attachment, client: ClientStream) -> RpcError | None:
@@ -217,6 +241,7 @@ class SharedWatchService:
             return
         old = attachment.shared
         self._make_private(old)
+        await attachment.until_movable(client)
         new = await self._for(attachment.identity, is_isolated=attachment.is_isolated)
         if attachment.shared is old and not client.is_gone:
             attachment.shared = new
@@ -251,7 +276,7 @@ class SharedWatchService:
     def _open(self, key: Identity, identity: Identity, connection: UpstreamConnection) -> SharedStream:
         assert self._nursery is not None, "run() has started"
         shared = self._stream(connection, identity)
-        shared.watches.responses.on_future = self._isolate
+        shared.watches.responses.on_future = self._on_future
         shared.key = key
         self._shared[key] = shared
         self._nursery.start_soon(shared.call.run)
@@ -285,7 +310,7 @@ class SharedWatchService:
 class _Attachment:
     """A client's identity and the upstream stream that currently carries its watches."""
 
-    __slots__ = ("identity", "is_isolated", "renew", "shared")
+    __slots__ = ("identity", "is_isolated", "is_leaving", "renew", "shared")
 
     def __init__(self, identity: Identity, renew: Renew | None, shared: SharedStream) -> None:
         self.identity = identity
@@ -293,6 +318,12 @@ class _Attachment:
         self.shared = shared
         #: Whether the client has a private stream and must keep one.
         self.is_isolated = False
+        #: Whether a task is preparing to isolate the client because its progress request is blocked.
+        self.is_leaving = False
+
+    async def until_movable(self, client: ClientStream) -> bool:
+        """Wait until a move would cancel none of the client's watches. Return False if that takes too long."""
+        return await self.shared.until_movable(client, self.identity)
 
     async def renew_token(self) -> None:
         """Replace a token that the proxy obtained for this client if it is no longer valid. Raises RpcError."""

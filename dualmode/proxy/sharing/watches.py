@@ -154,6 +154,7 @@ class UpstreamWatch:
         "kind",
         "made_at",
         "members",
+        "noted_position",
         "on_head",
         "position",
         "progress",
@@ -174,6 +175,8 @@ class UpstreamWatch:
         self.made_at = 0
         #: The revisions of the second-latest and the latest progress response.
         self.progress = (0, 0)
+        #: The value of `position` when `progress` was last updated; -1 before that.
+        self.noted_position = -1
         #: For a watch created only to obtain the current header: the function that receives it.
         self.on_head: Callable[[bytes], None] | None = None
         #: The client that waits for that header.

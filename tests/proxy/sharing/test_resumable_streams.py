@@ -231,6 +231,8 @@ async def test_a_client_with_a_stalled_progress_request_gets_a_private_stream(
             assert not response.is_ended
             return
         proxy.member.respond(b"")
+        await proxy.wait_for_calls(RANGE, 2)  # checks for a compaction
+        proxy.member.respond(b"")
         await proxy.wait_for_calls(WATCH, 2)
         found = [pb.WatchRequest.FromString(message) for message in proxy.member.messages]
         assert [(request.WhichOneof("request_union"), request.create_request.key) for request in found] == [

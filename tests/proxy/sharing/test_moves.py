@@ -1,0 +1,73 @@
+"""A watch that has missed nothing is not cancelled when the proxy moves it to another upstream stream."""
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import COMPACTED
+from dualmode.rpc.grpc.framing import frame
+from tests.proxy.sharing.fake_proxy import RANGE, WATCH, sharing_proxy
+
+
+class Member:
+    """Plays a member whose watched keys never change, and whose history is compacted up to `revision`."""
+
+    def __init__(self, upstreams):
+        self.revision = 5
+        self._upstreams = upstreams
+        self._handled = {}
+
+    async def run(self):
+        while True:
+            for number, call in enumerate(self._upstreams.received):
+                requests = call.messages[self._handled.get(number, 0) :]
+                self._handled[number] = len(call.messages)
+                for request in requests if call.reset_code is None else ():
+                    (self._read if call.head.get(b":path") == RANGE else self._watch)(call, request)
+            await trio.sleep(0.1)
+
+    def _read(self, call, message):
+        if 0 < pb.RangeRequest.FromString(message).revision < self.revision:
+            call.fail(COMPACTED.code, COMPACTED.message.encode())
+        else:
+            call.respond(b"")
+
+    def _watch(self, call, message):
+        def send(**fields):
+            call.send(pb.WatchResponse(header={"revision": self.revision}, **fields).SerializeToString())
+
+        request = pb.WatchRequest.FromString(message)
+        if request.HasField("create_request"):
+            create = request.create_request
+            send(created=True, watch_id=create.watch_id)
+            if 0 < create.start_revision < self.revision:
+                send(canceled=True, watch_id=create.watch_id, compact_revision=self.revision)
+        elif request.HasField("progress_request"):
+            send(watch_id=-1)
+
+
+@pytest.mark.parametrize("cause", ["long key", "future revision", "GOAWAY"])
+async def test_a_quiet_watch_survives_a_move_after_a_compaction(cause, autojump_clock):
+    async with sharing_proxy() as proxy, trio.open_nursery() as nursery:
+        member, upstreams = Member(proxy.upstreams), proxy.upstreams
+        nursery.start_soon(member.run)
+        for _ in range(2):
+            sink, response = proxy.open(WATCH, pb.WatchRequest(create_request={"key": b"quiet"}))
+        await trio.sleep(0.5)
+        member.revision = 50
+        if cause == "GOAWAY":
+            upstreams.is_retired_by_server = True
+            leaving, upstreams.leaving = upstreams.leaving, trio.Event()
+            leaving.set()
+        else:
+            create = {"key": bytes(20_000)} if cause == "long key" else {"key": b"k", "start_revision": 99}
+            data = frame(pb.WatchRequest(create_request=create).SerializeToString())
+            sink.on_data(data, len(data))
+        await trio.sleep(5)
+        await wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
+        _, moved = (call for call in upstreams.received if call.head.get(b":path") == WATCH)
+        keys = {pb.WatchRequest.FromString(message).create_request.key for message in moved.messages}
+        assert keys - {b""} == ({b"quiet"} if cause == "GOAWAY" else {b"quiet", create["key"]})
+        assert not any(pb.WatchResponse.FromString(message).canceled for message in response.messages)
