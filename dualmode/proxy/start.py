@@ -159,6 +159,7 @@ async def _serve_until_stopped(
         nursery.start_soon(serving.certificates.run)
         nursery.start_soon(_expire_deadlines, parts.deadlines)
         nursery.start_soon(parts.departed_clients.run)
+        nursery.start_soon(parts.call_turns.run)
         for part in (parts.watches, parts.logins, parts.keep_alives):
             if part is not None:
                 await nursery.start(part.run)

@@ -118,7 +118,6 @@ def test_arbitrary_frames_do_not_crash_a_server(
     server.receive(b"", 0.0)
     assert server.is_finished
     assert server.open_streams == 0
-    assert server._gathered_bytes == 0 or server._is_ended
 
 
 @pytest.mark.slow

@@ -368,15 +368,6 @@ def test_a_flood_of_frames_that_make_no_progress_closes_the_connection(engine: s
     assert wire.ended.error_code == ErrorCode.ENHANCE_YOUR_CALM
 
 
-def test_the_total_size_of_incomplete_bodies_is_limited(engine: str) -> None:
-    """`gathered_bytes` limits the buffered request bodies of a connection. The stream that exceeds it is reset."""
-    wire = Wire(engine, options=Http2Options(gathered_bytes=100))
-    wire.feed(OPEN, data(1, bytes(60)), headers(3, end=False), data(3, bytes(41)))
-    assert [(sent.stream_id, sent.code) for sent in wire.of_kind(RST_STREAM)] == [(3, ErrorCode.ENHANCE_YOUR_CALM)]
-    wire.feed(data(1, end=True))
-    assert [len(event.body) for event in wire.events_of(RequestReceived)] == [60]
-
-
 def test_the_total_size_of_unread_responses_is_limited(engine: str) -> None:
     """With a window of 0, responses queue up. Once the queue exceeds `queued_bytes`, the next stream is reset.
 

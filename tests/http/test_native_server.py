@@ -36,7 +36,6 @@ from dualmode.http.options import (
     HTTP2_IDLE_FRAMES_BUDGET,
     HTTP2_LOW_WATER_BYTES,
     HTTP2_SETTINGS_TIMEOUT_SECONDS,
-    HTTP2_STREAM_WINDOW_BYTES,
 )
 from tests.http.wire import (
     ACK,
@@ -89,7 +88,7 @@ def test_start_announces_settings_and_window() -> None:
     }
     assert first.kind == SETTINGS
     # The settings are MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_FRAME_SIZE and MAX_HEADER_LIST_SIZE.
-    assert values == {3: 7, 4: HTTP2_STREAM_WINDOW_BYTES, 5: 20_000, 6: HTTP2_HEADER_LIST_BYTES}
+    assert values == {3: 7, 4: 65_536, 5: 20_000, 6: HTTP2_HEADER_LIST_BYTES}
     assert second.kind == WINDOW_UPDATE
     assert int.from_bytes(second.payload, "big") == HTTP2_CONNECTION_WINDOW_BYTES - 65_535
 
@@ -463,7 +462,7 @@ def test_buffered_bodies_trigger_a_window_update_when_half_a_window_is_used() ->
     wire.feed(OPEN)
     wire.feed_separately([data(1, bytes(10_000))] * 11)
     updates = [(sent.stream_id, int.from_bytes(sent.payload, "big")) for sent in wire.of_kind(WINDOW_UPDATE)]
-    assert updates == [(1, 60_000), (0, 110_000)]
+    assert updates == [(1, 100_000 - 25_536), (1, 60_000), (0, 110_000)]  # the first one is the stream's turn
 
 
 def test_streamed_bodies_trigger_a_window_update_only_after_the_application_acknowledges_them() -> None:
@@ -471,12 +470,12 @@ def test_streamed_bodies_trigger_a_window_update_only_after_the_application_ackn
     options = Http2Options(stream_window_bytes=65_535, connection_window_bytes=65_535)
     wire = Wire(body_limit=STREAMED, options=options, auto_respond=False)
     wire.server.receive(OPEN + data(1, bytes(16_384)) * 3, 0.0)
-    assert wire.collect() == []
+    assert [sent.stream_id for sent in wire.collect()] == [0]  # the connection is credited on receipt
     wire.server.acknowledge(1, 1000)
     assert wire.collect() == []
     wire.server.acknowledge(1, 1 << 30)  # more than there is to acknowledge
     updates = [(sent.stream_id, int.from_bytes(sent.payload, "big")) for sent in wire.collect()]
-    assert updates == [(0, 3 * 16_384), (1, 3 * 16_384)]
+    assert updates == [(1, 3 * 16_384)]
 
 
 def test_the_stream_window_is_enforced() -> None:
@@ -873,19 +872,6 @@ def test_a_short_block_that_expands_beyond_the_limit_is_refused() -> None:
     big_name = b"\x40\x7f\xa1\x1e" + b"y" * 4000 + b"\x01x"
     wire.feed(frame(HEADERS, END_HEADERS | END_STREAM, 1, block(*PSEUDO) + big_name + b"\x0f\x2f\x00" * 300))
     assert_closed_as_flood(wire)
-
-
-def test_the_total_size_of_incomplete_bodies_is_limited() -> None:
-    """`gathered_bytes` limits the buffered request bodies of a connection. The stream that exceeds it is reset.
-
-    A body that is completed or reset frees its space.
-    """
-    wire = Wire(options=Http2Options(gathered_bytes=100))
-    wire.feed(OPEN, data(1, bytes(60)), headers(3, end=False), data(3, bytes(40)), headers(5, end=False))
-    wire.feed(data(5, b"x"))
-    assert [(sent.stream_id, sent.code) for sent in wire.of_kind(RST_STREAM)] == [(5, ErrorCode.ENHANCE_YOUR_CALM)]
-    wire.feed(data(1, end=True), reset(3), headers(7, end=False), data(7, bytes(90)), data(7, b"y", end=True))
-    assert [len(event.body) for event in wire.events_of(RequestReceived)] == [60, 91]
 
 
 def test_queued_bytes_are_counted_exactly() -> None:

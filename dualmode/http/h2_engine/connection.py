@@ -66,6 +66,8 @@ class Connection:
         self._has_opened = False
         #: The memory that the queues of streamed responses take.
         self._streamed_bytes = 0
+        #: The number of frames that have left the queues, which grows while the peer is reading.
+        self._sent_from_queues = 0
         self._is_ended = False
         self._reads = 0
         self._now = 0.0
@@ -125,8 +127,8 @@ class Connection:
         """Credit the peer for `flow_bytes` of a streamed body that the driver has consumed."""
         stream = self._streams.get(stream_id)
         if stream is not None and flow_bytes > 0:
-            stream.unacknowledged -= flow_bytes
-            self._credit(stream_id, flow_bytes)
+            stream.unacknowledged -= min(flow_bytes, stream.unacknowledged)
+            self._credit_stream(stream)
 
     def reset_stream(self, stream_id: int, error_code: int) -> None:
         """Send RST_STREAM and remove the stream."""
@@ -138,14 +140,12 @@ class Connection:
         stream = self._streams.pop(stream_id, None)
         if stream is None:
             return None
-        self._credit(stream_id, stream.unacknowledged)
         if stream.queue is not None:
             self._streamed_bytes -= stream.queue.streamed_bytes
         return stream
 
     def _finish(self, stream: Stream) -> None:
         del self._streams[stream.stream_id]
-        self._credit(stream.stream_id, stream.unacknowledged)
         self._budgets.resets_left = min(limits.HTTP2_RESET_BUDGET, self._budgets.resets_left + 1)
 
     def _send_reset(self, stream_id: int, error_code: int) -> None:
@@ -153,14 +153,24 @@ class Connection:
         with suppress(h2.exceptions.NoSuchStreamError):
             self._h2.reset_stream(stream_id, error_code)
 
-    def _credit(self, stream_id: int, flow_bytes: int) -> None:
-        """Return `flow_bytes` to the receive windows.
+    def _credit_connection(self, is_due: bool = False) -> None:
+        """Credit all received data once that is half the window. A stream whose data waits holds back no others."""
+        size_bytes = max(self._options.connection_window_bytes, _DEFAULT_WINDOW_BYTES)
+        spent = size_bytes - self._h2.inbound_flow_control_window
+        if spent > (0 if is_due else size_bytes // 2):
+            self._h2.increment_flow_control_window(spent)
 
-        A stream's unacknowledged bytes are credited when it is removed. Otherwise the connection's window would shrink
-        permanently.
-        """
-        if flow_bytes > 0:
-            self._h2.acknowledge_received_data(flow_bytes, stream_id)
+    def _credit_stream(self, stream: Stream) -> None:
+        """Send a WINDOW_UPDATE for a stream once half of its window has been consumed, if the peer may still send."""
+        self._refill(stream, self._options.stream_window_bytes)
+
+    def _refill(self, stream: Stream, window_bytes: int) -> None:
+        spent = window_bytes - self._options.stream_window_bytes + stream.window_used - stream.unacknowledged
+        if spent > window_bytes // 2 and not stream.peer_ended:
+            stream.window_used -= spent
+            known = self._h2.streams.get(stream.stream_id)  # a later frame of the same read may have closed it
+            if known is not None and not known.closed:
+                self._h2.increment_flow_control_window(spent, stream.stream_id)
 
     # --- Closing -------------------------------------------------------------------------------------------------
 
@@ -259,6 +269,7 @@ class Connection:
             self._streamed_bytes -= queue.streamed_bytes
             chunk = queue.take(capacity)
             self._streamed_bytes += queue.streamed_bytes
+            self._sent_from_queues += 1
             ends = queue.ends and not queue.chunks and queue.trailers is None
             self._h2.send_data(stream_id, bytes(chunk), end_stream=ends)
             if ends:
@@ -315,6 +326,7 @@ class Connection:
             # because a later frame may have closed its stream.
             for event in self._h2.receive_data(data):
                 self._on_event(event)
+            self._credit_connection()
             if self._has_opened:
                 self._has_opened = False
                 self._pump_all()
@@ -372,8 +384,9 @@ class Connection:
         flow_bytes = event.flow_controlled_length
         stream = self._streams.get(event.stream_id)
         if stream is None:
-            self._credit(event.stream_id, flow_bytes)
             return
+        stream.received += len(event.data)
+        stream.window_used += flow_bytes
         if event.data:
             self._budgets.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
         else:

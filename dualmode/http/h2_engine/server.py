@@ -17,12 +17,15 @@ from dualmode.http.interface import (
     RequestReceived,
     RequestStarted,
     StreamEnded,
+    StreamReset,
     streamed_at_most,
 )
 from dualmode.http.keepalive import TOO_MANY_PINGS, PingEnforcement
+from dualmode.http.native.budgets import UnreadOutput
 from dualmode.http.native.errors import UNREAD, Http2ConnectionError
 from dualmode.http.native.header_blocks import date_field
-from dualmode.http.options import HTTP2_UNWANTED_BODY_SECONDS, Http2Options
+from dualmode.http.native.uploads import Uploads
+from dualmode.http.options import HTTP2_UNWANTED_BODY_SECONDS, Http2Options, announced_by_server
 from dualmode.http.validation import MalformedError, request_head
 
 
@@ -30,7 +33,11 @@ class ServerConnection(Connection):
     """An `HttpServerConnection` built on h2."""
 
     def __init__(self, classify: Classifier, options: Http2Options | None = None) -> None:
-        super().__init__(options or Http2Options())
+        options = options or Http2Options()
+        super().__init__(announced_by_server(options))
+        self._uploads = Uploads(options.gathered_bytes)
+        self._upload_window = options.stream_window_bytes
+        self._unread = UnreadOutput(options.streamed_bytes)
         self._classify = classify
         self._enforcement = PingEnforcement(self._options)
 
@@ -71,6 +78,9 @@ class ServerConnection(Connection):
     def _start(self, stream: Stream, head: Fields, ends: bool) -> None:
         assert not stream.head_sent, "a response has one head"
         stream.head_sent = True
+        if stream.is_upload:
+            self._end_upload(stream)
+            self._credit_stream(stream)
         self._note_useful_output()
         pairs, date = head.pairs, self._options.date
         if date is not None and date_field(head, date):
@@ -92,30 +102,72 @@ class ServerConnection(Connection):
         stream = self._streams[stream_id] = Stream(stream_id, head, streamed_at_most(self._classify(head)))
         stream.opened_at = self._now
         stream.is_head_method = head.method == b"HEAD"
-        stream.has_length = content_length > 0
+        stream.content_length = content_length
         if stream.body_limit == STREAMED:
             self._events.append(RequestStarted(stream_id, head))
 
     def _on_body(self, stream: Stream, data: bytes, flow_bytes: int) -> None:
+        if data:
+            self._uploads.note_progress(stream.stream_id, self._now)
+            self._credit_connection(self._uploads.is_credit_due(self._now))
         if stream.body_limit == STREAMED:
             self._hand_over(stream, data, flow_bytes)
             return
-        self._credit(stream.stream_id, flow_bytes)
         if stream.body_limit >= 0:
             stream.body += data
             if len(stream.body) > stream.body_limit:
                 start, stream.body = bytes(stream.body[:BODY_START_BYTES]), bytearray()
                 stream.body_limit = DROPPED
+                self._end_upload(stream)
                 self._events.append(BodyTooLarge(stream.stream_id, stream.head, start))  # type: ignore[arg-type]
-            elif sum(len(other.body) for other in self._streams.values()) > self._options.gathered_bytes:
-                self.reset_stream(stream.stream_id, ErrorCode.ENHANCE_YOUR_CALM)
-                self._budgets.charge_reset()
+        self._credit_stream(stream)
+
+    def _credit_stream(self, stream: Stream) -> None:
+        """Credit a stream, unless its request is large and must first wait for its turn, as in `native`."""
+        window_bytes = self._options.stream_window_bytes
+        if stream.is_upload:
+            if self._uploads.has_turn(stream.stream_id):
+                is_wide = stream.body_limit >= 0 or self._uploads.may_widen(stream.stream_id)
+                self._refill(stream, self._upload_window if is_wide else window_bytes)
+        elif stream.head_sent or stream.body_limit == DROPPED:
+            self._refill(stream, window_bytes)
+        elif not stream.peer_ended and stream.window_used - stream.unacknowledged > window_bytes // 2:
+            stream.is_upload = True
+            size_bytes = stream.body_limit if stream.body_limit >= 0 else self._upload_window
+            if 0 < stream.content_length < size_bytes:
+                size_bytes = stream.content_length
+            self._uploads.request(stream.stream_id, size_bytes)
+            self._grant_turns()
+
+    def _grant_turns(self) -> None:
+        while stream_id := self._uploads.grant(self._now):
+            self._credit_stream(self._streams[stream_id])
+
+    def _end_upload(self, stream: Stream) -> None:
+        if stream.is_upload:
+            stream.is_upload = False
+            self._uploads.release(stream.stream_id)
+            self._grant_turns()
+
+    def _finish(self, stream: Stream) -> None:
+        self._uploads.forget(stream.stream_id)
+        super()._finish(stream)
+
+    def _forget(self, stream_id: int) -> Stream | None:
+        self._uploads.forget(stream_id)
+        stream = super()._forget(stream_id)
+        if stream is not None:
+            self._end_upload(stream)
+        return stream
 
     def _on_end(self, stream_id: int) -> None:
         stream = self._streams.get(stream_id)
         if stream is None:
             return
         stream.peer_ended = True
+        if stream.is_upload:
+            self._uploads.complete(stream_id, stream.received)
+            self._grant_turns()
         if stream.we_ended:
             self._finish(stream)
             return
@@ -127,19 +179,26 @@ class ServerConnection(Connection):
 
     def _our_half_ended(self, stream: Stream) -> None:
         """Finish a stream whose response is complete. As in `native`, a client may first finish sending its body."""
-        if stream.peer_ended or not (stream.has_length or stream.body_limit == DROPPED):
+        if stream.peer_ended or not (stream.content_length > 0 or stream.body_limit == DROPPED):
             super()._our_half_ended(stream)
             return
         stream.we_ended, stream.queue, stream.body_limit = True, None, DROPPED
         stream.responded_at = self._now
-        self._credit(stream.stream_id, stream.unacknowledged)
         stream.unacknowledged = 0
+        self._credit_stream(stream)
 
     def _check_timeouts(self, now: float) -> None:
         super()._check_timeouts(now)
         for stream in list(self._streams.values()):
             if stream.we_ended and now - stream.responded_at >= HTTP2_UNWANTED_BODY_SECONDS:
                 self.reset_stream(stream.stream_id, ErrorCode.NO_ERROR)
+            elif stream.unacknowledged:
+                self._uploads.note_progress(stream.stream_id, now)
+        for stream_id in self._uploads.stalled(now):
+            if self._streams[stream_id].is_announced:
+                self._events.append(StreamReset(stream_id, ErrorCode.ENHANCE_YOUR_CALM, by_peer=False))
+            self.reset_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM)
+        self._unread.check(self._streamed_bytes, self._sent_from_queues, now)
 
     def _check_ping_rate(self) -> None:
         if self._enforcement.is_too_many(self._now, bool(self._streams)):

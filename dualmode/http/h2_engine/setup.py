@@ -10,6 +10,7 @@ import h2.events
 import h2.settings
 import hpack
 
+from dualmode.http.native.header_cost import CHEAP_BLOCK_BYTES, check_cost
 from dualmode.http.options import HTTP2_DROPPED_HEADER_LISTS, Http2Options
 
 
@@ -31,6 +32,15 @@ class _Encoder(hpack.Encoder):
     @header_table_size.setter
     def header_table_size(self, value: int) -> None:
         pass
+
+
+class _Decoder(hpack.Decoder):
+    """An HPACK decoder that refuses a block whose decoding would hold up the event loop."""
+
+    def decode(self, data: bytes, raw: bool = False) -> Any:
+        if len(data) > CHEAP_BLOCK_BYTES:
+            check_cost(data)
+        return super().decode(data, raw)
 
 
 class _Connection(h2.connection.H2Connection):
@@ -58,6 +68,7 @@ def set_up(options: Http2Options, is_client: bool) -> h2.connection.H2Connection
     connection = _Connection(config)
     connection.local_settings = h2.settings.Settings(client=is_client, initial_values=_settings(options, is_client))
     connection.encoder = _Encoder()
+    connection.decoder = _Decoder()
     connection.decoder.max_header_list_size = options.header_list_bytes * HTTP2_DROPPED_HEADER_LISTS
     return connection
 

@@ -12,19 +12,22 @@ class Stream:
     __slots__ = (
         "body",
         "body_limit",
-        "has_length",
+        "content_length",
         "head",
         "head_sent",
         "is_head_method",
+        "is_upload",
         "is_whole",
         "opened_at",
         "peer_ended",
         "queue",
+        "received",
         "responded_at",
         "stream_id",
         "trailers",
         "unacknowledged",
         "we_ended",
+        "window_used",
     )
 
     def __init__(self, stream_id: int, head: RequestHead | None, body_limit: int) -> None:
@@ -35,6 +38,12 @@ class Stream:
         self.trailers: Pairs = ()
         #: Flow-controlled bytes that were passed to the driver and not yet acknowledged.
         self.unacknowledged = 0
+        #: The number of body bytes received.
+        self.received = 0
+        #: How far the receive window is below its initial size. It is negative for a request that has its turn.
+        self.window_used = 0
+        #: Server only: whether the stream has or awaits a turn (see `native/uploads.py`).
+        self.is_upload = False
         self.queue: SendQueue | None = None
         self.head_sent = False
         #: Server only: when the request's head arrived.
@@ -44,8 +53,8 @@ class Stream:
         self.is_whole = False
         self.peer_ended = False
         self.we_ended = False
-        #: Whether the client declared a non-zero body length.
-        self.has_length = False
+        #: The body length that the client declared; negative if it declared none.
+        self.content_length = -1
         #: When the response ended, if the request had not ended by then.
         self.responded_at = 0.0
 

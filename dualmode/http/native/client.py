@@ -199,7 +199,6 @@ class ClientConnection(Connection):
 
     def _on_body(self, stream: Stream, payload: bytes, flow_bytes: int, end_stream: int) -> None:
         if not stream.response_head:
-            self._incoming.consumed += flow_bytes
             raise Http2StreamError(stream.stream_id, ErrorCode.PROTOCOL_ERROR, "DATA before the response head")
         if flow_bytes:
             stream.unacknowledged += flow_bytes

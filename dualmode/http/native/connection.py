@@ -236,8 +236,6 @@ class Connection:
             return  # it was credited when the stream was removed
         flow_bytes = min(flow_bytes, stream.unacknowledged)
         stream.unacknowledged -= flow_bytes
-        self._incoming.consumed += flow_bytes
-        self._credit_connection()
         self._credit_stream(stream)
 
     def _sendable(self, stream_id: int) -> Stream | None:
@@ -272,25 +270,27 @@ class Connection:
 
     # --- Window updates ------------------------------------------------------------------------------------------
 
-    def _credit_connection(self) -> None:
-        """Send a WINDOW_UPDATE for the connection once half of its window has been consumed."""
-        increment = self._incoming.credit()
+    def _credit_connection(self, is_due: bool = False) -> None:
+        """Send a WINDOW_UPDATE for the connection once half of its window has been consumed, or now if `is_due`."""
+        increment = self._incoming.credit(is_due)
         if increment:
             self._outgoing.parts.append(build_window_update(0, increment))
 
     def _credit_stream(self, stream: Stream) -> None:
         """Send a WINDOW_UPDATE for a stream once half of its window has been consumed, if the peer may still send."""
-        spent = self._stream_window - stream.window_left - stream.unacknowledged
-        if spent > self._stream_window // 2 and stream.state <= HALF_CLOSED_LOCAL:
+        self._refill(stream, self._stream_window)
+
+    def _refill(self, stream: Stream, window_bytes: int) -> None:
+        spent = window_bytes - stream.window_left - stream.unacknowledged
+        if spent > window_bytes // 2 and stream.state <= HALF_CLOSED_LOCAL:
             stream.window_left += spent
             self._outgoing.parts.append(build_window_update(stream.stream_id, spent))
 
     # --- Removing streams ----------------------------------------------------------------------------------------
 
     def _remove(self, stream: Stream) -> None:
-        """Remove a stream, and release its share of the connection's window and its queue."""
+        """Remove a stream, and release its queue."""
         del self._streams[stream.stream_id]
-        self._incoming.consumed += stream.unacknowledged
         if stream.queue is not None:
             self._outgoing.drop(stream)
 
@@ -653,9 +653,9 @@ class Connection:
         incoming.left -= flow_bytes
         if incoming.left < 0:
             raise Http2ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the connection's window")
+        incoming.consumed += flow_bytes  # a stream whose data waits must not hold back the others
         stream = self._streams.get(stream_id)
         if stream is None or stream.state > HALF_CLOSED_LOCAL:
-            incoming.consumed += flow_bytes
             check_shape(DATA, stream_id, flow_bytes)
             self._budgets.charge_idle_frame()
             self._table.check_frame(DATA, stream_id)
@@ -669,14 +669,12 @@ class Connection:
         size_bytes = stream.received = stream.received + len(payload)
         stream.window_left -= flow_bytes
         if stream.window_left < 0:
-            incoming.consumed += flow_bytes
             raise Http2StreamError(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the stream's window")
         promised = stream.content_length
         if promised >= 0 and (size_bytes > promised or (flags & END_STREAM and size_bytes != promised)):
-            incoming.consumed += flow_bytes
             raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, "DATA and content-length differ")
         self._on_body(stream, payload, flow_bytes, flags & END_STREAM)
 
     def _on_body(self, stream: Stream, payload: bytes, flow_bytes: int, end_stream: int) -> None:
-        """Handle valid DATA. Each role implements this, and must credit any bytes that the driver does not get."""
+        """Handle valid DATA. Each role implements this."""
         raise NotImplementedError

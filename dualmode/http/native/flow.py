@@ -21,7 +21,7 @@ MAX_WINDOW: Final = 2**31 - 1
 class ReceiveWindow:
     """A receive window: what the peer may still send (`left`), and what is consumed but not yet credited.
 
-    Invariant: left + consumed + bytes delivered but not consumed = size_bytes.
+    Invariant: left + consumed = size_bytes.
     """
 
     __slots__ = ("consumed", "left", "threshold")
@@ -32,10 +32,10 @@ class ReceiveWindow:
         #: Crediting at half the window keeps updates rare without ever stalling the peer.
         self.threshold = size_bytes // 2
 
-    def credit(self) -> int:
+    def credit(self, is_due: bool = False) -> int:
         """Return the increment to send in a WINDOW_UPDATE, or 0 if it is not yet worth a frame."""
         increment = self.consumed
-        if increment <= self.threshold:
+        if increment <= self.threshold and not is_due:
             return 0
         self.consumed = 0
         self.left += increment

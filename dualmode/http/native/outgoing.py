@@ -57,6 +57,7 @@ class Outgoing:
         "initial_window",
         "parts",
         "queued_bytes",
+        "sent_from_queues",
         "streamed_bytes",
         "waiting",
         "window",
@@ -74,6 +75,8 @@ class Outgoing:
         self.queued_bytes = 0
         #: The memory that the queues of streamed responses take.
         self.streamed_bytes = 0
+        #: The number of frames that have left the queues, which grows while the peer is reading.
+        self.sent_from_queues = 0
         self._size_update = b""
         self._table_bytes = settings.DEFAULT_HEADER_TABLE_BYTES
 
@@ -159,6 +162,7 @@ class Outgoing:
             chunk = queue.take(size_bytes)
             self.queued_bytes -= len(chunk)
             self._write_data(stream, chunk, end=queue.ends and not queue.chunks and queue.trailers is None)
+            self.sent_from_queues += 1
             frames -= 1
         self.streamed_bytes += queue.streamed_bytes
         if queue.chunks:

@@ -25,15 +25,23 @@ from dualmode.http.interface import (
     RequestReceived,
     RequestStarted,
     StreamEnded,
+    StreamReset,
 )
 from dualmode.http.keepalive import TOO_MANY_PINGS, PingEnforcement
+from dualmode.http.native.budgets import UnreadOutput
 from dualmode.http.native.connection import Connection
 from dualmode.http.native.errors import UNREAD, Http2ConnectionError, Http2StreamError
 from dualmode.http.native.frames import DATA, END_STREAM, HEADERS, frame_start
 from dualmode.http.native.header_blocks import HTTP2_REMEMBERED_BLOCK_BYTES, HeaderDecoder, block_of, date_field
 from dualmode.http.native.states import HALF_CLOSED_LOCAL, HALF_CLOSED_REMOTE, OPEN, RESET_BY_US
 from dualmode.http.native.stream import Stream
-from dualmode.http.options import HTTP2_IDLE_FRAMES_BUDGET, HTTP2_UNWANTED_BODY_SECONDS, Http2Options
+from dualmode.http.native.uploads import Uploads
+from dualmode.http.options import (
+    HTTP2_IDLE_FRAMES_BUDGET,
+    HTTP2_UNWANTED_BODY_SECONDS,
+    Http2Options,
+    announced_by_server,
+)
 from dualmode.http.validation import MalformedError, request_head, trailer_fields
 
 #: Consecutive DATA frames of one stream in one read are joined into one event, up to this size.
@@ -53,14 +61,16 @@ class ServerConnection(Connection):
     """An `HttpServerConnection` for HTTP/2. `classify` is not called again for a head that is cached."""
 
     def __init__(self, classify: Classifier, options: Http2Options | None = None) -> None:
-        super().__init__(options or Http2Options())
+        options = options or Http2Options()
+        super().__init__(announced_by_server(options))
         self._classify = classify
         self._decoder: HeaderDecoder[Remembered] = HeaderDecoder(self._options.header_list_bytes)
         #: Requests by their header list with the value of `grpc-timeout` left out.
         self._deadline_heads: dict[Pairs, Remembered] = {}
         self._enforcement = PingEnforcement(self._options)
-        #: The size of the partly received bodies of all streams.
-        self._gathered_bytes = 0
+        self._uploads = Uploads(options.gathered_bytes)
+        self._upload_window = options.stream_window_bytes
+        self._unread = UnreadOutput(options.streamed_bytes)
         #: The streams whose response is complete while their body is still arriving, with the time of the response.
         self._responded_early: dict[int, float] = {}
 
@@ -146,7 +156,6 @@ class ServerConnection(Connection):
     def _on_body(self, stream: Stream, payload: bytes, flow_bytes: int, end_stream: int) -> None:
         body_limit = stream.body_limit
         if body_limit >= 0:
-            self._incoming.consumed += flow_bytes
             if end_stream and stream.body is None and len(payload) <= body_limit:
                 # The common case: the body is a single frame.
                 stream.state = HALF_CLOSED_REMOTE
@@ -156,15 +165,15 @@ class ServerConnection(Connection):
         elif body_limit != DROPPED:
             if end_stream and stream.fresh_in == self._reads and stream.received == len(payload) and payload:
                 # The whole body arrived in the same read as the head, so the driver has not seen the event yet.
-                self._incoming.consumed += flow_bytes
                 stream.state = HALF_CLOSED_REMOTE
                 stream.fresh.body = payload
                 return
             if flow_bytes:
                 stream.unacknowledged += flow_bytes
                 self._add_data(stream.stream_id, payload, flow_bytes)
-        else:
-            self._incoming.consumed += flow_bytes
+        if stream.is_upload and payload:
+            self._uploads.note_progress(stream.stream_id, self._now)
+            self._credit_connection(self._uploads.is_credit_due(self._now))
         if end_stream:
             self._peer_half_ended(stream, _NO_FIELDS)
         elif body_limit >= DROPPED and body_limit != STREAMED:
@@ -191,11 +200,9 @@ class ServerConnection(Connection):
         if stream.received > stream.body_limit:
             start = (self._stop_gathering(stream, BODY_START_BYTES) + payload)[:BODY_START_BYTES]
             stream.body_limit = DROPPED
+            self._end_upload(stream)
             self._events.append(BodyTooLarge(stream.stream_id, stream.head, start))  # type: ignore[arg-type]
             return
-        if self._gathered_bytes + len(payload) > self._options.gathered_bytes:
-            raise Http2StreamError(stream.stream_id, ErrorCode.ENHANCE_YOUR_CALM, "too many unfinished bodies")
-        self._gathered_bytes += len(payload)
         if stream.body is None:
             stream.body = bytearray(payload)
         else:
@@ -206,7 +213,6 @@ class ServerConnection(Connection):
         body = stream.body
         if body is None:
             return b""
-        self._gathered_bytes -= len(body)
         stream.body = None
         return bytes(body) if at_most_bytes is None else bytes(body[:at_most_bytes])
 
@@ -218,6 +224,9 @@ class ServerConnection(Connection):
             self._remove(stream)
             return
         stream.state = HALF_CLOSED_REMOTE
+        if stream.is_upload:
+            self._uploads.complete(stream.stream_id, stream.received)
+            self._grant_turns()
         if stream.body_limit >= 0:
             body = self._stop_gathering(stream)
             self._events.append(RequestReceived(stream.stream_id, stream.head, body))  # type: ignore[arg-type]
@@ -226,8 +235,9 @@ class ServerConnection(Connection):
 
     def _remove(self, stream: Stream) -> None:
         super()._remove(stream)
-        if stream.body is not None:
-            self._stop_gathering(stream)
+        stream.body = None
+        self._uploads.forget(stream.stream_id)
+        self._end_upload(stream)
         if stream.state == HALF_CLOSED_LOCAL:
             del self._responded_early[stream.stream_id]
 
@@ -235,6 +245,50 @@ class ServerConnection(Connection):
         """Return whether the stream has been neither reset nor completely responded to."""
         stream = self._streams.get(stream_id)
         return stream is not None and stream.state != HALF_CLOSED_LOCAL
+
+    # --- Large request bodies ------------------------------------------------------------------------------------
+
+    def _credit_stream(self, stream: Stream) -> None:
+        """Credit a stream, unless its request is large and must first wait for its turn."""
+        if stream.is_upload:
+            if self._uploads.has_turn(stream.stream_id):
+                is_wide = stream.body_limit >= 0 or self._uploads.may_widen(stream.stream_id)
+                self._refill(stream, max(self._upload_window if is_wide else 0, self._stream_window))
+        elif stream.head_sent or stream.body_limit == DROPPED:
+            self._refill(stream, self._stream_window)
+        elif stream.state == OPEN and stream.window_left + stream.unacknowledged < (self._stream_window + 1) // 2:
+            stream.is_upload = True
+            size_bytes = stream.body_limit if stream.body_limit >= 0 else self._upload_window
+            if 0 < stream.content_length < size_bytes:
+                size_bytes = stream.content_length
+            self._uploads.request(stream.stream_id, size_bytes)
+            self._grant_turns()
+
+    def _grant_turns(self) -> None:
+        while stream_id := self._uploads.grant(self._now):
+            self._credit_stream(self._streams[stream_id])
+
+    def _end_upload(self, stream: Stream) -> None:
+        """End a stream's turn or its wait, because its request no longer has to be kept."""
+        if stream.is_upload:
+            stream.is_upload = False
+            self._uploads.release(stream.stream_id)
+            self._grant_turns()
+
+    def _start_responding(self, stream: Stream) -> None:
+        stream.head_sent = True
+        if stream.is_upload:
+            self._end_upload(stream)
+            self._credit_stream(stream)
+
+    def _reset_stalled_uploads(self, now: float) -> None:
+        for stream_id in self._uploads.unfinished():
+            if self._streams[stream_id].unacknowledged:
+                self._uploads.note_progress(stream_id, now)
+        for stream_id in self._uploads.stalled(now):
+            if self._is_announced(self._streams[stream_id]):
+                self._events.append(StreamReset(stream_id, ErrorCode.ENHANCE_YOUR_CALM, by_peer=False))
+            self.reset_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM)
 
     # --- Responses -----------------------------------------------------------------------------------------------
 
@@ -252,6 +306,7 @@ class ServerConnection(Connection):
             or head_block is None
             or stream.state != HALF_CLOSED_REMOTE
             or stream.head_sent
+            or stream.is_upload
             or stream.is_head_method
             or not size_bytes  # there would be no DATA frame
             or size_bytes > outgoing.window
@@ -268,7 +323,6 @@ class ServerConnection(Connection):
             b"".join((head.as_head, number, head_block, data_start, number, body, end, number, trailers.block))
         )
         del self._streams[stream_id]
-        self._incoming.consumed += stream.unacknowledged
         self._enforcement.forgiven = True
         budgets = self._budgets
         budgets.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
@@ -292,7 +346,7 @@ class ServerConnection(Connection):
             self._outgoing.write_headers(stream.stream_id, head, END_STREAM, date_field(head, self._options.date))
             self._our_half_ended(stream)
             return
-        stream.head_sent = True
+        self._start_responding(stream)
         self._outgoing.write_headers(stream.stream_id, head, 0, date_field(head, self._options.date))
         ended = self._outgoing.send(stream, body, end=trailers is None, is_whole=True)
         if trailers is not None:
@@ -306,7 +360,7 @@ class ServerConnection(Connection):
         if stream is None:
             return
         assert not stream.head_sent, "a response has one head"
-        stream.head_sent = True
+        self._start_responding(stream)
         self._note_useful_output()
         self._outgoing.write_headers(stream_id, head, 0, date_field(head, self._options.date))
 
@@ -341,12 +395,14 @@ class ServerConnection(Connection):
         stream.state = HALF_CLOSED_LOCAL
         stream.body_limit = DROPPED
         self._responded_early[stream.stream_id] = self._now
-        self._incoming.consumed += stream.unacknowledged
         stream.unacknowledged = 0
+        self._end_upload(stream)
         self._credit_stream(stream)
 
     def _check_timeouts(self, now: float) -> None:
         super()._check_timeouts(now)
+        self._unread.check(self._outgoing.streamed_bytes, self._outgoing.sent_from_queues, now)
+        self._reset_stalled_uploads(now)
         for stream_id, since in list(self._responded_early.items()):
             if now - since >= HTTP2_UNWANTED_BODY_SECONDS:
                 self.reset_stream(stream_id, ErrorCode.NO_ERROR)

@@ -31,7 +31,7 @@ from dualmode.proxy.endpoints.http_connection import HttpConnection
 from dualmode.proxy.endpoints.pool import limit_cancellations
 from dualmode.proxy.endpoints.probing import OtherClusterError, is_draining, probe_endpoint
 from dualmode.proxy.endpoints.tls import EndpointTls
-from dualmode.proxy.limits import DIALS, PROXY_HEALTH_SECONDS
+from dualmode.proxy.limits import DIALS, OTHER_CLUSTER_DIALS, PROXY_HEALTH_SECONDS
 from dualmode.runtime import log
 from dualmode.urls import Url
 
@@ -39,8 +39,8 @@ from dualmode.urls import Url
 _CHECKS_PER_TIMEOUT: Final = 4
 
 
-#: The number of idle HTTP/1.1 connections kept open to each endpoint.
-PROXY_IDLE_HTTP_CONNECTIONS: Final = 16
+#: The idle HTTP/1.1 connections kept for a few seconds to each endpoint: as many as one client can keep busy.
+PROXY_IDLE_HTTP_CONNECTIONS: Final = 128
 
 _log = log.get("proxy")
 #: The dial timeout if none is configured. Linux gives up on an unresponsive address after 127 s; a server that accepts
@@ -118,19 +118,23 @@ class EndpointConnector:
         OtherClusterError is raised only if none of them has reached this proxy's cluster.
         """
         unfit: Opened | None = None
+        unfit_dials = 0
         try:
-            for dial in range(1, DIALS + 1):
+            for dial in range(1, OTHER_CLUSTER_DIALS + 1):
                 try:
                     opened = await self._open_once(target, start_task)
                 except PeerError as error:
-                    if isinstance(error, OtherClusterError) and dial < DIALS:
+                    if isinstance(error, OtherClusterError) and dial < OTHER_CLUSTER_DIALS:
                         continue
+                    if isinstance(error, OtherClusterError) and unfit is not None and not unfit.connection.is_open:
+                        raise PeerError(f"{target}: {unfit.connection.reason}") from None
                     if unfit is None or not unfit.connection.is_open:
                         raise
                     break
                 if unfit is not None:
                     unfit.connection.close()
-                if not opened.info.problem or opened.info.is_silent:
+                unfit_dials += 1
+                if not opened.info.problem or opened.info.is_silent or unfit_dials == DIALS:
                     return opened
                 unfit = opened
         except BaseException:

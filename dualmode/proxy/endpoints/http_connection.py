@@ -14,7 +14,7 @@ import trio
 from dualmode.client.allowed_addresses import EndpointInfo, EndpointRule
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.probing import OtherClusterError, info_from_json
-from dualmode.proxy.limits import DIALS, PROXY_HEALTH_SECONDS, SILENCE_SECONDS
+from dualmode.proxy.limits import DIALS, OTHER_CLUSTER_DIALS, PROXY_HEALTH_SECONDS, SILENCE_SECONDS
 from dualmode.urls import Url
 
 _STATUS: Final = b"/v3/maintenance/status"
@@ -70,16 +70,16 @@ class HttpConnection:
 
     async def _find_member(self, rule: EndpointRule, request: httpx.Request) -> None:
         """Reconnect a few times until the socket leads to a healthy member, or at least to the right cluster."""
-        has_reached_cluster = False
-        for dial in range(1, DIALS + 1):
+        permitted_dials = 0
+        for _ in range(OTHER_CLUSTER_DIALS):
             info = await self._probe(request)
             refusal = rule.refuses(self._target, info) if info.cluster_id else ""
-            if not refusal and (not info.problem or dial == DIALS):
+            permitted_dials += not refusal
+            if not refusal and (not info.problem or permitted_dials == DIALS):
                 self._probed_at = trio.current_time()
                 return
-            has_reached_cluster |= not refusal
             await self.aclose()
-        raise (PeerError if has_reached_cluster else OtherClusterError)(refusal)
+        raise (PeerError if permitted_dials else OtherClusterError)(refusal or info.problem)
 
     async def _probe(self, request: httpx.Request) -> EndpointInfo:
         headers = [(name, value) for name, value in request.headers.raw if name.lower() in _PROBE_HEADERS]

@@ -13,6 +13,7 @@ from dualmode.http.interface import WHOLE_OR_STREAMED, ErrorCode, Pairs, Request
 from dualmode.http.routing import Link, Sink
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import headers
+from dualmode.proxy.forwarding.call_turns import SMALL_RESPONSE_BYTES, CallTurns
 from dualmode.proxy.forwarding.grpc_streamed_call import StreamedCall
 from dualmode.proxy.forwarding.headers import ForwardedHead
 from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
@@ -22,21 +23,23 @@ from dualmode.urls import Url
 
 
 class GrpcForwardRoute:
-    """The route of forwarded gRPC calls. The owner of `deadlines` must tick it."""
+    """The route of forwarded gRPC calls. The owner of `deadlines` must tick it, and that of `turns` must run it."""
 
     body_limit = WHOLE_OR_STREAMED
 
-    def __init__(self, upstreams: Upstreams, deadlines: Deadlines) -> None:
+    def __init__(self, upstreams: Upstreams, deadlines: Deadlines, turns: CallTurns | None = None) -> None:
+        self._turns = turns
         self._upstreams = upstreams
         self._deadlines = deadlines
         self._scheme = upstreams.scheme
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         forwarded = headers.forwarded_head(head, self._scheme)
+        turns = self._turns if forwarded.needs_turn else None
         if body:
-            return forward_buffered(self._upstreams, self._deadlines, link, stream_id, forwarded, body)
+            return forward_buffered(self._upstreams, self._deadlines, link, stream_id, forwarded, body, turns)
         call = StreamedCall(self._upstreams, self._deadlines, link, stream_id, forwarded)
-        call.start()
+        call.start(turns)
         return call.from_client
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
@@ -49,11 +52,13 @@ class BufferedCall:
     __slots__ = (
         "_attempts",
         "_body",
+        "_client",
         "_deadlines",
         "_head",
         "_link",
         "_rest",
         "_stream_id",
+        "_turns",
         "_upstreams",
         "connection",
         "deadline_seconds",
@@ -78,6 +83,39 @@ class BufferedCall:
         self.connection: UpstreamConnection | None = None
         self.server_stream = 0
         self.is_over = False
+        #: Set if the call needs a turn, and the client's key while it has one.
+        self._turns: CallTurns | None = None
+        self._client = 0
+
+    def begin_in_turn(self, turns: CallTurns) -> None:
+        """Begin now, or when the client's connection has a free turn."""
+        self._turns = turns
+        client = id(self._link.peer)
+        if turns.take(client):
+            self._client = client
+            self.begin()
+        else:
+            turns.wait(client, self)
+
+    def take_turn(self) -> bool:
+        if self.is_over or not self._link.is_awaited(self._stream_id):
+            return False
+        self._client = id(self._link.peer)
+        self.begin()
+        return True
+
+    def give_up(self, error: RpcError) -> None:
+        if not self.is_over:
+            self._fail(error)
+
+    def _end_turn(self, response_bytes: int) -> None:
+        turns, client = self._turns, self._client
+        if turns is not None and client:
+            self._client = 0
+            if response_bytes < SMALL_RESPONSE_BYTES:
+                turns.release(client)
+            else:
+                turns.release_when_read(client, self._link, self._stream_id)
 
     def begin(self) -> None:
         """Open the upstream stream, now or as soon as a connection has capacity."""
@@ -138,6 +176,8 @@ class BufferedCall:
         self._link.respond(
             self._stream_id, headers.grpc_response(status, fields), data, headers.grpc_trailers(trailers)
         )
+        if self._client:
+            self._end_turn(len(data))
 
     def on_head(self, status: int, fields: Pairs) -> None:
         """Hand the call over to a `StreamedCall`, because the response is incomplete."""
@@ -170,13 +210,15 @@ class BufferedCall:
         if rest is None:
             assert self.connection is not None, "a response implies a connection"
             rest = self._rest = StreamedCall(self._upstreams, self._deadlines, self._link, self._stream_id, self._head)
-            rest.adopt(self.connection, self.server_stream)
+            rest.adopt(self.connection, self.server_stream, self._turns)
+            self._client = 0
             self._deadlines.replace(self, rest)
         return rest
 
     def _end(self) -> None:
         self.is_over = True
         self._body = b""  # a queue of waiting calls may still refer to this one
+        self._end_turn(0)
         if self.deadline_seconds:
             self._deadlines.forget(self)
 
@@ -213,12 +255,21 @@ class BufferedCallClient:
 
 
 def forward_buffered(
-    upstreams: Upstreams, deadlines: Deadlines, link: Link, stream_id: int, head: ForwardedHead, body: bytes
+    upstreams: Upstreams,
+    deadlines: Deadlines,
+    link: Link,
+    stream_id: int,
+    head: ForwardedHead,
+    body: bytes,
+    turns: CallTurns | None = None,
 ) -> Sink | None:
     """Forward a complete request. Return its sink, or None if the call has already finished."""
     call = BufferedCall(upstreams, deadlines, link, stream_id, head, body)
     timeout_seconds = head.timeout_seconds
     if timeout_seconds is not None:
         deadlines.park(call, timeout_seconds)
-    call.begin()
+    if turns is None:
+        call.begin()
+    else:
+        call.begin_in_turn(turns)
     return None if call.is_over else BufferedCallClient(call)

@@ -4,6 +4,9 @@ Headers, data and trailers are passed on as they arrive, and a reset of one stre
 to end: data is acknowledged only when the other side has accepted it. A slow reader therefore holds back only its own
 sender, and the memory per call is bounded.
 
+A unary request is passed on only when it is complete, so that a slow client holds nothing at the member. The client's
+connection limits how many large ones are in the proxy at a time (see `http/native/uploads.py`).
+
 The request is retained until the response begins, so that it can go to another member if `retry_rule.py` allows that.
 The client's deadline covers all attempts together.
 """
@@ -17,8 +20,10 @@ from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import ErrorCode, Fields, Pairs
 from dualmode.http.routing import Link
+from dualmode.limits import RECEIVE_BYTES
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import headers
+from dualmode.proxy.forwarding.call_turns import CallTurns
 from dualmode.proxy.forwarding.headers import ForwardedHead
 from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
 from dualmode.proxy.limits import RETAINED_BYTES, UNSENT_BYTES
@@ -28,6 +33,10 @@ from dualmode.urls import Url
 
 #: A member responds to none of these methods before it has received a message.
 _KNOWN_PATHS: Final = frozenset(f"/{name}".encode() for name in METHODS)
+#: The methods whose request is one message that may be large.
+_UNARY_PATHS: Final = frozenset(
+    f"/{name}".encode() for name in METHODS if name.startswith(("etcdserverpb.KV/", "v3electionpb.", "v3lockpb."))
+)
 
 
 class StreamedCall:
@@ -37,6 +46,7 @@ class StreamedCall:
         "_awaits_request",
         "_body",
         "_chosen",
+        "_client",
         "_deadlines",
         "_has_responded",
         "_head",
@@ -44,6 +54,7 @@ class StreamedCall:
         "_is_finished",
         "_request",
         "_reserved",
+        "_turns",
         "_unacknowledged_client_bytes",
         "_unacknowledged_server_bytes",
         "_upstreams",
@@ -88,9 +99,14 @@ class StreamedCall:
         #: Flow-control bytes withheld because the other side has not accepted the data yet.
         self._unacknowledged_client_bytes = 0
         self._unacknowledged_server_bytes = 0
+        #: Set if the call needs a turn, and the client's key while it has one.
+        self._turns: CallTurns | None = None
+        self._client = 0
 
-    def adopt(self, connection: UpstreamConnection, server_stream: int) -> None:
-        """Take over a call whose complete request was sent on `connection` and whose response has not begun."""
+    def adopt(self, connection: UpstreamConnection, server_stream: int, turns: CallTurns | None = None) -> None:
+        """Take over a call whose complete request was sent on `connection`, and its turn if it has one in `turns`."""
+        self._turns = turns
+        self._client = 0 if turns is None else id(self.link.peer)
         self.connection = connection
         self.server_stream = server_stream
         self._request.drop()
@@ -98,12 +114,39 @@ class StreamedCall:
 
     # --- From the client to the member ------------------------------------------------------------------------
 
-    def start(self) -> None:
-        """Start the deadline and begin forwarding."""
+    def start(self, turns: CallTurns | None = None) -> None:
+        """Start the deadline and begin forwarding, after taking a turn if `turns` is given."""
         timeout_seconds = self.head.timeout_seconds
         if timeout_seconds is not None:
             self._deadlines.park(self, timeout_seconds)
+        self._turns = turns
+        if turns is None:
+            self.begin()
+        elif turns.take(id(self.link.peer)):
+            self._client = id(self.link.peer)
+            self.begin()
+        else:
+            turns.wait(id(self.link.peer), self)
+
+    def take_turn(self) -> bool:
+        if self._is_finished or not self.link.is_awaited(self.stream_id):
+            return False
+        self._client = id(self.link.peer)
         self.begin()
+        return True
+
+    def give_up(self, error: RpcError) -> None:
+        if not self._is_finished:
+            self._fail(error)
+
+    def _end_turn(self, *, has_response: bool) -> None:
+        turns, client = self._turns, self._client
+        if turns is not None and client:
+            self._client = 0
+            if has_response:
+                turns.release_when_read(client, self.link, self.stream_id)
+            else:
+                turns.release(client)
 
     def begin(self) -> None:
         """Open the upstream stream after the current read, which may complete the request, or once connected."""
@@ -130,17 +173,30 @@ class StreamedCall:
             self.begin()
             return
         is_unfinished = not self._is_client_done
-        # Many clients send the head and the message separately. That is not worth a reserved connection.
-        self._awaits_request = is_unfinished and self._request.is_empty and self.head.path in _KNOWN_PATHS
+        self._awaits_request = is_unfinished and self._is_worth_waiting()
         if self._awaits_request:
+            self._credit_buffered()
             return
-        connection = self._upstreams.for_client(chosen, self.link.peer, is_bulk=is_unfinished)
+        is_bulk = is_unfinished or (self._request.size_bytes > RECEIVE_BYTES and chosen.waiting_bytes > UNSENT_BYTES)
+        connection = self._upstreams.for_client(chosen, self.link.peer, is_bulk=is_bulk)
         if connection is None:
             self._upstreams.when_capacity(chosen, self._resume)
             return
         self._open(connection)
-        if is_unfinished:
+        if is_unfinished or (is_bulk and connection is not chosen):
             self._reserve(connection)
+
+    def _is_worth_waiting(self) -> bool:
+        """Return whether to wait for more of the request, instead of reserving a connection for it."""
+        size_bytes = self._request.size_bytes
+        if self.head.path in _UNARY_PATHS:
+            return size_bytes <= RETAINED_BYTES
+        return not size_bytes and self.head.path in _KNOWN_PATHS  # many clients send the head and the body separately
+
+    def _credit_buffered(self) -> None:
+        if self._unacknowledged_client_bytes:
+            self.link.acknowledge(self.stream_id, self._unacknowledged_client_bytes)
+            self._unacknowledged_client_bytes = 0
 
     def _reserve(self, connection: UpstreamConnection) -> None:
         """Keep other clients' new calls off `connection` until this call ends (see `pool.py`)."""
@@ -177,7 +233,10 @@ class StreamedCall:
         self._request.add(data)
         if self.connection is None:
             self._unacknowledged_client_bytes += flow_bytes  # the client's window limits how much is buffered
-            self._begin_if_awaited()
+            if self._awaits_request and self._is_worth_waiting():
+                self._credit_buffered()
+            else:
+                self._begin_if_awaited()
             return
         if data:
             self.connection.send_data(self.server_stream, data)
@@ -217,8 +276,9 @@ class StreamedCall:
 
     def on_server_response(self, status: int, fields: Pairs, data: bytes, trailers: Pairs) -> None:
         """Forward a complete response."""
-        self._end()
+        self._close()
         self.link.respond(self.stream_id, headers.grpc_response(status, fields), data, headers.grpc_trailers(trailers))
+        self._end_turn(has_response=True)
 
     def on_server_data(self, data: bytes, flow_bytes: int) -> None:
         """Forward a chunk of the response body, or hold it with the head."""
@@ -242,12 +302,13 @@ class StreamedCall:
 
     def on_server_end(self, trailers: Pairs) -> None:
         """Finish the response with the member's trailers."""
-        self._end()
+        self._close()
         end = headers.grpc_trailers(trailers)
         if self._head is not None:
             self.link.respond(self.stream_id, self._head, b"".join(self._body), end)
         else:
             self.link.end_stream(self.stream_id, end)
+        self._end_turn(has_response=True)
 
     def on_server_reset(self, error_code: int, may_have_left: bool, reason: str) -> None:
         """Retry or fail the call after its upstream stream was reset. `reason` is set if the connection was lost."""
@@ -290,6 +351,10 @@ class StreamedCall:
             self.link.respond(self.stream_id, error_only(error), b"")
 
     def _end(self) -> None:
+        self._close()
+        self._end_turn(has_response=False)
+
+    def _close(self) -> None:
         self._is_finished = True
         self._request.drop()  # a queue of waiting calls may still refer to this one
         self._release()
@@ -365,9 +430,9 @@ class RetainedRequest:
         self.attempts = 0
 
     @property
-    def is_empty(self) -> bool:
-        """Whether no part of the body is retained."""
-        return not self._body
+    def size_bytes(self) -> int:
+        """The size of the retained body."""
+        return 0 if self._body is None else len(self._body)
 
     def add(self, data: bytes) -> None:
         """Retain a chunk, up to a limit. Before the first attempt, only the client's window limits the size."""

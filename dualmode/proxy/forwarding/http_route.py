@@ -10,9 +10,9 @@ connection was only retired, the request continues while the endpoint responds.
 
 from __future__ import annotations
 
-from collections import Counter
 from http import HTTPStatus
 from typing import Final
+from weakref import WeakValueDictionary
 
 import httpx
 import trio
@@ -39,9 +39,12 @@ from dualmode.urls import Url
 #: The time allowed between the failures of an endpoint's gRPC and HTTP connections.
 PROXY_LOSS_SECONDS: Final = 1.0
 
-#: The requests in flight per client connection. Each takes a socket, and HTTP/2 allows a client thousands of them.
-PROXY_HTTP_REQUESTS: Final = 512
-_TOO_MANY: Final = f"dualmode: {PROXY_HTTP_REQUESTS} HTTP requests are in flight on this connection; open another one"
+#: The forwarded requests in flight per client connection, each of which takes a socket. Further ones wait.
+PROXY_HTTP_REQUESTS: Final = 128
+#: The same for requests that wait for a lock. These are refused instead, because a queue could hold back the request
+#: that others are waiting for.
+PROXY_HTTP_LOCK_REQUESTS: Final = 512
+_TOO_MANY: Final = f"dualmode: {PROXY_HTTP_LOCK_REQUESTS} requests on this connection wait for locks; open another one"
 
 _SWITCHED_CLUSTER: Final = "the proxy has switched to another cluster"
 
@@ -61,35 +64,30 @@ class HttpForwardRoute(BodylessRoute):
         self._upstreams = upstreams
         self._transports = transports
         self._departed_clients = departed_clients
-        #: The number of requests in flight, by the `id` of their connection's `PeerIdentity`.
-        self._in_flight: Counter[int] = Counter()
+        #: By the `id` of each connection's `PeerIdentity`, and whether the requests wait for locks. Only requests in
+        #: flight keep a limiter alive.
+        self._limiters: WeakValueDictionary[tuple[int, bool], trio.CapacityLimiter] = WeakValueDictionary()
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
         exchange = Exchange(link, stream_id, head)
-        link.spawn(self._admit, exchange)
+        link.spawn(self._forward, exchange)
         return exchange
 
-    async def _admit(self, exchange: Exchange) -> None:
-        client = id(exchange.link.peer)
-        if self._in_flight[client] >= PROXY_HTTP_REQUESTS:
+    async def _forward(self, exchange: Exchange) -> None:
+        is_lock = waits_for_lock(exchange.head.path)
+        limit = PROXY_HTTP_LOCK_REQUESTS if is_lock else PROXY_HTTP_REQUESTS
+        limiter = self._limiters.setdefault((id(exchange.link.peer), is_lock), trio.CapacityLimiter(limit))
+        if is_lock and not limiter.available_tokens:
             exchange.refuse(HTTPStatus.TOO_MANY_REQUESTS, _TOO_MANY, Code.RESOURCE_EXHAUSTED)
             return
-        self._in_flight[client] += 1
-        try:
-            await self._forward(exchange)
-        finally:
-            self._in_flight[client] -= 1
-            if not self._in_flight[client]:
-                del self._in_flight[client]
-
-    async def _forward(self, exchange: Exchange) -> None:
         deadline = scope_for(headers.timeout_of(exchange.head))
         with exchange.scope, deadline:
             try:
-                if waits_for_lock(exchange.head.path):
-                    await self._departed_clients.while_awaited(exchange.is_awaited, self._pass_on, exchange)
-                else:
-                    await self._pass_on(exchange)
+                async with limiter:
+                    if is_lock:
+                        await self._departed_clients.while_awaited(exchange.is_awaited, self._pass_on, exchange)
+                    else:
+                        await self._pass_on(exchange)
             except RpcError as error:  # the client has disconnected or half-closed
                 exchange.refuse(HTTP_STATUS[error.code], error.message, error.code)
         if deadline.cancelled_caught:

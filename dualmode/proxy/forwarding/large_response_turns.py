@@ -1,7 +1,8 @@
 """The limit on the large responses that the proxy holds in memory for one client connection.
 
 A response that is rewritten must be received completely, because gRPC sends its length first. Without a limit, a client
-that requests many and reads none would make the proxy hold them all.
+that requests many and reads none would make the proxy hold them all. `call_turns.py` limits the calls that
+wait here, each of which holds up to 2 MiB.
 """
 
 from __future__ import annotations
@@ -13,19 +14,10 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from dualmode.errors import Code, fixed_error
 from dualmode.http.routing import PeerIdentity
 
 #: The large responses per client connection that are received or sent at a time.
 PROXY_LARGE_RESPONSES: Final = 2
-#: The further ones that may wait. Each holds up to 2 MiB.
-PROXY_WAITING_RESPONSES: Final = 128
-
-_TOO_MANY: Final = fixed_error(
-    Code.RESOURCE_EXHAUSTED,
-    "dualmode: the request was executed, but its response was dropped because too many large responses are unread on "
-    "this connection",
-)
 
 
 class Turn:
@@ -37,12 +29,10 @@ class Turn:
         self._held: trio.CapacityLimiter | None = None
 
     async def take(self) -> None:
-        """Wait until the response may be held, unless it already may. Raises RESOURCE_EXHAUSTED if too many wait."""
+        """Wait until the response may be held, unless it already may."""
         if self._held is not None:
             return
         limiter = self._limiters.setdefault(id(self.client), trio.CapacityLimiter(PROXY_LARGE_RESPONSES))
-        if limiter.statistics().tasks_waiting >= PROXY_WAITING_RESPONSES:
-            raise _TOO_MANY
         await limiter.acquire()
         self._held = limiter
 

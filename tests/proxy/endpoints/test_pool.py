@@ -142,6 +142,19 @@ async def test_no_call_is_sent_to_a_learner_or_another_cluster(transport, unsuit
         assert [await site.put(transport) for _ in range(3)] == ["old"] * 3
 
 
+@pytest.mark.slow
+@both_transports
+async def test_a_stray_backend_of_another_cluster_causes_no_switch(transport):
+    """The balancer picks it many times in a row, both for further connections and after the current one is lost."""
+    async with running("old", *["new"] * 9) as site:
+        current = site.upstreams.ready
+        site.divert()
+        assert (await site.put(transport), site.upstreams.ready) == ("old", current)
+        site.links[0].scope.cancel()
+        await until(lambda: site.upstreams.ready not in (None, current))
+        assert (await site.put(transport), site.upstreams.cluster_generation) == ("old", 0)
+
+
 async def test_the_first_connection_passes_over_a_learner():
     async with running("learner", "old") as site:
         assert site.upstreams.degradation == ""

@@ -321,11 +321,11 @@ async def shared_proxy(member: Member, options: Http2Options) -> AsyncIterator[t
             yield channel, proxy._listeners[0].address, upstreams
 
 
-async def start_uploads(address: str, count: int) -> H2Peer:
+async def start_uploads(address: str, count: int, path: bytes = b"/any/Upload") -> H2Peer:
     """Connect a client that sends 16,000 bytes of each of `count` requests, and never the rest."""
     peer = H2Peer(await dial(address))
     for _ in range(count):
-        stream_id = peer.open(PUT.encode(), (b"content-type", b"application/grpc"), end=False)
+        stream_id = peer.open(path, (b"content-type", b"application/grpc"), end=False)
         peer.h2.send_data(stream_id, frame(bytes(100_000))[:16_000])
     await peer.flush()
     return peer
@@ -341,6 +341,16 @@ async def test_unfinished_requests_do_not_use_up_the_members_limit_for_other_cli
             await call.send(bytes(40_000))
             await call.close_send()
             assert [message async for message in call] == [bytes(40_000), b"m"]
+        await uploader.stream.aclose()
+
+
+async def test_an_unfinished_put_stays_at_the_proxy() -> None:
+    member = Member(b"m")
+    async with shared_proxy(member, Http2Options()) as (channel, address, upstreams):
+        uploader = await start_uploads(address, 4, PUT.encode())
+        member.behaviour = lambda link, stream_id, head, body: member.respond(link, stream_id, head, b"")
+        assert await channel.unary(PUT, bytes(300_000)) == b"m"
+        assert (upstreams.calls, len(member.server.connections)) == (2, 1)
         await uploader.stream.aclose()
 
 

@@ -17,7 +17,8 @@ from dualmode.edge.server import Server
 from dualmode.http.h1.connection import HALF_CLOSED_SECONDS
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, Sink
-from dualmode.proxy.endpoints.connecting import PROXY_IDLE_HTTP_CONNECTIONS, HttpTransports
+from dualmode.proxy.endpoints import connecting
+from dualmode.proxy.endpoints.connecting import HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import http_route
 from dualmode.proxy.forwarding.http_exchange import Exchange
@@ -392,29 +393,33 @@ async def test_upstream_connections_are_reopened_when_certificates_change() -> N
             assert third is not first
 
 
-async def test_connections_are_reused_while_many_others_are_busy() -> None:
+async def test_connections_are_reused_while_many_others_are_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connecting, "PROXY_IDLE_HTTP_CONNECTIONS", 4)
     async with proxied() as (address, (member,), _):
         peer = H2Peer(await dial(address))
-        for _ in range(PROXY_IDLE_HTTP_CONNECTIONS + 1):
+        for _ in range(5):
             peer.open(b"/park")
         await peer.flush()
-        await until(lambda: len(member.sinks) > PROXY_IDLE_HTTP_CONNECTIONS)
+        await until(lambda: len(member.sinks) == 5)
         before = member.server.accepted
         for _ in range(5):
             assert await peer.request(b"/a") == (203, b"m0")
         assert member.server.accepted - before <= 2  # a connection is returned just after its response has left
 
 
-async def test_the_requests_in_flight_are_limited_for_each_client(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_requests_beyond_a_clients_limit_wait_for_its_earlier_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_route, "PROXY_HTTP_REQUESTS", 2)
     async with proxied() as (address, (member,), _):
         greedy = H2Peer(await dial(address))
-        for _ in range(2):
+        for _ in range(3):
             greedy.open(b"/park")
         await greedy.flush()
         await until(lambda: len(member.sinks) == 2)
-        assert (await greedy.request(b"/a"))[0] == 429
         assert await H2Peer(await dial(address)).request(b"/a") == (203, b"m0")
+        assert len(member.sinks) == 2
+        greedy.h2.reset_stream(1)
+        await greedy.flush()
+        await until(lambda: len(member.sinks) == 3)
 
 
 async def test_a_body_in_tiny_chunks_is_coalesced_and_can_be_read_again_for_a_retry() -> None:

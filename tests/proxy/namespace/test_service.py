@@ -17,7 +17,7 @@ from dualmode.api import v3lockpb
 from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.http.routing import Mux, PeerIdentity
-from dualmode.proxy.forwarding import large_response_turns
+from dualmode.proxy.forwarding.call_turns import CallTurns
 from dualmode.proxy.namespace import service
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.large_responses import STEP_FIELDS
@@ -44,7 +44,7 @@ class Proxy:
         builder = MuxBuilder()
         departed_clients, upstreams = DepartedClients(), cast(Any, self.upstreams)
         nursery.start_soon(departed_clients.run)
-        routes = NamespaceRoutes(KeySpace(b"ns/"), upstreams, (), 1 << 20, departed_clients)
+        routes = NamespaceRoutes(KeySpace(b"ns/"), upstreams, (), 1 << 20, departed_clients, CallTurns())
         routes.add_to(builder, FORWARDED, FORWARDED, has_json=True)
         self.mux: Mux = builder.build()
         self.sinks: list[Any] = []
@@ -362,11 +362,8 @@ async def test_a_transaction_with_too_many_operations_is_refused_before_it_is_re
         assert json.loads(response.body)["message"] == errors.TOO_MANY_OPERATIONS.message
 
 
-async def test_a_client_that_does_not_read_leaves_its_large_responses_at_the_member(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """Two large responses are received at a time. The third waits without flow-control credit; the fourth fails."""
-    monkeypatch.setattr(large_response_turns, "PROXY_WAITING_RESPONSES", 1)
+async def test_a_client_that_does_not_read_leaves_its_large_responses_at_the_member() -> None:
+    """Two large responses are received at a time. The others wait without flow-control credit."""
     response = frame(
         pb.RangeResponse(kvs=[{"key": b"ns/a", "value": bytes(2 * LARGE_MESSAGE_BYTES)}]).SerializeToString()
     )
@@ -382,7 +379,7 @@ async def test_a_client_that_does_not_read_leaves_its_large_responses_at_the_mem
             await wait_all_tasks_blocked()
             credited.append(upstreams.acknowledged_bytes > before)
         assert credited == [True, True, False, False]
-        assert (results[3].grpc_status[0], upstreams.received[3].reset_code is None) == (8, False)
+        assert not any(result.is_ended for result in results)
         upstreams.received[0].sink.on_data(rest, 0)
         upstreams.received[0].end()
         await wait_all_tasks_blocked()
