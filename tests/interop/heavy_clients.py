@@ -151,9 +151,7 @@ def run(directory, kinds, count, size_bytes, etcd=None):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("kinds", nargs="*", default=["direct", *PROXIES], help="read-only must follow another kind")
-    parser.add_argument(
-        "--count", type=int, default=300, help="large calls; each 100 kB adds a small call"
-    )
+    parser.add_argument("--count", type=int, default=300, help="large calls; each 100 kB adds a small call")
     parser.add_argument("--size", type=int, default=1_000_000, help="bytes of a large value")
     parser.add_argument("--etcd", help="an etcd binary to use as the member")
     options, has_failed = parser.parse_args(), False
