@@ -35,6 +35,9 @@ HELD_PROPOSALS: Final = 4096
 
 #: Maximum number of incoming messages that wait for the replica, as in etcd.
 ARRIVED_MESSAGES: Final = 4096
+#: A follower with more committed entries left to apply drops appends, so that a faster cluster cannot fill its memory.
+#: It still responds to heartbeats, and Raft sends the entries again.
+UNAPPLIED_ENTRIES: Final = 65_536
 #: The default time for which proposals are held: etcd's request timeout of 7 s, in ticks.
 HELD_PROPOSAL_TICKS: Final = 70
 
@@ -194,6 +197,9 @@ class PeerMessages:
         for message in arrived:
             if message.type is _PROPOSAL and self._is_backlog_full():
                 self._hold(message)
+                continue
+            if message.type is _APPEND and node.committed - node.applied > UNAPPLIED_ENTRIES:
+                self.dropped += 1
                 continue
             try:
                 node.step(message)

@@ -6,7 +6,7 @@ from typing import Any, cast
 import pytest
 
 from dualmode.errors import OtherHistoryError
-from dualmode.member.replica.peer_messages import PeerMessages
+from dualmode.member.replica.peer_messages import UNAPPLIED_ENTRIES, PeerMessages
 from dualmode.member.replica.peers import NoPeers
 from dualmode.peer.data_dir_identity import REPLACE
 from dualmode.raft import BrokenInvariant, Entry, Message, MessageType, PeerNotFound, ProposalDropped, RawNode
@@ -22,7 +22,7 @@ class FakeNode:
         self.received: list[object] = []
         self.id = 1
         self.leader = 1
-        self.last_index = 0
+        self.last_index = self.committed = self.applied = 0
         self.takes_proposals = True
 
     def step(self, message: Message) -> None:
@@ -242,3 +242,15 @@ def test_a_repeated_append_is_acknowledged_again() -> None:
     peers.tick()
     peers.send([acknowledgement(5)], commit_moved=True)
     assert transport.sent == [[acknowledgement(5)]] * 3
+
+
+def test_a_follower_that_is_far_behind_in_applying_takes_heartbeats_but_no_appends() -> None:
+    messages, node, _ = make_peer_messages()
+    append, heartbeat = (Message(kind, to=1, sender=2, term=1) for kind in (MessageType.APPEND, MessageType.HEARTBEAT))
+    node.committed = UNAPPLIED_ENTRIES + 1
+    for applied in (0, 1):
+        node.applied = applied
+        messages.receive(append)
+        messages.receive(heartbeat)
+        messages.take_in()
+    assert node.received == [heartbeat, append, heartbeat]
