@@ -82,7 +82,7 @@ class Operator:
         """Run procedures, one at a time, until `is_done`. The last one is completed."""
         procedures = [one for one in self._plan.procedures if one != "start_afresh"]
         while procedures:
-            await trio.sleep(self._rng.uniform(0.5, 5))
+            await trio.sleep(self._rng.uniform(0.2, 2))
             if self.is_done:
                 return
             try:
@@ -351,7 +351,7 @@ class Operator:
 
     async def _start_from_backup(self, history: History) -> None:
         world = self._world
-        newest = f"{world.backups}/{max(name for name in os.listdir(world.backups) if not name.startswith('.'))}"
+        newest = f"{world.backups}/{max(name for name in os.listdir(world.backups) if name.endswith('.db'))}"
         for machine in world.members:
             machine.erase()
         if self._plan.is_unattended:
