@@ -111,6 +111,8 @@ class PeerTransport:
         self._write_seconds = write_seconds
         self._dialer = dialer
         self._tasks = TaskOwner()
+        #: The snapshot transfers in progress, each with the ID of its receiver.
+        self._transfers: dict[trio.CancelScope, int] = {}
         #: The stream readers of peers that were added before `run` started.
         self._readers: list[Callable[[], Awaitable[None]]] = []
         self._clients = PeerHttpClients(
@@ -162,7 +164,10 @@ class PeerTransport:
         return peer
 
     def remove_peer(self, member_id: int) -> None:
-        """Remove a peer and close its connections."""
+        """Remove a peer, close its connections and cancel its snapshot transfer, for which the log is retained."""
+        for transfer, receiver_id in self._transfers.items():
+            if receiver_id == member_id:
+                transfer.cancel()
         peer = self.peers.pop(member_id, None)
         if peer is not None:
             peer.close()
@@ -219,11 +224,13 @@ class PeerTransport:
 
     async def _send_snapshot(self, message: Message, source: SnapshotSource) -> None:
         ok, peer = False, self.peers.get(message.to)
+        transfer = trio.CancelScope()
+        self._transfers[transfer] = message.to
         try:
             if peer is not None:
-                with peer.counters.sent_snapshots.counting():
+                with transfer, peer.counters.sent_snapshots.counting():
                     await self._post_snapshot(peer, message, source)
-                ok = True
+                    ok = True
         except (httpx.HTTPError, OSError, PeerError, ValueError) as error:
             _log.warning(
                 "failed to send a snapshot to a peer that has fallen behind, trying again",
@@ -231,6 +238,7 @@ class PeerTransport:
                 error=reason_of(error),
             )
         finally:
+            del self._transfers[transfer]
             source.close()
             if not ok:
                 self.receiver.report_unreachable(message.to)

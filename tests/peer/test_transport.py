@@ -402,6 +402,28 @@ async def test_a_snapshot_fails_over_to_a_working_address(tmp_path: Path) -> Non
         nursery.cancel_scope.cancel()
 
 
+async def test_removing_a_peer_ends_its_snapshot_transfer(tmp_path: Path) -> None:
+    """The receiver is frozen. The leader retains its log until the transfer is reported, or times out."""
+    has_arrived = trio.Event()
+
+    async def freeze(stream: trio.SocketStream) -> None:
+        with suppress(trio.BrokenResourceError):
+            if b"/raft/snapshot" in await stream.receive_some():
+                has_arrived.set()
+        await trio.sleep_forever()
+
+    async with running_peer(A, tmp_path) as a, trio.open_nursery() as nursery:
+        [listener] = await nursery.start(partial(trio.serve_tcp, freeze, 0, host="127.0.0.1"))
+        a.transport.add_peer(B, (f"http://127.0.0.1:{listener.socket.getsockname()[1]}",))
+        source = FakeSnapshotSource(b"x")
+        a.transport.send_snapshot(snapshot_message(A, B), source)
+        await until(has_arrived.is_set)
+        a.transport.remove_peer(B)
+        await until(lambda: a.receiver.snapshots)
+        assert (a.receiver.snapshots, source.is_closed) == ([(B, False)], True)
+        nursery.cancel_scope.cancel()
+
+
 async def test_an_interrupted_snapshot_leaves_nothing_behind(tmp_path: Path) -> None:
     async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
         add_as_peers(a, b)
