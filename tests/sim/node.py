@@ -99,7 +99,7 @@ class MemberProcess:
         identity = PeerIdentity(self.opened.member_id, self.opened.cluster_id, (node.peer_url,), dualmode.ETCD_VERSION)
         self.transport: Any = SimulatedTransport(node.network, self, identity, node.snapshots)
         # Each step of a paused entry takes simulated time, so that faults can interrupt it.
-        budget = ApplyBudget(keys=plan.apply_budget_keys, pause_seconds=0.01)
+        budget = ApplyBudget(keys=plan.apply_budget_keys, pause_seconds=node.pause_seconds)
         self.member = MemberServer(
             options, self.opened, Flusher(), environment, peers=self.transport, peer_client=client, apply_budget=budget
         )
@@ -252,6 +252,8 @@ class Node:
         self.observer = observer
         self.clock_rate = 1 + rng.uniform(-plan.clock_drift, plan.clock_drift)
         self.date_offset_seconds = rng.uniform(-1, 1) * plan.date_offset_seconds
+        #: The duration of a step of a paused entry. Machines differ in speed, so any of them may apply an entry first.
+        self.pause_seconds = rng.choice((0.001, 0.005, 0.02))
         self.is_removed = False
         self.process: MemberProcess | None = None
         self._start_count = 0

@@ -114,7 +114,8 @@ def make_plan(seed: int) -> Plan:
     """Return the plan for `seed`."""
     rng = random.Random(f"plan {seed}")
     names = list(FAULT_WEIGHTS)
-    chosen = [name for name in names if rng.random() < 0.5] or [rng.choice(names)]
+    share = rng.choice((0.1, 0.25, 0.5))
+    chosen = [name for name in names if rng.random() < share] or [rng.choice(names)]
     members = rng.choice((1, 3, 3, 3, 3, 3, 3, 5))
     plan = Plan(
         seed=seed,
@@ -132,7 +133,7 @@ def make_plan(seed: int) -> Plan:
         sync_seconds=rng.choice((0.0005, 0.003, 0.02)),
         writers=rng.choice((1, 3, 6)),
         watchers=rng.choice((1, 2, 3)),
-        lease_holders=rng.choice((0, 2, 4)),
+        lease_holders=rng.choice((0, 0, 2, 6)),
         lease_checkpoints=rng.random() < 0.4,
         changes_members=members == 1 or rng.random() < 0.5,
         fewest_voters=rng.choice((1, 3)),
