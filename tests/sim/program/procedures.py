@@ -338,6 +338,7 @@ class Operator:
                 await self._add(machine)
         await self._wait_until_whole()
         survivor.flags.remove("--force-new-cluster")
+        await self._restart(survivor)  # The flag takes effect again only after a start without it.
 
     async def _restore(self) -> None:
         """Take the backup from which `replace_cluster` will restore."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 import signal
 import traceback
 from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
@@ -25,6 +26,8 @@ from tests.sim.trace import Trace, Violation
 
 PASSWORD: Final = "secret"
 MOST_MEMBERS: Final = 5
+#: Some temporary files are named after an object's address, which differs in a replay.
+_MEMORY_ADDRESS: Final = re.compile(r"\b[0-9a-f]{9,12}\b")
 _SUPERVISION_SECONDS: Final = 0.1
 _RESTART_SECONDS: Final = 1.0
 _LONGEST_RESTART_SECONDS: Final = 10
@@ -260,7 +263,7 @@ class World:
         # The monitor of the event loop is a global, so it confuses the processes' loops.
         if message != "call" and not message.startswith("the event loop was blocked"):
             fields = " ".join(f"{key}={str(value)[:400]}" for key, value in event.items())
-            self.trace.note("log", f"{name} {level}: {message} {fields}")
+            self.trace.note("log", _MEMORY_ADDRESS.sub("ADDRESS", f"{name} {level}: {message} {fields}"))
             self.on_log(message)
         raise structlog.DropEvent
 
