@@ -10,9 +10,11 @@ from typing import Final
 from dualmode.api import etcdserverpb as pb
 from dualmode.backups.histories import Origin
 from dualmode.backups.names import Health
+from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.link import finish
+from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.status import CallError
-from dualmode.ctl.session import BLOCKING_LINK, Session
+from dualmode.ctl.session import Session
 from dualmode.ctl.snapshot_save import save
 from dualmode.errors import DualmodeError
 
@@ -54,7 +56,15 @@ def _save(session: Session, endpoint: str, origin: Origin, path: Path) -> Origin
 
 def examine(session: Session, endpoint: str, needs_quorum: bool = True) -> Origin:
     """Return the cluster and the health of the member at `endpoint`. One that does not respond counts as isolated."""
-    cluster = session.cluster(BLOCKING_LINK, endpoint)
+    # A link of its own, because a shared one would keep a connection from every run of a scheduled job.
+    link = BlockingLink()
+    try:
+        return _examine(session.cluster(link, endpoint), needs_quorum)
+    finally:
+        finish(link.close())
+
+
+def _examine(cluster: Cluster, needs_quorum: bool) -> Origin:
     header, alarmed, has_leader, is_current = pb.ResponseHeader(), set(), True, False
     with suppress(CallError):
         status = finish(cluster.call(_STATUS, pb.StatusRequest(), pb.StatusResponse, repeatable=True))

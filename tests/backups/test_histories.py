@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import resource
+import shutil
 import subprocess
 import sys
 import time
@@ -20,6 +22,7 @@ from dualmode.ctl.snapshot_save import save
 from tests.backups.commands import run_backup
 from tests.interop.grpc_client import Client
 from tests.interop.processes import free_port
+from tests.week.page import ROOT, moved, operators_environment, own_address
 
 pytestmark = pytest.mark.slow
 
@@ -104,6 +107,20 @@ def test_a_restored_cluster_continues_the_backups_without_the_alarms(tmp_path):
         assert take(restored, tmp_path) == 0
     assert len(names_in(tmp_path)) == 1
     assert run_backup("check", tmp_path) == 0
+
+
+@pytest.mark.skipif(not all(map(shutil.which, ["curl", "timeout"])), reason="needs curl and timeout")
+def test_the_manuals_drill_serves_the_newest_backup_and_changes_no_file(member, tmp_path):
+    section = (ROOT / "docs" / "backup.md").read_text(encoding="utf-8").split("\n## ")[1]
+    commands = moved("\n".join(re.findall(r"^    (.*)", section, re.MULTILINE)), own_address())
+    assert take(member, tmp_path / "backups") == 0
+    before = {path: path.read_bytes() for path in (tmp_path / "backups").iterdir()}
+    environment = operators_environment(tmp_path) | {"TMPDIR": str(tmp_path), "no_proxy": "*"}
+    command = ["timeout", "120", "bash", "-e", "-c", f"trap 'kill $! 2>/dev/null || true' EXIT\n{commands}"]
+    result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
+    assert result.returncode == 0, result.stderr
+    assert '"health":"true"' in result.stdout
+    assert {path: path.read_bytes() for path in (tmp_path / "backups").iterdir()} == before
 
 
 def test_a_rollback_keeps_the_newest_backup_from_before_it(tmp_path):
