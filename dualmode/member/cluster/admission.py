@@ -14,8 +14,6 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-import trio
-
 from dualmode import errors
 from dualmode.errors import PeerError, RpcError
 from dualmode.http.interface import RequestHead
@@ -118,7 +116,6 @@ class Admissions:
         self._replica = replica
         self._cluster = cluster
         self._is_trusted = is_trusted
-        self._one_at_a_time = trio.Lock()
 
     async def handle(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
         """Respond with the new member's ID and the member list, or with the reason for a refusal."""
@@ -133,10 +130,10 @@ class Admissions:
             return 400, b"invalid request to join", TEXT
         if not await self._belongs(applicant):
             return 403, _NOT_CONFIGURED, TEXT
-        if self._one_at_a_time.locked():
-            return 409, b"members join one at a time, and another one is being added", TEXT
+        if self._cluster.deciding.locked():
+            return 409, b"members join one at a time, and another change is being made", TEXT
         try:
-            async with self._one_at_a_time:
+            async with self._cluster.deciding:
                 added = await self._admit(applicant)
         except RpcError as error:
             return 409, error.message.encode(), TEXT

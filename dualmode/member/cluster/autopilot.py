@@ -141,7 +141,8 @@ class AutopilotTask:
         while True:
             await trio.sleep(AUTOPILOT_SECONDS)
             if self._replica.is_leader:
-                await self.evaluate()
+                async with self._cluster.deciding:
+                    await self.evaluate()
 
     async def evaluate(self) -> None:
         """Examine the cluster once, and propose the change that the autopilot chooses, if any."""

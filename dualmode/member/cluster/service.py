@@ -62,6 +62,8 @@ class ClusterService:
         self._request_timeout_seconds = request_timeout_seconds
         self.connected_since = connected_since
         self._leader_client = leader_client
+        #: Held from an automatic decision until its change is applied, so that no other one rests on the old members.
+        self.deciding = trio.Lock()
         #: Counters for the metrics. Refusals are counted by error message.
         self.promotions = 0
         self.promotions_refused: dict[tuple[str, ...], int] = {}

@@ -119,7 +119,11 @@ class Supervisor:
             self._learn(peering, own, survey)
             self._explain(own, survey)
             await self._keep_pair(peering, survey)
-            has_changed = own.is_leader and await self._keep_up(peering, own, survey)
+            has_changed = False
+            if own.is_leader:
+                async with self._member.cluster.deciding:
+                    own = self.report()
+                    has_changed = own.is_leader and await self._keep_up(peering, own, survey)
             responding = {report.member_id for report in (own, *survey.reports) if report.state is State.RUNNING}
             is_settled = self._member.replica.has_leader and all(one.id in responding for one in own.members)
             if trio.current_time() - self._saved_at >= SAVE_SECONDS:

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import trio
 
 from dualmode.member.cluster.admission import Admissions, Applicant, former_identity, refusal_of
 from tests.member.unattended.reports import members
@@ -90,7 +91,7 @@ async def test_only_a_member_that_was_configured_for_the_cluster_is_considered(
         return url.host == "configured"
 
     replica: Any = SimpleNamespace(applier=SimpleNamespace(headers=SimpleNamespace(cluster_id=8)))
-    cluster: Any = SimpleNamespace(members=THREE_VOTERS)
+    cluster: Any = SimpleNamespace(members=THREE_VOTERS, deciding=trio.Lock())
     request = {"name": "a", "peerURLs": [f"http://{host}:2380"], "clusterID": 9, "size": 3, "token": token}
     admissions = Admissions(replica, cluster, True, "prod", is_configured)
     assert (await admissions.handle(None, json.dumps(request).encode()))[0] == (403 if is_refused else 409)
