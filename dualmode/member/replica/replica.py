@@ -68,6 +68,10 @@ STALLED_DISK_ELECTION_TIMEOUTS: Final = 1.5
 #: One election timeout later it reports no leader, as a partitioned member would, so that its clients leave.
 HUNG_DISK_ELECTION_TIMEOUTS: Final = STALLED_DISK_ELECTION_TIMEOUTS + 1
 
+#: The event-loop iterations that other tasks get after each spent budget. A forwarded keep-alive takes several on each
+#: member, and would otherwise wait for another batch in each of them.
+ITERATIONS_BETWEEN_BUDGETS: Final = 8
+
 _log = log.get("replica")
 
 
@@ -550,6 +554,8 @@ class Replica:
     async def _continue_applying(self) -> None:
         """Yield to other tasks, then run one step of the paused entry or allow the next batch."""
         await trio.sleep(self.applier.budget.pause_seconds)
+        for _ in range(ITERATIONS_BETWEEN_BUDGETS):
+            await trio.lowlevel.checkpoint()
         if not self.store.backend.can_write:
             await trio.sleep(STORE_FULL_RETRY_SECONDS)
         elif self.applying.paused is None or self.applying.step():
