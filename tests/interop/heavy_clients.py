@@ -140,7 +140,7 @@ def run(directory, kinds, count, size_bytes, etcd=None):
             with ExitStack() as stack:
                 server = member
                 if kind != "direct":
-                    proxy_flags = (*tls.client_flags(), *PROXIES[kind])
+                    proxy_flags = (*tls.client_flags(), "--proxy-dial-timeout=10000", *PROXIES[kind])
                     server = stack.enter_context(start_proxy(directory, member.url, tls, kind, proxy_flags))
                 for name, client in CLIENTS.items():
                     began = time.monotonic()

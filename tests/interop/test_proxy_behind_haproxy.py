@@ -54,7 +54,12 @@ class Site:
         own = free_port()
         command = [
             *(*DUALMODE, "grpc-proxy", "start", f"--endpoints=https://127.0.0.1:{port}"),
-            *(f"--listen-addr=127.0.0.1:{own}", *tls.client_flags(), *tls.server_flags()[:3]),
+            *(
+                f"--listen-addr=127.0.0.1:{own}",
+                "--proxy-dial-timeout=10000",
+                *tls.client_flags(),
+                *tls.server_flags()[:3],
+            ),
         ]
         process = ServerProcess(
             "proxy", command, directory, lambda: is_http_ok("127.0.0.1", own, "/proxy/health", context)

@@ -68,7 +68,7 @@ class FakeUpstreams:
     def __init__(self) -> None:
         self.is_available = True
         self.can_open_stream = True
-        self.is_retired_by_server = False
+        self.is_retired = self.is_retired_by_server = False
         self.reserved_for: object = None
         self.acknowledged_bytes = 0
         self.leaving = trio.Event()

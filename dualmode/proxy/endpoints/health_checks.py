@@ -79,7 +79,9 @@ class HealthChecker:
             upstreams.degradation = info.problem
             if info.problem:
                 await upstreams.fail_over(connection, info.problem, is_silent=is_silent)
-        elif info.problem and (is_silent or not is_selected):
+        elif info.problem and is_silent == is_selected:
+            # The balancer keeps a selected connection that responds. Any other may be silent only because its probe
+            # waits behind large requests, so it just gets no new calls until the silence is long.
             has_replacement = current is not None and not upstreams.degradation and current.received_at >= began
             if has_replacement:
                 upstreams.leave(connection, is_silent=is_silent, reason=info.problem)

@@ -31,7 +31,11 @@ class _UnprobedError(Exception):
 class HttpConnection:
     """A transport with at most one socket, which it reopens as needed. Without `rule`, it is not probed."""
 
-    def __init__(self, transport: httpx.AsyncHTTPTransport, target: Url, rule: EndpointRule | None) -> None:
+    def __init__(
+        self, transport: httpx.AsyncHTTPTransport, target: Url, rule: EndpointRule | None, probes: trio.CapacityLimiter
+    ) -> None:
+        """`probes` paces the connections to one endpoint."""
+        self._probes = probes
         self._transport = transport
         self._target = target
         self._rule = rule
@@ -59,7 +63,8 @@ class HttpConnection:
             except _UnprobedError:
                 pass
         self._needs_probe = False  # an intermediary may close the socket after every request
-        await self._find_member(rule, request)
+        async with self._probes:
+            await self._find_member(rule, request)
         return await self._transport.handle_async_request(request)
 
     async def _on_event(self, name: str, details: dict[str, Any]) -> None:

@@ -83,7 +83,7 @@ class ResumableCall:
     ) -> None:
         """Start the call on `connection`, or as after a lost member if that cannot open a stream.
 
-        `before_move` is awaited before the call leaves a connection that its member has retired but still serves.
+        `before_move` is awaited before the call leaves a connection that is retired but still served.
         """
         self._before_move = before_move
         self._has_one_request = has_one_request
@@ -204,11 +204,10 @@ class ResumableCall:
         A stream outlives its token, but could not be reopened with it. It then stays for as long as the member allows.
         """
         await self.connection.leaving.wait()
-        if self.connection.is_retired_by_server:
-            if await self._has_stale_token():
-                return
-            if self._before_move is not None:
-                await self._before_move()
+        if self.connection.is_retired_by_server and await self._has_stale_token():
+            return
+        if self.connection.is_retired and self._before_move is not None:
+            await self._before_move()
         scope.cancel()
 
     async def _has_stale_token(self) -> bool:

@@ -212,5 +212,5 @@ async def test_a_call_on_a_connection_that_is_dropped_silently_fails_and_the_nex
         assert await site.put("grpc") == "old"
         site.links[1].is_dropped, began = True, trio.current_time()
         assert await site.put("grpc") is None
-        assert trio.current_time() - began <= 5.5
+        assert 10 <= trio.current_time() - began <= 15.5, "a shorter silence may only mean that the connection is busy"
         assert await site.put("grpc") == "old"

@@ -47,7 +47,7 @@ class Member:
             send(watch_id=-1)
 
 
-@pytest.mark.parametrize("cause", ["long key", "future revision", "GOAWAY"])
+@pytest.mark.parametrize("cause", ["long key", "future revision", "GOAWAY", "failover"])
 async def test_a_quiet_watch_survives_a_move_after_a_compaction(cause, autojump_clock):
     async with sharing_proxy() as proxy, trio.open_nursery() as nursery:
         member, upstreams = Member(proxy.upstreams), proxy.upstreams
@@ -56,8 +56,9 @@ async def test_a_quiet_watch_survives_a_move_after_a_compaction(cause, autojump_
             sink, response = proxy.open(WATCH, pb.WatchRequest(create_request={"key": b"quiet"}))
         await trio.sleep(0.5)
         member.revision = 50
-        if cause == "GOAWAY":
-            upstreams.is_retired_by_server = True
+        create = {"key": b"quiet"}
+        if cause in ("GOAWAY", "failover"):
+            upstreams.is_retired, upstreams.is_retired_by_server = True, cause == "GOAWAY"
             leaving, upstreams.leaving = upstreams.leaving, trio.Event()
             leaving.set()
         else:
@@ -69,5 +70,5 @@ async def test_a_quiet_watch_survives_a_move_after_a_compaction(cause, autojump_
         nursery.cancel_scope.cancel()
         _, moved = (call for call in upstreams.received if call.head.get(b":path") == WATCH)
         keys = {pb.WatchRequest.FromString(message).create_request.key for message in moved.messages}
-        assert keys - {b""} == ({b"quiet"} if cause == "GOAWAY" else {b"quiet", create["key"]})
+        assert keys - {b""} == {b"quiet", create["key"]}
         assert not any(pb.WatchResponse.FromString(message).canceled for message in response.messages)
