@@ -10,7 +10,7 @@ from typing import Final
 class ApplyBudget:
     """The work of one apply batch, or of one step of a paused entry. It affects timing, but never a result."""
 
-    #: The keys that are compared, read or changed: 3 to 15 ms of work.
+    #: The keys that are compared, read or changed. Uncompiled, that is 5 ms for a step and up to 40 ms for a batch.
     keys: int = 1024
     #: The size of the stored records that are loaded. The default lets one batch compare and replace the largest value.
     size_bytes: int = 4 * 1024 * 1024
