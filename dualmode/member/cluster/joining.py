@@ -25,8 +25,8 @@ from dualmode.runtime import log
 from dualmode.urls import parse_url
 from dualmode.version import ETCD_VERSION
 
-#: The longest wait for a peer before a first start. Members that start together accept connections but do not respond
-#: yet, so each of them waits this long.
+#: The longest wait for a peer before a first start. A peer that is opening its data accepts connections but does not
+#: respond yet. One without data responds immediately.
 FIRST_START_QUERY_SECONDS: Final = 2.0
 
 _log = log.get("member")
