@@ -81,6 +81,7 @@ def make_plan(seed: int) -> Plan:
             ("--share-watches=false", "--advertise-client-url=proxy:2379 --resolver-prefix=proxies --resolver-ttl=5"),
             0.2,
         )
+        proxy += some(("--proxy-read-timeout=20000",), 0.3)
         if "--cache-bytes=100000" in proxy:  # The cache needs shared watches.
             proxy = tuple(flag for flag in proxy if "share-watches" not in flag)
     plan = Plan(

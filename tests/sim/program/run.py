@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import io
 import traceback
 from collections.abc import Callable
+from contextlib import redirect_stderr
 from dataclasses import replace
 from typing import Any, Final
 
@@ -34,7 +36,7 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
     try:
         world = World(plan, trace)
         # Megabytes would take too long through thresholds of a few bytes.
-        with shrunk(seed, 0.0 if plan.large_values else None):
+        with shrunk(seed, 0.0 if plan.large_values else None), redirect_stderr(io.StringIO()):
             KERNEL.run(spawn("operator", world.operator_host, lambda: _run(world)))
     except (Exception, BaseExceptionGroup) as error:
         violation = "\n".join(_describe(error))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import re
 import signal
@@ -144,6 +145,14 @@ class Machine:
         self.volume.files.failing_syncs, self.volume.files.before_change = 0, None
 
 
+class _FailOnTraceback(logging.Handler):
+    """Ends the run if the client, which logs through `logging`, reports an exception."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if record.exc_info and record.levelno >= logging.ERROR:
+            KERNEL.abort(Violation(f"{KERNEL.running.name} logged a traceback: {self.format(record)}"))
+
+
 class World:
     """Everything that exists in a run."""
 
@@ -169,7 +178,10 @@ class World:
         if plan.balancer_idle_seconds:
             balancer = Balancer(self.network, self._ready_hosts, plan.balancer_idle_seconds)
             self.network.names["balancer"] = lambda: [balancer.address]
-        structlog.configure(processors=[self._note_log], wrapper_class=structlog.make_filtering_bound_logger("info"))
+        logger_class = structlog.make_filtering_bound_logger("info")
+        structlog.configure([self._note_log], logger_class, cache_logger_on_first_use=True)
+        structlog.configure = lambda **_: None  # A simulated command would redirect the logs of all processes.
+        logging.getLogger("dualmode").addHandler(_FailOnTraceback())
 
     @property
     def members(self) -> list[Machine]:

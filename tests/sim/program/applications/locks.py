@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import CompactedError
+from dualmode import CompactedError, Put
 from dualmode.api import v3electionpb, v3lockpb
 from dualmode.client.status import CallError
 from tests.sim.program.applications.application import Application
@@ -70,11 +70,25 @@ async def _hold_by_recipe(app: Application, name: str) -> bool:
     else:
         both = client.read_write_lock(name, **options)
         lock, share = app.rng.choice(((both.read(), _READER_SHARE), (both.write(), 1.0)))
-    async with lock:
+    # Both ways to take a lock yield a handle in a block.
+    if (block := lock if app.rng.random() < 0.5 else await lock.hold(_WAIT_SECONDS)) is None:
+        return False
+    async with block as held:
         if name == "election":
-            await lock.proclaim(f"{app.name} at {KERNEL.now}")
-        await _hold(app, name, share, lambda: lock.is_held)
+            await held.proclaim(f"{app.name} at {KERNEL.now}")
+        await _hold(app, name, share, lambda: held.is_held)
+        if share == 1:
+            await _write_fenced(app, name, held)
+        await held.wait_lost(0.05)
     return True
+
+
+async def _write_fenced(app: Application, name: str, held: Any) -> None:
+    """Write on the condition that the lock is held, even if it is known to be lost. No successor may have written."""
+    put = Put(f"fences/{name}", str(held.revision), previous=True)
+    result = await app.client.transact(held.condition, then=[put])
+    if result.succeeded and (before := result.responses[0].previous) and int(before.value) > held.revision:
+        raise Violation(f"{app.name} wrote under {held}, after its successor of revision {before.text}")
 
 
 async def _hold_by_service(app: Application, name: str) -> bool:
