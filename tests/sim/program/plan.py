@@ -68,7 +68,15 @@ def make_plan(seed: int) -> Plan:
 
     is_unattended, has_auth = rng.random() < 0.55, rng.random() < 0.25
     proxy = rng.choice(
-        ((), (), ("proxy",), ("proxy",), ("grpc-proxy", "start"), ("grpc-proxy", "start"), ("gateway", "start"))
+        (
+            (),
+            (),
+            ("proxy",),
+            ("proxy",),
+            ("grpc-proxy", "start"),
+            ("grpc-proxy", "start"),
+            ("gateway", "start", "--retry-delay=2s"),
+        )
     )
     namespace = b""
     if proxy and proxy[0] != "gateway":
