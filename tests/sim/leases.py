@@ -52,6 +52,24 @@ class LeaseHolder:
 
     async def run(self) -> None:
         """Run until the faults have ended."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._renew_on_rival_leaders)
+            await self._hold_leases()
+
+    async def _renew_on_rival_leaders(self) -> None:
+        """Renew the latest lease often, on any leader, during the short times in which there are several."""
+        world = self._world
+        while not world.is_over.is_set():
+            await trio.sleep(0.04)
+            leaders = [process for process in world.processes if process.member.replica.is_leader]
+            if len(leaders) > 1 and self.held:
+                lease, sent_at = self.held[-1], trio.current_time()
+                request, process = pb.LeaseKeepAliveRequest(ID=lease.lease_id), self._rng.choice(leaders)
+                found = await checked_call(world.oracle, process, "LeaseKeepAlive", request, timeout_seconds=0.1)
+                if isinstance(found, pb.LeaseKeepAliveResponse) and found.TTL:
+                    self._note_promise(lease, sent_at, found.TTL)
+
+    async def _hold_leases(self) -> None:
         while not self._world.is_over.is_set():
             lease = await self._grant()
             if lease is not None and await self._attach_key(lease):

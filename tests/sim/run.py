@@ -38,6 +38,9 @@ from tests.sim.world import World
 
 #: The free space required in /dev/shm. A run uses some tens of megabytes.
 _REQUIRED_FREE_BYTES = 1 << 30
+#: The share of runs whose faults do not wait for the first election, which can take up half of a run.
+_FAULTS_FROM_THE_START = 0.2
+_FIRST_ELECTION_SECONDS = 3.0
 _RUNS_PER_COLLECTION = 10
 _COLLECTOR_THRESHOLD = 100_000
 _numbers = count()
@@ -64,6 +67,10 @@ async def simulate(world: World) -> None:
             world.start(node)
         async with trio.open_nursery() as clients:
             load.start(clients, world.nursery)
+            if world.fork("start").random() >= _FAULTS_FROM_THE_START:
+                with trio.move_on_after(_FIRST_ELECTION_SECONDS):
+                    while world.leader is None:  # noqa: ASYNC110 - the clock is simulated
+                        await trio.sleep(0.05)
             await injector.run(world.plan.seconds)
             injector.repair_all()
             world.is_over.set()

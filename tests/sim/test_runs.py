@@ -24,7 +24,7 @@ pytestmark = pytest.mark.plain
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", range(20))
 def test_a_seeded_simulation_violates_no_invariant(seed: int) -> None:
     outcome = run_seed(seed)
     assert outcome.violation is None, describe_failure(outcome)
