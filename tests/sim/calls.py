@@ -107,7 +107,7 @@ async def call_member(
             result = error
         await trio.sleep(network.delay_seconds)
     if scope.cancelled_caught and process.is_alive:
-        process.node.trace.note("client timeout", f"{process.node.name} {method}")
+        process.node.trace.note(f"{method} timeout", process.node.name)
     if scope.cancelled_caught or not process.is_alive:  # A response from a process that has died meanwhile is lost.
         raise ConnectionError
     if not isinstance(result, RpcError):

@@ -74,4 +74,4 @@ def test_no_write_times_out_during_a_rolling_restart_with_slow_links(seed: int) 
     outcome = run_plan(plan, prepare=lambda world: setattr(world.network, "long_delays", 0.0))
     assert outcome.violation is None, describe_failure(outcome)
     assert outcome.counts["stop"] >= 3
-    assert "client timeout" not in outcome.counts
+    assert not {"Put timeout", "DeleteRange timeout", "Txn timeout"} & outcome.counts.keys()

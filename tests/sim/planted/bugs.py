@@ -1,6 +1,9 @@
 """The consistency and liveness bugs of the changelog and the git history, each as the reversal of its fix.
 
 Where the code has been rewritten since, the replacement restores the wrong behaviour rather than the old text.
+
+Some fixes have no entry, because no mode can show their bugs. These need a real etcd member (entries that crash etcd or
+make it diverge), RocksDB's own behaviour, TLS, a measure of memory, or the threads and forks of the Python client.
 """
 
 from __future__ import annotations
@@ -13,6 +16,9 @@ _REPLICA: Final = "member/replica/replica.py"
 _LOG_WRITER: Final = "member/replica/log_writer.py"
 _LEASE_SERVICE: Final = "member/lease/service.py"
 
+_RARE: Final = "the simulation can reach it, but the few hundred seeds tried so far did not"
+_NOT_TRIED: Final = "no seeds have been tried"
+
 BUGS: Final = (
     # --- Raft and the replica -----------------------------------------------------------------------------------
     Bug(
@@ -23,33 +29,43 @@ BUGS: Final = (
     ),
     Bug("forwarded-write-outlives-its-term", "raft/follower.py", "term=core.term, entries=entries", "entries=entries"),
     Bug("only-voter-ignores-its-learner", _REPLICA, " and not self._batches.conf_state.learners", ""),
-    Bug("last-member-reads-before-catching-up", _REPLICA, " and is_caught_up", ""),
-    Bug(
-        "only-member-reads-before-its-first-entry",
-        _REPLICA,
-        "term == node.term and is_only_member",
-        "is_only_member",
-    ),
+    Bug("last-member-reads-before-catching-up", _REPLICA, " and is_caught_up", "", missed=_RARE),
+    Bug("only-member-reads-before-its-first-entry", _REPLICA, "term == node.term and is_only_member", "is_only_member"),
     Bug(
         "removed-leader-confirms-its-own-reads",
         "raft/read_index.py",
         " and core.id in core.tracker.configuration.incoming",
         "",
+        missed="a removed member stops before a client can read",
     ),
     Bug(
         "full-disk-withholds-a-durable-write",
         _REPLICA,
         "if self._log_writer.written:  # The write before",
         "if False:  # The write before",
+        missed=_RARE,
     ),
     Bug(
         "slow-syncs-prevent-elections",
         _REPLICA,
         "if self._log_writer.is_durable(self.node.term, self.node.vote):",
         "if True:",
+        missed="no seed makes every sync outlast the election timeout; test_durability.py does",
     ),
-    Bug("snapshot-leaves-applying-paused", _REPLICA, "self._resume_applying()  # The snapshot", "pass  # The snapshot"),
-    Bug("membership-change-applied-before-its-commit-is-logged", _REPLICA, "writer.settles_change(ready) or ", ""),
+    Bug(
+        "snapshot-leaves-applying-paused",
+        _REPLICA,
+        "self._resume_applying()  # The snapshot",
+        "pass  # The snapshot",
+        missed=_RARE,
+    ),
+    Bug(
+        "membership-change-applied-before-its-commit-is-logged",
+        _REPLICA,
+        "writer.settles_change(ready) or ",
+        "",
+        missed=_RARE,
+    ),
     Bug(
         "restart-forgets-applied-membership",
         "member/replica/raft_node.py",
@@ -57,34 +73,68 @@ BUGS: Final = (
         "pass",
     ),
     Bug(
+        "apply-batch-has-no-budget",
+        "member/replica/applying.py",
+        "begin_batch(applier.budget)",
+        "begin_batch()",
+        missed=_RARE,
+    ),
+    Bug(
         "held-proposal-never-expires",
         "member/replica/peer_messages.py",
         " if earlier is None else earlier[0]",
         "",
+        missed="no check limits how late a write without a response may be applied",
     ),
     Bug(
         "abandoned-write-is-proposed",
         "member/replica/pending_requests.py",
         "(awaited if proposal.reply.is_awaited else given_up)",
         "awaited",
+        missed="a write that its client has abandoned may be applied, as far as the checks know",
     ),
     Bug(
         "leader-exits-before-its-successor-commits",
         "member/peering.py",
         "while not self._is_succeeded:",
         "while False:",
+        missed="it only lengthens a failover, which the fast mode does not time",
     ),
     # --- The log and the disk -----------------------------------------------------------------------------------
-    Bug("shutdown-logs-an-older-hard-state", _LOG_WRITER, "self._unsaved = None  # A shutdown", "pass  # A shutdown"),
-    Bug("start-revives-overruled-entries", "storage/wal/replay.py", "self.entries.clear()  # they", "pass  # they"),
-    Bug("snapshot-does-not-overrule-the-log", "storage/wal/replay.py", "self._restart_after(index, term)", "pass"),
+    Bug(
+        "shutdown-logs-an-older-hard-state",
+        _LOG_WRITER,
+        "self._unsaved = None  # A shutdown",
+        "pass  # A shutdown",
+        missed=_RARE,
+    ),
+    Bug(
+        "start-revives-overruled-entries",
+        "storage/wal/replay.py",
+        "self.entries.clear()  # they",
+        "pass  # they",
+        missed=_RARE,
+    ),
+    Bug(
+        "snapshot-does-not-overrule-the-log",
+        "storage/wal/replay.py",
+        "self._restart_after(index, term)",
+        "pass",
+        missed=_RARE,
+    ),
     Bug(
         "old-snapshot-record-looks-like-a-gap",
         "storage/wal/replay.py",
         "if self._has_entries and entry.index >",
         "if self.last_index and entry.index >",
     ),
-    Bug("torn-length-looks-like-damage", "storage/wal/torn_writes.py", "if offset + 8 == end and", "if False and"),
+    Bug(
+        "torn-length-looks-like-damage",
+        "storage/wal/torn_writes.py",
+        "if offset + 8 == end and",
+        "if False and",
+        missed=_RARE,
+    ),
     Bug(
         "log-trusts-a-second-sync", "storage/wal/segment_end.py", "if self.is_dropped and self._unsynced:", "if False:"
     ),
@@ -102,10 +152,15 @@ BUGS: Final = (
         "member/snapshots/receiver.py",
         "    shutil.rmtree(loading, ignore_errors=True)\n    try:",
         "    if incoming.exists():\n        return\n    shutil.rmtree(loading, ignore_errors=True)\n    try:",
+        missed=_RARE,
     ),
     # --- Ranges, compaction and watches -------------------------------------------------------------------------
     Bug(
-        "page-of-long-keys-ends-early", "storage/mvcc/large_records.py", "sum(map(len, heads)) >= limit_bytes", "False"
+        "page-of-long-keys-ends-early",
+        "storage/mvcc/large_records.py",
+        "sum(map(len, heads)) >= limit_bytes",
+        "False",
+        missed="it needs keys of 2 KiB, and a page that ends within a few bytes of its limit",
     ),
     Bug(
         "range-stream-reports-its-last-revision",
@@ -119,8 +174,20 @@ BUGS: Final = (
         "if self._request.count_only:\n            yield from self._counted()",
         "if False:\n            yield from self._counted()",
     ),
-    Bug("interrupted-count-gets-no-response", "member/kv/service.py", "while pending is not None:", "if pending:"),
-    Bug("overtaken-compaction-leaves-a-deletion", "storage/mvcc/store.py", "state.compaction_sub = 0", "pass"),
+    Bug(
+        "interrupted-count-gets-no-response",
+        "member/kv/service.py",
+        "while pending is not None:",
+        "if pending:",
+        missed=_RARE,
+    ),
+    Bug(
+        "overtaken-compaction-leaves-a-deletion",
+        "storage/mvcc/store.py",
+        "state.compaction_sub = 0",
+        "pass",
+        missed=_RARE,
+    ),
     Bug(
         "watch-reports-a-value-from-inside-a-transaction",
         "storage/mvcc/store.py",
@@ -140,24 +207,28 @@ BUGS: Final = (
         "member/lease/lessor.py",
         "max(lease.expiry, now + lease.ttl_seconds)",
         "now + lease.ttl_seconds",
+        missed=_RARE,
     ),
     Bug(
         "successor-of-etcd-extends-leases-too-little",
         "member/lease/expiry.py",
         " if self._leader.may_follow_etcd else ",
         " if False else ",
+        missed=_RARE,
     ),
     Bug(
         "etcd-leader-is-replaced-early",
         "member/replica/peer_messages.py",
         " and self._peers.runs_dualmode(member_id)",
         "",
+        missed=_RARE,
     ),
     Bug(
         "leader-with-etcd-peers-renews-unconfirmed",
         "member/lease/cluster_leader.py",
         "0.0 if self._replica.may_have_etcd_peers else ",
         "",
+        missed=_RARE,
     ),
     Bug(
         "replaced-leader-denies-a-new-lease",
@@ -166,16 +237,14 @@ BUGS: Final = (
         "not (self._leader.is_caught_up or all(map(lessor.has, remaining)))",
     ),
     Bug(
-        "ttl-query-skips-the-leadership-check",
-        _LEASE_SERVICE,
-        "if self._current_lease(lease_id) is None:",
-        "if False:",
+        "ttl-query-skips-the-leadership-check", _LEASE_SERVICE, "if self._current_lease(lease_id) is None:", "if False:"
     ),
     Bug(
         "renewal-waits-for-the-leaders-disk",
         "member/lease/cluster_leader.py",
         "pending.wait_for_quorum",
         "pending.wait_until_readable",
+        missed="the fast mode does not require keep-alives to succeed while a disk is slow",
     ),
     # --- Locks and elections ------------------------------------------------------------------------------------
     Bug(
@@ -189,6 +258,7 @@ BUGS: Final = (
         "member/concurrency/queue.py",
         "concurrency.leave_unless_oldest(self._name, ",
         "concurrency.leave(",
+        missed=_RARE,
     ),
     Bug(
         "campaign-wins-without-its-key",
@@ -196,13 +266,14 @@ BUGS: Final = (
         "if await place.confirm() is not None:",
         "if True:",
     ),
-    # --- The proxy and unattended members -----------------------------------------------------------------------
+    # --- The whole program --------------------------------------------------------------------------------------
     Bug(
         "failover-skips-the-history-of-a-watch",
         "proxy/sharing/subscriptions.py",
         "self.progress.revision > upstream.made_at",
         "True",
         mode="program",
+        missed=_NOT_TRIED,
     ),
     Bug(
         "shared-watch-skips-its-history",
@@ -210,6 +281,7 @@ BUGS: Final = (
         "upstream.position = start - 1",
         "pass",
         mode="program",
+        missed=_NOT_TRIED,
     ),
     Bug(
         "progress-overtakes-missed-events",
@@ -217,6 +289,7 @@ BUGS: Final = (
         "self._subscriptions.progress.repeat_requests(stream)",
         "pass",
         mode="program",
+        missed=_NOT_TRIED,
     ),
     Bug(
         "cache-keeps-a-response-without-a-watch",
@@ -224,6 +297,15 @@ BUGS: Final = (
         " or not shared.call.connection.is_open",
         "",
         mode="program",
+        missed=_NOT_TRIED,
+    ),
+    Bug(
+        "interrupted-deletion-survives-recovery",
+        "member/replica/open_member.py",
+        "remove_rows_above(backend, store.revision)",
+        "0",
+        mode="program",
+        missed=_NOT_TRIED,
     ),
     Bug(
         "founder-never-expires-leases",
@@ -231,5 +313,6 @@ BUGS: Final = (
         "expiry.on_term_begun()",
         "pass",
         mode="program",
+        missed=_NOT_TRIED,
     ),
 )
