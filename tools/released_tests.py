@@ -35,7 +35,7 @@ class Release:
 
 
 _PRIVATE: Final = "uses private names"
-_REUSED: Final = "relies on a context that outlives its holder, which a server reuses for unrelated requests"
+_REUSED: Final = "conflicts with b7e8cec, where a task that outlives one holder can serve the next; logs a warning"
 _HOLDERS: Final = "client/recipes/test_holders.py"
 _PRIVATE_MEMBER_TESTS: Final = {
     "embed/test_member.py::test_a_forked_child_leaves_the_member_alone": _PRIVATE,

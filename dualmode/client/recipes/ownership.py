@@ -27,16 +27,15 @@ class Owner:
     """The block, call or callback that an acquisition belongs to."""
 
     def __init__(self, owners: Owners, kind: Kind, acquisition: Acquisition, link: Link) -> None:
-        self.owners = owners
-        self.kind = kind
-        self.acquisition = acquisition
-        self.is_open = True
+        self.owners, self.kind, self.is_open, self._link = owners, kind, True, link
+        self.acquisition = self.first_acquisition = acquisition
         #: The caller's owner when this one began to acquire.
         self.outer = owners.innermost()
         #: The block or call whose ended acquisition this one takes the place of.
         self.replaces: Owner | None = None
-        self._link = link
         self.caller = _caller(link)
+        #: Whether the caller is a thread that may run unrelated jobs or requests.
+        self.is_worker = isinstance(self.caller, threading.Thread) and self.caller is not threading.main_thread()
 
     @property
     def is_caller(self) -> bool:
@@ -69,11 +68,10 @@ class Owners:
 
     def __init__(self, name: str, last: Acquisition) -> None:
         """`last` is the current acquisition until there is a real one."""
-        self._name = name
-        self._last = last
+        self._name, self._last = name, last
         #: Oldest first. The tuple is replaced, never changed, so that reading needs no mutex.
         self._open: tuple[Owner, ...] = ()
-        self._has_warned = False
+        self._follows_loss = self._has_warned = False
         #: Reentrant, because a signal handler may release the lock.
         self._mutex = threading.RLock()
         _ALL.add(self)
@@ -100,10 +98,7 @@ class Owners:
         """Return whether the caller holds the claim already."""
         # Compatibility: a second `acquire` raises instead of hanging, but waits in a thread that may serve requests.
         own = self.innermost()
-        if own is None or not (own.is_caller and own.acquisition.is_held):
-            return False
-        is_worker = isinstance(own.caller, threading.Thread) and own.caller is not threading.main_thread()
-        return own.kind == "with" or not is_worker
+        return bool(own and own.is_caller and own.acquisition.is_held and (own.kind == "with" or not own.is_worker))
 
     def begin(self, kind: Kind, acquisition: Acquisition, link: Link, *, has_permits: bool) -> Owner:
         """Return the owner of a new attempt, which `admit` must accept next."""
@@ -122,9 +117,8 @@ class Owners:
     def admit(self, owner: Owner, *, takes_turns: bool) -> Acquisition | None:
         """Record an attempt, or return the acquisition that it must wait for first."""
         with self._mutex:
-            for other in self._open if takes_turns else ():
-                if not other.acquisition.is_over:
-                    return other.acquisition
+            if takes_turns and (active := [one for one in self._open if not one.acquisition.is_over]):
+                return active[0].acquisition
             self._open = (*_pruned(self._open), owner)
         if owner.kind != "hold":
             _SCOPES.set((*_pruned(_SCOPES.get()), owner))
@@ -133,9 +127,9 @@ class Owners:
     def confirm(self, owner: Owner, key: bytes, revision: int) -> bool:
         """Record that the claim is acquired. Return False if the wait was abandoned first."""
         with self._mutex:
-            acquisition = owner.acquisition
-            if acquisition.is_released:
+            if (acquisition := owner.acquisition).is_released:
                 return False
+            self._follows_loss = self._last.is_lost
             acquisition.revision, acquisition.key, self._last = revision, key, acquisition
             replaced, owner.replaces = owner.replaces, None
             if replaced is not None and replaced.is_open and replaced.acquisition.is_over:
@@ -154,8 +148,8 @@ class Owners:
     def releasing(self) -> Iterator[Acquisition]:
         """End the acquisition that `release` refers to and yield it, so that the block can revoke its lease."""
         with self._mutex:
-            own = self.innermost()
-            owner = self._unmatched_call(own) or next(reversed(self._resolve()), None)
+            own, meant = self.innermost(), self._resolve()
+            owner = self._unmatched_call(own) or next(reversed(meant), None)
             acquisition = self._last if owner is None else owner.acquisition
             acquisition.end()
         is_finished = owner is not None and (owner.kind == "acquire" or not acquisition.key)
@@ -172,6 +166,7 @@ class Owners:
         """Close a block and return its acquisition. `block` is None if the caller is not a `with` statement."""
         with self._mutex:
             if block is None:
+                self._resolve()  # for its warning
                 blocks = [one for one in self._open if one.kind == "with" and one.acquisition.key]
                 block = next((one for one in reversed(_SCOPES.get()) if one in blocks), None) or self._pick(blocks)
             if block is None and (block := self._unmatched_call(None)) is None:
@@ -182,8 +177,7 @@ class Owners:
     @contextmanager
     def reporting_loss(self, acquisition: Acquisition, link: Link) -> Iterator[None]:
         """Make `acquisition` that of an `on_lost` callback."""
-        callback = Owner(self, "on_lost", acquisition, link)
-        _SCOPES.set((*_SCOPES.get(), callback))
+        _SCOPES.set((*_SCOPES.get(), callback := Owner(self, "on_lost", acquisition, link)))
         try:
             yield
         finally:
@@ -207,14 +201,20 @@ class Owners:
         )
 
     def _resolve(self) -> list[Owner]:
-        if (own := self.innermost()) is not None:
-            is_stale = own.kind == "acquire" and own.acquisition.is_over
-            self._warn_if(is_stale and any(one.acquisition.is_held for one in self._open))
-            return [own]
-        if any(one.acquisition.is_held for one in self._open):
-            acquired = [one for one in self._open if one.acquisition.key and not one.acquisition.is_released]
-            self._warn_if(len(acquired) > 1 or any(one.owners is self and one.kind == "with" for one in _SCOPES.get()))
-        return self._current()
+        own = self.innermost()
+        self._warn_if(any(one.acquisition.is_held for one in self._open) and self._may_mean_another(own))
+        return self._current() if own is None else [own]
+
+    def _may_mean_another(self, own: Owner | None) -> bool:
+        if own is not None and own.kind == "acquire":
+            return own.acquisition.is_over or (own.is_worker and self._follows_loss)
+        if own is not None and own.is_caller:  # a pool thread may have entered a second block for another job
+            return own.kind == "with" and own.is_worker and own.outer is not None and own.outer.acquisition.is_lost
+        if own is not None:
+            return own.acquisition is not own.first_acquisition
+        is_left_over = any(one.owners is self and (one.acquisition.is_over or not one.is_open) for one in _SCOPES.get())
+        acquired = [one for one in self._open if one.acquisition.key and not one.acquisition.is_released]
+        return is_left_over or self._follows_loss or len(acquired) > 1
 
     def _unmatched_call(self, own: Owner | None) -> Owner | None:
         """Return the `acquire` call that a release matches, if the caller may have made it through another task."""

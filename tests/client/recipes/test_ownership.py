@@ -7,7 +7,9 @@ import os
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import AsyncExitStack
 from contextvars import Context, copy_context
+from functools import partial
 from multiprocessing.pool import ThreadPool
 from typing import Any
 
@@ -179,6 +181,77 @@ def test_programs_without_ambiguity_get_no_warning(
         lock.acquire()
         in_thread(lock.release).result(60)
     assert (client.count(name), "hold()" in caplog.text) == (0, False)
+
+
+@pytest.mark.parametrize("entry", ["acquire", "__enter__"])
+@pytest.mark.parametrize("call", ["condition", "release"])
+def test_a_pool_job_that_may_belong_to_a_former_holder_causes_a_warning(
+    client: dualmode.Client, name: str, in_pool, entry: str, call: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    lock = client.lock(name)
+    in_pool(getattr(lock, entry))
+    revoke_and_wait_for_loss(client, lock)
+    in_pool(getattr(lock, entry))
+    release = lock.release if entry == "acquire" else lambda: lock.__exit__(None, None, None)
+    in_pool(release if call == "release" else lambda: lock.condition)
+    assert caplog.text.count("hold()") == 1
+
+
+@pytest.mark.parametrize("call", ["condition", "release"])
+def test_a_thread_that_may_work_for_a_former_holder_causes_a_warning(
+    client: dualmode.Client, name: str, call: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A dispatcher acquires for each job, so the object cannot know which job is calling."""
+    lock = client.lock(name)
+    lock.acquire()
+    revoke_and_wait_for_loss(client, lock)
+    lock.acquire()
+    in_thread(lock.release if call == "release" else lambda: lock.condition).result(60)
+    assert caplog.text.count("hold()") == 1
+
+
+@pytest.mark.parametrize("style", ["block", "acquire", "shielded release", "loss", "loss in a block"])
+@pytest.mark.parametrize("call", ["condition", "release"])
+def test_a_task_of_a_former_holder_causes_a_warning(
+    shared_member: dualmode.Member, name: str, style: str, call: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def program() -> None:
+        async with shared_member.async_client() as client, AsyncExitStack() as block:
+            lock = client.lock(name)
+
+            async def leftover() -> None:
+                await (lock.release() if call == "release" else client.transact(lock.condition))
+
+            await (block.enter_async_context(lock) if "block" in style else lock.acquire())
+            inherited = copy_context()
+            if "loss" in style:
+                await client.revoke_lease(lock.lease)
+                assert await lock.wait_lost(60)
+            elif style == "block":
+                await block.aclose()
+            else:
+                await (lock.release() if style == "acquire" else asyncio.shield(lock.release()))
+            await lock.acquire()
+            assert "hold()" not in caplog.text
+            await asyncio.create_task(leftover(), context=inherited)
+            assert caplog.text.count("hold()") == 1
+
+    asyncio.run(program())
+
+
+def test_successive_blocks_and_their_tasks_get_no_warning_after_a_loss(
+    client: dualmode.Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    lock = client.lock(name)
+
+    def lead() -> None:
+        for _ in range(2):
+            with lock:
+                assert in_thread(partial(copy_context().run, holder_status, client, lock)).result(60) == (True, True)
+                revoke_and_wait_for_loss(client, lock)
+
+    in_thread(lead).result(60)
+    assert "hold()" not in caplog.text
 
 
 def test_an_object_remembers_a_bounded_number_of_lost_acquisitions(
