@@ -22,6 +22,9 @@ from dualmode.urls import Url, parse_url
 if TYPE_CHECKING:
     from dualmode.api import etcdserverpb
 
+#: If a request has this header, each dualmode proxy on its path adds the header to the response.
+MARK: Final = b"dualmode-proxy"
+
 NO_LEADER: Final = "it has no leader"
 A_LEARNER: Final = "it is a learner"
 OTHER_CLUSTER: Final = "it belongs to cluster"

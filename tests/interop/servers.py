@@ -241,9 +241,10 @@ def make_proxy(
     flags: tuple[str, ...] = (),
     probe: str = "/health",
     program: tuple[str, ...] = DUALMODE,
+    url: str = "",
 ) -> Server:
     """Return a `dualmode proxy` that is not started yet, in front of `endpoints`, a comma-separated list of URLs."""
-    url = f"{'https' if tls else 'http'}://127.0.0.1:{free_port()}"
+    url = url or f"{'https' if tls else 'http'}://127.0.0.1:{free_port()}"
     data_directory = directory / f"{name}.proxy"
     command = [
         *(*program, "proxy"),

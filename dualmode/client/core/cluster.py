@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from dualmode import errors, limits
 from dualmode.client import status
-from dualmode.client.allowed_addresses import OTHER_CLUSTER
+from dualmode.client.allowed_addresses import MARK, OTHER_CLUSTER
 from dualmode.client.core.endpoints import call_seconds, synchronized
 from dualmode.client.core.logger import LOGGER
 from dualmode.client.core.namespaces import strip_prefix, with_prefix
@@ -272,25 +272,25 @@ class Cluster:
         from dualmode.api import etcdserverpb as pb
         from dualmode.client.core.discovery import may_follow
 
-        async def list_members(stream: Stream, remaining_seconds: float) -> tuple[Server, bytes, float]:
+        async def list_members(stream: Stream, remaining_seconds: float) -> tuple[Stream, bytes, float]:
             deadline = monotonic() + remaining_seconds
             stream.send(pb.MemberListRequest(linearizable=True).SerializeToString(), is_last=True)
             await stream.complete(deadline)
-            return stream.server, await stream.receive() or b"", deadline
+            return stream, await stream.receive() or b"", deadline
 
         self._guard.is_active = True  # before the call, so that a configured endpoint selects the cluster
-        metadata = REQUIRE_LEADER if len(self.servers) > 1 else ()
-        server, message, deadline = await self.read_stream(_MEMBER_LIST, list_members, timeout, metadata)
-        response = pb.MemberListResponse.FromString(message)
-        if await may_follow(self.link, server.url, response, deadline - monotonic()):
+        metadata = ((MARK.decode(), "client"), *(REQUIRE_LEADER if len(self.servers) > 1 else ()))
+        stream, message, deadline = await self.read_stream(_MEMBER_LIST, list_members, timeout, metadata)
+        reached, response = stream.server.url, pb.MemberListResponse.FromString(message)
+        if await may_follow(self.link, reached, response, deadline - monotonic(), is_proxied=stream.has_header(MARK)):
             urls = [url for member in response.members if not member.isLearner for url in member.clientURLs]
             self.servers = synchronized(self.servers, self._configured, urls)
         elif not self._has_ignored_list:
             self._has_ignored_list = True
             LOGGER.warning(
-                "ignoring the member list, because the member at %s does not advertise that URL and may be behind a"
-                " proxy; to follow the list, configure one of its advertised client URLs",
-                server.url,
+                "ignoring the member list, because %s may be a proxy, which the list would bypass; to follow the list,"
+                " connect directly to a client URL that a member advertises",
+                reached,
             )
 
     def _start_auto_sync(self) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import socket
 from typing import TYPE_CHECKING
 
@@ -16,9 +17,14 @@ if TYPE_CHECKING:
 
 
 async def may_follow(
-    link: Link, reached: Url, response: etcdserverpb.MemberListResponse, timeout_seconds: float
+    link: Link, reached: Url, response: etcdserverpb.MemberListResponse, timeout_seconds: float, *, is_proxied: bool
 ) -> bool:
-    """Return whether the server at `reached`, which sent `response`, advertises that address. Raises CallError."""
+    """Return whether the server at `reached`, which sent `response`, advertises that address. Raises CallError.
+
+    An unadvertised address never counts, even on the member's machine and port: not every proxy identifies itself.
+    """
+    if is_proxied and own_urls(response) and _is_loopback(reached):
+        return False  # a member that advertises this address means its own machine, not the proxy's
     # A proxy that lists itself and its fellow proxies gives them no IDs.
     own = own_urls(response) or dialable([url for one in response.members if not one.ID for url in one.clientURLs])
     if reached in own:
@@ -28,6 +34,13 @@ async def may_follow(
     if not await done.wait(max(timeout_seconds, 0.0)):
         raise CallError(Code.DEADLINE_EXCEEDED, f"the addresses of the member at {reached} were not resolved in time")
     return bool(resolved) and counts(resolved[0], resolved[1:])
+
+
+def _is_loopback(url: Url) -> bool:
+    try:
+        return url.is_unix or url.host.lower() == "localhost" or ipaddress.ip_address(url.host).is_loopback
+    except ValueError:
+        return False
 
 
 def _addresses_of(url: Url) -> list[str]:

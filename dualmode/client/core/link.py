@@ -81,6 +81,10 @@ class Stream:
         self._exchange = exchange
         self._connection = connection
 
+    def has_header(self, name: bytes) -> bool:
+        """Return whether the response, as far as it has arrived, has a header of this name."""
+        return any(found == name for found, _ in self._exchange.fields)
+
     def start_on(self, connection: Connection) -> None:
         """Hand the unsent call to a connection."""
         self._connection = connection

@@ -12,13 +12,13 @@ from typing import Final, Protocol
 import trio
 
 from dualmode.api import etcdserverpb
-from dualmode.client.allowed_addresses import counts, own_urls
+from dualmode.client.allowed_addresses import MARK, counts, own_urls
 from dualmode.client.calls import UnaryCall
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.peer.member import Member
-from dualmode.proxy.endpoints.probing import MARK, marks, request_head
+from dualmode.proxy.endpoints.probing import marks, request_head
 from dualmode.proxy.endpoints.same_address import addresses_of
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
 from dualmode.runtime import log

@@ -5,7 +5,7 @@ instead. That is refused too, but the refusal carries a response header, and wit
 learner returns its own error. No token is needed either way.
 
 Each probe carries the proxy's mark, a random ID. Every proxy on the path adds its own mark to the response, and one
-that finds its own mark in a request refuses it as a loop (see `guards/loop_guard.py`). Client calls carry no marks.
+that finds its own mark in a request refuses it as a loop (see `guards/loop_guard.py`).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import trio
 
 from dualmode import errors
 from dualmode.api import etcdserverpb
-from dualmode.client.allowed_addresses import A_LEARNER, NO_LEADER, EndpointInfo
+from dualmode.client.allowed_addresses import A_LEARNER, MARK, NO_LEADER, EndpointInfo
 from dualmode.client.calls import ClientStream, UnaryCall
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
@@ -26,9 +26,6 @@ from dualmode.errors import Code, PeerError
 from dualmode.http.interface import Fields, Pairs
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
 from dualmode.urls import Url
-
-MARK: Final = b"dualmode-proxy"
-
 
 _STATUS: Final = b"/etcdserverpb.Maintenance/Status"
 _HEALTH_CHECK: Final = b"/grpc.health.v1.Health/Check"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from dualmode.client.allowed_addresses import MARK
 from dualmode.errors import Code, fixed_error
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
-from dualmode.proxy.endpoints.probing import MARK
 from dualmode.proxy.forwarding.refusals import refuse
 
 LOOP_ERROR: Final = fixed_error(Code.FAILED_PRECONDITION, "dualmode: this proxy's endpoints lead back to itself")
