@@ -32,6 +32,7 @@ class RandomWatch(WatchCheck):
         super().__init__(oracle, *rng.choice(ranges), _FIRST_REVISION, rng.choice(_FILTERS))
         self._oracle = oracle
         self._wants_previous = rng.random() < 0.5
+        self._received: list[bytes] = []
 
     def request(self, watch_id: int) -> Any:
         """Return the request that resumes the watch."""
@@ -41,6 +42,7 @@ class RandomWatch(WatchCheck):
 
     def take(self, response: Any) -> None:
         """Check one response. Raises Violation."""
+        self._received = [event.kv.SerializeToString() for event in response.events]
         super().take(response)
         for event in response.events:
             revision = event.kv.mod_revision
@@ -51,6 +53,18 @@ class RandomWatch(WatchCheck):
                 expected = None
             if found != expected and not (found is None and revision <= self._oracle.state.compacted):
                 raise Violation(f"{self}: received {brief(event)}, expected the previous value {brief(expected)}")
+
+    def _expected_events(self, reached: int) -> list[tuple[int, int, bytes]]:
+        """Excuse missing changes that a compaction at their revision has removed, as etcd's does.
+
+        It keeps only the last change of each key, so this affects a transaction that changed a key twice.
+        """
+        expected = super()._expected_events(reached)
+        return [one for one in expected if one[2] in self._received or not self._is_compacted_away(one[0], one[2])]
+
+    def _is_compacted_away(self, revision: int, kv: bytes) -> bool:
+        last_changes = {key: last for key, _, last in self._oracle.model.changes[revision]}
+        return revision <= self._oracle.state.compacted and kv not in last_changes.values()
 
 
 class WatchClient:
