@@ -15,7 +15,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim.planted", description=__doc__)
     parser.add_argument("names", nargs="*", help="the bugs to plant (default: all that have been found before)")
     parser.add_argument("--list", action="store_true", help="list the bugs, and why some have not been found")
-    parser.add_argument("--seeds", type=int, default=2000, help="the most seeds for one bug (default 2000)")
+    parser.add_argument("--seeds", type=int, default=50_000, help="the most seeds for one bug (default 50,000)")
     parser.add_argument("--first", type=int, default=0, help="first seed (default 0)")
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - {bug.name for bug in BUGS}:

@@ -72,13 +72,7 @@ BUGS: Final = (
         "storage.set_applied_conf_state(applied.conf_state)",
         "pass",
     ),
-    Bug(
-        "apply-batch-has-no-budget",
-        "member/replica/applying.py",
-        "begin_batch(applier.budget)",
-        "begin_batch()",
-        missed=_RARE,
-    ),
+    Bug("apply-batch-has-no-budget", "member/replica/applying.py", "begin_batch(applier.budget)", "begin_batch()"),
     Bug(
         "held-proposal-never-expires",
         "member/replica/peer_messages.py",
@@ -207,7 +201,6 @@ BUGS: Final = (
         "member/lease/lessor.py",
         "max(lease.expiry, now + lease.ttl_seconds)",
         "now + lease.ttl_seconds",
-        missed=_RARE,
     ),
     Bug(
         "successor-of-etcd-extends-leases-too-little",
