@@ -384,13 +384,13 @@ class Operator:
         if not await until(lambda: first.is_ready, RECOVERY_SECONDS):
             raise Violation("an empty member does not found a cluster of one")
         world.has_auth = False
-        self._start(world.members)
-        await self._restart(first)
+        self._start(world.members)  # The first keeps running, or the others could not know of its cluster.
         if await until(lambda: any(one.is_ready for one in others), _OBSERVATION_SECONDS):
             raise Violation("two clusters: a member of the old cluster serves beside the new one")
         for machine in others:
             machine.crash(is_power_cut=False)
             machine.erase()
+        await self._restart(first)
 
 
 def _files_under(directory: Directory, path: str) -> Iterator[tuple[str, File]]:
