@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
@@ -10,7 +11,7 @@ from dualmode.backups.errors import LocationError
 from dualmode.backups.histories import Histories
 from dualmode.backups.interface import Location, Progress
 from dualmode.backups.listing import Backup, Listing, read_listing
-from dualmode.backups.names import Upload
+from dualmode.backups.names import Record, Supersession, Upload
 from dualmode.backups.remains import late_confirmations, remains
 
 
@@ -31,6 +32,19 @@ def list_backups(location: Location) -> list[Backup]:
 def newest_backup(location: Location, candidate: str = "") -> Backup:
     """Return the newest backup, without verifying it. See `Histories.newest` for the argument and the errors."""
     return read_histories(location).newest(candidate)
+
+
+def write_marker(location: Location, marker: Record | Supersession) -> None:
+    """Store `marker`. A record loses samples until the file system accepts its name; eCryptfs allows only 143 bytes."""
+    try:
+        location.mark(marker.file_name)
+    except LocationError as error:
+        is_too_long = isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.ENAMETOOLONG
+        if not (is_too_long and isinstance(marker, Record) and marker.samples):
+            raise
+        # The last write is the best evidence, and the oldest one is the likeliest to outlast a compaction.
+        *earlier, last = marker.samples
+        write_marker(location, marker._replace(samples=(*earlier[:-1], last) if earlier else ()))
 
 
 def publish(location: Location, source: Path, name: str, progress: Progress) -> None:

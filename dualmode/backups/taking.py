@@ -18,14 +18,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from dualmode.backups.catalogue import publish, read_histories, tidy
+from dualmode.backups.catalogue import publish, read_histories, tidy, write_marker
 from dualmode.backups.directory import SCRATCH_PREFIX
 from dualmode.backups.encryption import encrypt
 from dualmode.backups.errors import LocationError, NoBackupsError
 from dualmode.backups.histories import Histories, Origin, describe_doubt
 from dualmode.backups.interface import Location, Progress, no_progress
 from dualmode.backups.lineage import read_lineage
-from dualmode.backups.names import Health, backup_name
+from dualmode.backups.names import Health, Record, Supersession, backup_name
 from dualmode.backups.retention import KeepRule
 from dualmode.backups.verification import verify_snapshot
 from dualmode.errors import StorageError
@@ -95,7 +95,7 @@ def take(plan: Plan, save: Save, progress: Progress = no_progress) -> BackupResu
         if location is not None:
             for count, marker in enumerate(markers):
                 progress("records written", count)
-                location.mark(marker)
+                write_marker(location, marker)
             publish(location, snapshot, name, progress)
     if location is not None:
         pruning_error, problems = _prune(location, name, plan.keep)
@@ -104,10 +104,12 @@ def take(plan: Plan, save: Save, progress: Progress = no_progress) -> BackupResu
     return BackupResult(name, revision, size_bytes, time.monotonic() - started, pruning_error, problems)
 
 
-def _markers(histories: Histories, name: str, origin: Origin, snapshot: Path, progress: Progress) -> list[str]:
-    """Return the names of the markers that must precede the backup `name`."""
+def _markers(
+    histories: Histories, name: str, origin: Origin, snapshot: Path, progress: Progress
+) -> list[Record | Supersession]:
+    """Return the markers that must precede the backup `name`."""
     markers = histories.place(name, origin, read_lineage(snapshot, histories.samples(), progress))
-    return [record.file_name for record in histories.missing_records()] + [marker.file_name for marker in markers]
+    return [*histories.missing_records(), *markers]
 
 
 def _prune(location: Location, name: str, rule: KeepRule) -> tuple[str, list[str]]:

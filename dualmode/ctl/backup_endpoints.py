@@ -49,9 +49,10 @@ def save_from_healthiest(session: Session, path: Path) -> Origin:
 def _save(session: Session, endpoint: str, origin: Origin, path: Path) -> Origin:
     save(session.options, path, endpoint)
     # A download can take long enough for the alarm to be raised meanwhile. Losing the quorum by then does no harm.
-    if origin.health is not Health.CORRUPT and examine(session, endpoint, needs_quorum=False).health is Health.CORRUPT:
-        return origin._replace(health=Health.CORRUPT)
-    return origin
+    after = examine(session, endpoint, needs_quorum=False)
+    # A member that was still starting has not reported its cluster, and its backup would begin a new history.
+    cluster_id = origin.cluster_id or after.cluster_id
+    return Origin(cluster_id, Health.CORRUPT if after.health is Health.CORRUPT else origin.health)
 
 
 def examine(session: Session, endpoint: str, needs_quorum: bool = True) -> Origin:
@@ -65,13 +66,14 @@ def examine(session: Session, endpoint: str, needs_quorum: bool = True) -> Origi
 
 
 def _examine(cluster: Cluster, needs_quorum: bool) -> Origin:
-    header, alarmed, has_leader, is_current = pb.ResponseHeader(), set(), True, False
+    header, alarmed, is_current = pb.ResponseHeader(), set(), False
     with suppress(CallError):
         status = finish(cluster.call(_STATUS, pb.StatusRequest(), pb.StatusResponse, repeatable=True))
-        header, has_leader = status.header, bool(status.leader)
+        header = status.header
         alarmed = {int(match[1] or 0) for match in map(_CORRUPT.search, status.errors) if match}
-    if needs_quorum and has_leader:
+    if needs_quorum:
         # Listing the alarms goes through the Raft log, so a member that responds has applied every earlier write.
+        # It also waits for an election to finish.
         with suppress(CallError):
             listed = finish(cluster.call(_ALARM, pb.AlarmRequest(), pb.AlarmResponse, repeatable=True))
             header, is_current = header if header.cluster_id else listed.header, True

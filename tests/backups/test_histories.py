@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import re
 import resource
 import shutil
 import subprocess
 import sys
+import threading
 import time
+from pathlib import Path
 
 import pytest
 
@@ -119,7 +123,7 @@ def test_the_manuals_drill_serves_the_newest_backup_and_changes_no_file(member, 
     command = ["timeout", "120", "bash", "-e", "-c", f"trap 'kill $! 2>/dev/null || true' EXIT\n{commands}"]
     result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert result.returncode == 0, result.stderr
-    assert '"health":"true"' in result.stdout
+    assert "a" in result.stdout.splitlines()
     assert {path: path.read_bytes() for path in (tmp_path / "backups").iterdir()} == before
 
 
@@ -167,6 +171,23 @@ def test_the_backup_of_a_member_without_quorum_replaces_nothing_but_can_be_resto
     newest, _ = names_in(tmp_path / "b")
     assert run_backup("restore", tmp_path / "b", "--data-dir", tmp_path / "r") == 0
     assert newest in capsys.readouterr().err
+
+
+def test_a_backup_waits_for_an_election(tmp_path):
+    with dualmode.Cluster(2) as cluster:
+        first, second = cluster.members
+        second.stop()
+        deadline = time.monotonic() + 60
+        with connect(first) as client:
+            while client.Status().leader:
+                assert time.monotonic() < deadline, "the member still has a leader"
+                time.sleep(0.05)
+        returning = threading.Timer(0.5, second.start)
+        returning.start()
+        try:
+            assert take(first, tmp_path, "--command-timeout", "60s") == 0
+        finally:
+            returning.join()
 
 
 @pytest.mark.parametrize(
@@ -252,3 +273,67 @@ def test_a_scheduled_job_survives_an_unexpected_error(member, tmp_path, monkeypa
         take(member, tmp_path, "--every", "1h")
     assert "will be retried: RuntimeError('unforeseen')" in capsys.readouterr().err
     assert pauses == ["dualmode_backup_last_run_failed 1", "dualmode_backup_last_run_failed 0"]
+
+
+@pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc")
+def test_a_scheduled_job_leaks_no_file_descriptors(member, tmp_path):
+    """The job has its own process, so that only its descriptors are counted."""
+    script = """
+import os, sys, time, types
+from dualmode.ctl.commands import backups
+from dualmode.main import main
+
+counts = []
+
+def pause(seconds):
+    counts.append(len(os.listdir("/proc/self/fd")))
+    if len(counts) == 6:
+        print(*counts)
+        sys.exit()
+
+backups.time = types.SimpleNamespace(time=time.time, monotonic=time.monotonic, sleep=pause)
+main(sys.argv[1:], {})
+"""
+    command = [sys.executable, "-c", script, "backup", "take", tmp_path, "--every=1h", f"--endpoints={member.url}"]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
+    assert len(names_in(tmp_path)) == 6, result.stderr
+    first, *_, last = map(int, result.stdout.splitlines()[-1].split())
+    assert last <= first
+
+
+def test_a_member_that_starts_during_a_backup_stays_in_its_history(tmp_path, monkeypatch):
+    """It responds only after it has been examined, and has compacted the last write of the previous backup."""
+    real_examine = backup_endpoints.examine
+
+    def examine_too_early(session, endpoint):
+        monkeypatch.setattr(backup_endpoints, "examine", real_examine)
+        return Origin(0, Health.ISOLATED)
+
+    with dualmode.Member() as member:
+        put(member, a="1", b="1")
+        assert take(member, tmp_path) == 0
+        put(member, b="2")
+        with connect(member) as client:
+            client.Compact(revision=client.Status().header.revision, physical=True)
+        monkeypatch.setattr(backup_endpoints, "examine", examine_too_early)
+        assert [take(member, tmp_path) for _ in range(2)] == [1, 0]
+    assert len(names_in(tmp_path)) == 1
+
+
+def test_a_file_system_with_short_names_gets_backups_and_notices_a_wiped_cluster(tmp_path, monkeypatch):
+    """eCryptfs allows 143 bytes. The revision has ten digits after an unattended restore."""
+    write_bytes, directory = Path.write_bytes, tmp_path / "b"
+
+    def write_short_name(path, data):
+        if len(path.name) > 143:
+            raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG))
+        return write_bytes(path, data)
+
+    monkeypatch.setattr(Path, "write_bytes", write_short_name)
+    with dualmode.Member() as lost:
+        assert take(lost, tmp_path / "first") == 0
+    for writes, statuses in (("abcd", [0, 0]), ("efghi", [1, 1])):
+        with unattended(tmp_path / "first") as restored:
+            put(restored, **dict.fromkeys(writes, "1"))
+            assert [take(restored, directory) for _ in range(2)] == statuses
+    assert len(names_in(directory)) == 2
