@@ -34,6 +34,7 @@ from dualmode.http.options import Http2Options
 from dualmode.http.routing import Mux
 from dualmode.rpc.audit.writer import AuditLog
 from dualmode.rpc.calls import ClientCall
+from dualmode.rpc.departed_clients import waits_for_lock
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime import log
 from dualmode.status.metrics import Bindings
@@ -248,6 +249,7 @@ def _http2_options(settings: ServingSettings) -> Http2Options:
         keepalive_timeout_seconds=settings.keepalive_timeout_seconds,
         keepalive_without_streams=settings.keepalive_without_streams,
         date=HttpClock(),
+        waits_indefinitely=waits_for_lock,
     )
 
 

@@ -69,6 +69,8 @@ class Http2Options(NamedTuple):
     streamed_bytes: int = HTTP2_STREAMED_BYTES
     #: Server only: returns the `date` header for non-gRPC responses. With None, they have no such header.
     date: Callable[[], bytes] | None = None
+    #: Server only: returns whether a request for a path may wait indefinitely for other requests, as for a lock.
+    waits_indefinitely: Callable[[bytes], bool] | None = None
     #: The time that the peer has to acknowledge SETTINGS.
     settings_timeout_seconds: float = HTTP2_SETTINGS_TIMEOUT_SECONDS
     #: Server only: a client that pings more often is disconnected with "too_many_pings". 0 allows any rate.

@@ -151,3 +151,17 @@ def test_a_header_block_that_is_expensive_to_decode_closes_the_connection(engine
     wire = Wire(engine)
     wire.feed(frame(HEADERS, 0, 1, block[:16_000]), frame(CONTINUATION, END_HEADERS, 1, block[16_000:]))
     assert wire.ended.error_code == ErrorCode.ENHANCE_YOUR_CALM
+
+
+@pytest.mark.parametrize("waits_indefinitely", [True, False])
+def test_a_complete_request_keeps_its_turn_unless_it_may_wait_indefinitely(engine, waits_indefinitely):
+    """Candidates that wait in an election must not block the leader's next large request."""
+    options = OPTIONS._replace(gathered_bytes=BODY_BYTES, waits_indefinitely=lambda path: waits_indefinitely)
+    wire = Wire(engine, BODY_BYTES, options, auto_respond=False)
+    for stream_id in (1, 3):
+        wire.feed_separately([headers(stream_id, end=False), *[data(stream_id, bytes(16_000))] * 3])
+    assert credited(wire) == {1}
+    wire.feed(data(1, b"x", end=True))
+    assert credited(wire) == ({3} if waits_indefinitely else set())
+    wire.server.respond(1, HEAD, b"ok", TRAILERS)
+    assert credited(wire) == (set() if waits_indefinitely else {3})

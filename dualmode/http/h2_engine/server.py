@@ -167,6 +167,9 @@ class ServerConnection(Connection):
         stream.peer_ended = True
         if stream.is_upload:
             self._uploads.complete(stream_id, stream.received)
+            waits_indefinitely = self._options.waits_indefinitely
+            if waits_indefinitely is not None and stream.head is not None and waits_indefinitely(stream.head.path):
+                self._end_upload(stream)
             self._grant_turns()
         if stream.we_ended:
             self._finish(stream)

@@ -226,6 +226,9 @@ class ServerConnection(Connection):
         stream.state = HALF_CLOSED_REMOTE
         if stream.is_upload:
             self._uploads.complete(stream.stream_id, stream.received)
+            waits_indefinitely = self._options.waits_indefinitely
+            if waits_indefinitely is not None and stream.head is not None and waits_indefinitely(stream.head.path):
+                self._end_upload(stream)
             self._grant_turns()
         if stream.body_limit >= 0:
             body = self._stop_gathering(stream)

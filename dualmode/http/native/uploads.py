@@ -2,7 +2,8 @@
 
 Every stream may send its small initial window. To send more before its response begins, it needs a *turn*, which
 reserves room for its whole body in the connection's budget. A turn lasts until the response begins, because the request
-is in memory until then. Turns are granted in the order of their requests.
+is in memory until then. A request that may wait indefinitely gives up its turn as soon as it is complete, or it could
+block the request that it waits for. Turns are granted in the order of their requests.
 
 This cannot deadlock a client that interleaves its requests. The connection's window is credited on receipt, so streams
 that wait never use up what a stream with a turn needs, and that stream can always finish.
