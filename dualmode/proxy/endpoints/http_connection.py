@@ -43,6 +43,8 @@ class HttpConnection:
         self._cluster_id = 0
         self._probed_at = -math.inf
         self._needs_probe = False
+        #: The headers of the last probe if the member refused it. A request with another token can still be checked.
+        self._refused_headers: list[tuple[bytes, bytes]] | None = None
 
     async def send(self, request: httpx.Request) -> httpx.Response:
         """Send `request` and return the response, whose body is unread.
@@ -56,8 +58,8 @@ class HttpConnection:
             self._cluster_id, self._probed_at = rule.cluster_id, -math.inf
             await self.aclose()
         request.extensions = {**request.extensions, "trace": self._on_event}
-        self._needs_probe = request.method != "GET"
-        if not self._needs_probe or trio.current_time() - self._probed_at < PROXY_HEALTH_SECONDS:
+        self._needs_probe = request.method != "GET" or "upgrade" in request.headers  # a WebSocket can write
+        if not self._needs_probe or self._is_probed_for(request):
             try:
                 return await self._transport.handle_async_request(request)
             except _UnprobedError:
@@ -66,6 +68,10 @@ class HttpConnection:
         async with self._probes:
             await self._find_member(rule, request)
         return await self._transport.handle_async_request(request)
+
+    def _is_probed_for(self, request: httpx.Request) -> bool:
+        is_recent = trio.current_time() - self._probed_at < PROXY_HEALTH_SECONDS
+        return is_recent and (self._refused_headers is None or self._refused_headers == _probe_headers(request))
 
     async def _on_event(self, name: str, details: dict[str, Any]) -> None:
         if name in _CONNECTING:
@@ -82,12 +88,13 @@ class HttpConnection:
             permitted_dials += not refusal
             if not refusal and (not info.problem or permitted_dials == DIALS):
                 self._probed_at = trio.current_time()
+                self._refused_headers = None if info.cluster_id else _probe_headers(request)
                 return
             await self.aclose()
         raise (PeerError if permitted_dials else OtherClusterError)(refusal or info.problem)
 
     async def _probe(self, request: httpx.Request) -> EndpointInfo:
-        headers = [(name, value) for name, value in request.headers.raw if name.lower() in _PROBE_HEADERS]
+        headers = _probe_headers(request)
         extensions = {**request.extensions, "target": _STATUS}
         probe = httpx.Request("POST", request.url, headers=headers, content=b"{}", extensions=extensions)
         try:
@@ -102,3 +109,7 @@ class HttpConnection:
     async def aclose(self) -> None:
         """Close the socket. The next request opens another."""
         await self._transport.aclose()
+
+
+def _probe_headers(request: httpx.Request) -> list[tuple[bytes, bytes]]:
+    return [(name, value) for name, value in request.headers.raw if name.lower() in _PROBE_HEADERS]

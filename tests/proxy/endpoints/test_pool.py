@@ -10,6 +10,7 @@ from functools import partial
 
 import pytest
 import trio
+import trio.testing
 
 from dualmode.api import etcdserverpb
 from dualmode.client.allowed_addresses import EndpointRule
@@ -53,6 +54,7 @@ class Site:
         self.backends = deque(backends)
         self.addresses = {}
         self.links = []
+        self.needs_token = False
         self.is_holding = False
         self.held = []
 
@@ -64,6 +66,8 @@ class Site:
             is_status = head.path.lower().endswith(b"/status")
             if head.path.startswith(b"/v3"):
                 text = json.dumps(status).encode() if is_status else name.encode()
+                if is_status and self.needs_token and head.get(b"authorization") is None:
+                    text = b'{"code":3,"message":"etcdserver: user name is empty"}'
                 fields = Fields((b":status", b"200"), (b"content-length", b"%d" % len(text)))
                 respond = partial(link.respond, stream_id, fields, text)
             else:
@@ -153,6 +157,26 @@ async def test_a_stray_backend_of_another_cluster_causes_no_switch(transport):
         site.links[0].scope.cancel()
         await until(lambda: site.upstreams.ready not in (None, current))
         assert (await site.put(transport), site.upstreams.cluster_generation) == ("old", 0)
+
+
+async def test_a_connection_that_a_login_could_not_check_is_checked_by_the_next_request():
+    async with running("old", "new") as site:
+        site.needs_token = True
+        assert (await get(await dial(site.address), "/v3/auth/authenticate", b"{}")).endswith(b"new")
+        await trio.testing.wait_all_tasks_blocked()  # the connection is idle again
+        assert (await get(await dial(site.address), "/v3/kv/put", b"{}", "authorization: t\r\n")).endswith(b"old")
+
+
+async def test_a_websocket_is_not_opened_to_another_cluster():
+    async with running("old", "new") as site:
+        stream = await dial(site.address)
+        await stream.send_all(
+            b"GET /v3/kv/put HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n"
+        )
+        response = b""
+        while not response.endswith((b"old", b"new")):
+            response += await stream.receive_some()
+        assert response.endswith(b"old")
 
 
 async def test_the_first_connection_passes_over_a_learner():
