@@ -143,7 +143,7 @@ class BatchApplier:
 
     def _apply_request(self, entry: Entry, responses: Responses) -> bool:
         decoded = requests.decode(entry.data)
-        forwarded = self._waiting.take_forwarded(decoded.request_id)
+        forwarded = self._waiting.take_forwarded(decoded.request_id, entry.data)
         request = decoded.request
         if isinstance(request, Transaction):
             request.range_reader = _reader_of(forwarded)

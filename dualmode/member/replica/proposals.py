@@ -198,9 +198,17 @@ class WaitingProposals:
         self._note_unordered(found)
         return found
 
-    def take_forwarded(self, request_id: int) -> Proposal | None:
-        """Remove and return the forwarded proposal with this request ID, if there is one."""
-        return self._forwarded.pop(request_id, None) if self._forwarded else None
+    def take_forwarded(self, request_id: int, data: bytes) -> Proposal | None:
+        """Remove and return the forwarded proposal of the entry with this request ID and data, if there is one.
+
+        The ID alone is not enough, because the IDs of two members, or of two runs with a wrong clock, can collide. The
+        proposal's request may be applied in place of the entry's (see `keep`).
+        """
+        proposal = self._forwarded.get(request_id) if self._forwarded else None
+        if proposal is None or proposal.data != data:
+            return None
+        del self._forwarded[request_id]
+        return proposal
 
     def take(self, index: int, term: int) -> Proposal | None:
         """Remove and return the proposal whose entry has this index and term, if there is one."""

@@ -13,9 +13,10 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.concurrency.local_client import LocalWatch
 from dualmode.member.server import MemberServer
+from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import remove_change
 from dualmode.member.state.kv.transaction import parse_transaction
-from dualmode.raft import MessageType
+from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.mvcc.budget import DEFAULT_BUDGET, ApplyBudget
 from tests.member.cluster.group import outcome, running_group, until
@@ -272,6 +273,32 @@ async def test_a_former_leader_applies_the_deletion_that_replaced_its_own_entry(
         await group.assert_converged()
         assert (count(former), former.store.get(b"lost")) == (0, None)
         assert all(isinstance(one, RpcError) for one in outcomes)
+
+
+@pytest.mark.slow
+async def test_an_entry_is_not_confused_with_a_forwarded_write_that_has_its_request_id(tmp_path: Path) -> None:
+    """Request IDs contain only 16 bits of the member ID and the start time, so they can collide."""
+    async with running_group(tmp_path) as group:
+        leader, follower = await group.leader(), await group.follower()
+        await fill(leader)
+        await group.assert_converged()
+
+        def propose_deletion(member: MemberServer, key: bytes) -> AwaitableReply:
+            request, reply, request_id = pb.DeleteRangeRequest(key=key, range_end=b"l"), AwaitableReply(), 1 << 48
+            data = requests.encode(requests.DELETE_RANGE, request.SerializeToString(), request_id)
+            member.replica.pending.propose_encoded(data, request_id, request, reply)
+            return reply
+
+        delayed: list[Message] = []
+        group.should_deliver = lambda sent: sent.type is not MessageType.PROPOSAL or bool(delayed.append(sent))
+        forwarded = propose_deletion(follower, b"k")
+        await until(lambda: delayed)
+        propose(leader, pb.PutRequest(key=b"first"))  # The deletion is then left for the next batch.
+        await outcome(propose_deletion(leader, b"k00100"))
+        await group.assert_converged()
+        assert not forwarded.is_over
+        leader.replica.peer_messages.receive(delayed[0])
+        assert pb.DeleteRangeResponse.FromString(await outcome(forwarded)).deleted == 100
 
 
 @pytest.mark.slow

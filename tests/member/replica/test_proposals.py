@@ -42,7 +42,7 @@ def test_keep_reserves_the_proposal_with_the_entrys_request_id_not_an_overwritte
     waiting, replaced, forwarded = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
     waiting.enter(7, 3, [replaced])
     waiting.enter_forwarded(4, [forwarded])
-    waiting.keep(7, waiting.take_forwarded(2))
+    waiting.keep(7, waiting.take_forwarded(2, b"data"))
     assert waiting.take(7, 4) is forwarded
     assert waiting.all() == [replaced]
 
@@ -66,7 +66,7 @@ def test_an_overwritten_proposal_waits_while_another_member_may_commit_it() -> N
     waiting.enter(8, 4, [fresh])
     assert waiting.take(8, 4) is fresh
     assert waiting.take_abandoned(2) == []
-    assert waiting.take_forwarded(2) is overwritten[1]
+    assert waiting.take_forwarded(2, b"data") is overwritten[1]
     assert waiting.take_lost(4) == []
     assert waiting.take_abandoned(4) == [overwritten[0], overwritten[2]]
 
@@ -88,7 +88,7 @@ def test_a_forwarded_proposal_that_a_snapshot_may_include_is_abandoned_instead_o
     """
     waiting, forwarded, prepared = WaitingProposals(), proposal(request_id=1), proposal(request_id=2)
     waiting.enter_forwarded(2, [forwarded, prepared])
-    waiting.keep(9, waiting.take_forwarded(2))
+    waiting.keep(9, waiting.take_forwarded(2, b"data"))
     waiting.note_snapshot()
     assert waiting.take_lost(3) == []
     assert waiting.take_abandoned(3) == [forwarded, prepared]
@@ -117,10 +117,11 @@ def test_a_forwarded_proposal_is_found_by_its_id() -> None:
     """The deadlines are 10 (the default) and 20. `take_forwarded` and `expired(now)` remove what they return."""
     waiting, one, two = WaitingProposals(), proposal(), proposal(20.0)
     one.request_id, two.request_id = 5, 6
-    assert waiting.take_forwarded(5) is None
+    assert waiting.take_forwarded(5, b"data") is None
     waiting.enter_forwarded(1, [one, two])
-    assert waiting.take_forwarded(6) is two
-    assert waiting.take_forwarded(6) is None
+    assert waiting.take_forwarded(6, b"other data") is None
+    assert waiting.take_forwarded(6, b"data") is two
+    assert waiting.take_forwarded(6, b"data") is None
     assert list(waiting.expired(15.0)) == [one]
     assert len(waiting) == 0
 
