@@ -411,10 +411,12 @@ async def test_requests_beyond_a_clients_limit_wait_for_its_earlier_ones(monkeyp
     monkeypatch.setattr(http_route, "PROXY_HTTP_REQUESTS", 2)
     async with proxied() as (address, (member,), _):
         greedy = H2Peer(await dial(address))
-        for _ in range(3):
+        for _ in range(2):
             greedy.open(b"/park")
         await greedy.flush()
         await until(lambda: len(member.sinks) == 2)
+        greedy.open(b"/park")  # only now, because trio starts the tasks of one read in either order
+        await greedy.flush()
         assert await H2Peer(await dial(address)).request(b"/a") == (203, b"m0")
         assert len(member.sinks) == 2
         greedy.h2.reset_stream(1)
