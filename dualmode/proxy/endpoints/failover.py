@@ -30,7 +30,7 @@ from dualmode.proxy.endpoints.silences import Silences
 from dualmode.proxy.limits import RETRY_SECONDS, ROUND_PAUSE_SECONDS
 from dualmode.proxy.observability.containment import contained
 from dualmode.runtime import log
-from dualmode.runtime.waking import WakeUp
+from dualmode.runtime.waking import Signal, WakeUp
 from dualmode.urls import Url
 
 _log = log.get("proxy")
@@ -121,8 +121,7 @@ class Upstreams:
         self.on_all_failed: Callable[[], bool] = lambda: False
         #: Incremented at each such switch. Revisions and leases from an earlier generation are meaningless.
         self.cluster_generation = 0
-        #: Set at the next switch, and then replaced.
-        self.switched = trio.Event()
+        self._switched = Signal()
         #: Why the current endpoint cannot serve requests although it is connected; empty if it can.
         self.degradation = ""
         #: Counters for the metrics.
@@ -232,8 +231,12 @@ class Upstreams:
         """Fail every call in flight. A write that the previous cluster acknowledged from now on would be lost."""
         self.cluster_generation += 1
         self.pool.abort_all("the proxy has switched to another cluster")
-        self.switched.set()
-        self.switched = trio.Event()
+        self._switched.set()
+
+    async def until_switched(self, generation: int) -> None:
+        """Wait until the proxy has left the cluster that it used at `generation`."""
+        while self.cluster_generation == generation:
+            await self._switched.wait()
 
     async def fail_over(self, left: UpstreamConnection, problem: str, *, is_silent: bool) -> None:
         """Replace the current connection `left` with one to a healthy endpoint, if there is any.

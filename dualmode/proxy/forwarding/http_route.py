@@ -151,18 +151,18 @@ class HttpForwardRoute(BodylessRoute):
 
         async def abort_on_switch(scope: trio.CancelScope) -> None:
             nonlocal problem
-            await switched.wait()
+            await self._upstreams.until_switched(generation)
             problem = httpx.ReadError(_SWITCHED_CLUSTER)
             scope.cancel()
 
-        switched = self._upstreams.switched
+        generation = self._upstreams.cluster_generation
         async with trio.open_nursery() as nursery:
             nursery.start_soon(abort_on_loss, nursery.cancel_scope)
             nursery.start_soon(abort_on_switch, nursery.cancel_scope)
             try:
                 async with self._transports.to(connection.target) as transport:
                     response = await self._send(exchange, connection.target, transport)
-                    if switched.is_set():
+                    if self._upstreams.cluster_generation != generation:
                         raise httpx.ReadError(_SWITCHED_CLUSTER)
                     if response.status_code == HTTPStatus.NOT_FOUND and exchange.is_health_check:
                         await response.aclose()
