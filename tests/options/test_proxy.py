@@ -83,8 +83,7 @@ async def test_proxy_write_timeout_fails_a_request_that_the_member_does_not_read
         started_at = trio.current_time()
         with pytest.raises(CallError, match="accepted no data"):
             await etcd.put(b"k", bytes(200_000))  # more than the flow-control window
-        # An upload that has to wait gets a connection of its own, whose probe also takes 3 s to time out.
-        assert trio.current_time() - started_at == pytest.approx(3 + 1, abs=0.5)
+        assert trio.current_time() - started_at == pytest.approx(1, abs=0.5)
 
 
 async def test_proxy_read_timeout_fails_a_request_without_a_response(autojump_clock: MockClock, tmp_path: Path) -> None:
