@@ -7,7 +7,8 @@ remaining entries, as after any crash. They are decoded during the import, so th
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -35,7 +36,7 @@ from dualmode.member.state import requests
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.codec import conf_state_of
 from dualmode.peer.member import Member
-from dualmode.raft import EntryType
+from dualmode.raft import ConfChange, ConfChangeType, Entry, EntryType
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.load import EtcdMeta, Loaded, load
@@ -89,7 +90,10 @@ def import_data_dir(
             # The bootstrap settings are unused because a log exists.
             opened = open_member(member_dir, wal_dir, Bootstrap("", {}, ""))
             try:
-                _recover_attributes(opened, _members_at(snap_dir, base))
+                members_at_base = _members_at(snap_dir, base)
+                _recover_attributes(opened, members_at_base)
+                if members_at_base or not base.index:
+                    _recover_updates(opened, members_at_base, base.conf_state.learners)
                 members = len(Membership(opened.store))
                 return Imported(loaded, members, opened.member_id, opened.cluster_id, check_entries(opened, index))
             finally:
@@ -146,14 +150,13 @@ def _recover_attributes(opened: OpenMember, members_at_base: Sequence[Member]) -
 
     etcd 3.5 leaves them out of its database, and recovers them from its v2 store and its log as this does.
     """
-    store, log = opened.store, opened.raft_storage
+    store = opened.store
     membership = Membership(store)
     store.begin_batch()
     for member in members_at_base:
         if member.name or member.client_urls:
             membership.set_attributes(member.id, member.name, list(member.client_urls))
-    for index in range(log.first_index(), min(store.state.applied_index, log.last_index()) + 1):
-        [entry] = log.entries(index, index + 1)
+    for entry in _applied_entries(opened):
         if entry.type != EntryType.NORMAL or not entry.data or requests.is_key_value_request(entry.data):
             continue
         with suppress(DecodeError):  # etcd has applied the entry, and it is not needed again
@@ -162,6 +165,48 @@ def _recover_attributes(opened: OpenMember, members_at_base: Sequence[Member]) -
                 attributes = request.member_attributes
                 membership.set_attributes(request.member_ID, attributes.name, list(attributes.client_urls))
     store.end_batch(store.state.applied_index, store.state.applied_term)
+
+
+def _recover_updates(opened: OpenMember, members_at_base: Sequence[Member], learners_at_base: Sequence[int]) -> None:
+    """Store the peer URLs and the learners that Raft had at the consistent index.
+
+    After a `member update`, some etcd releases keep the old URLs in their database, and others list a learner as a
+    voter. The log also holds the changes that etcd rejected, so this follows all members' URLs to reject the same ones.
+    """
+    store = opened.store
+    membership = Membership(store)
+    urls = {member.id: member.peer_urls for member in members_at_base}
+    learners = set(learners_at_base)
+    for entry in _applied_entries(opened):
+        if entry.type != EntryType.CONF_CHANGE:
+            continue
+        change = ConfChange.decode(entry.data)
+        member_id = change.node_id
+        was_admitted = membership.get(member_id) is not None or membership.is_removed(member_id)
+        if change.type == ConfChangeType.ADD_NODE:  # a promotion, if the member exists
+            learners.discard(member_id)
+        if change.type == ConfChangeType.REMOVE_NODE:
+            urls.pop(member_id, None)
+        elif was_admitted and (member_id in urls) == (change.type == ConfChangeType.UPDATE_NODE):
+            wanted = Member.from_json(json.loads(change.context)).peer_urls
+            if all(set(wanted).isdisjoint(taken) for other, taken in urls.items() if other != member_id):
+                urls[member_id] = wanted
+                if change.type == ConfChangeType.ADD_LEARNER_NODE:
+                    learners.add(member_id)
+    store.begin_batch()
+    for member in membership.members():
+        recovered = replace(member, peer_urls=urls.get(member.id) or member.peer_urls)
+        if member.id in learners and not member.is_learner:
+            recovered = replace(recovered, is_learner=True, is_promotable=False)
+        membership.put(recovered)
+    store.end_batch(store.state.applied_index, store.state.applied_term)
+
+
+def _applied_entries(opened: OpenMember) -> Iterator[Entry]:
+    """Yield the entries after the log snapshot that etcd had applied."""
+    log = opened.raft_storage
+    for index in range(log.first_index(), min(opened.store.state.applied_index, log.last_index()) + 1):
+        yield from log.entries(index, index + 1)
 
 
 def check_entries(opened: OpenMember, consistent_index: int) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,7 +17,7 @@ from dualmode.member.snapshots.conf_state import encode_conf_state
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_member_entry
 from dualmode.peer.member import Member
-from dualmode.raft import ConfState, Entry, EntryType, HardState
+from dualmode.raft import ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.dump import dump
 from dualmode.storage.bbolt.writer import Writer
@@ -34,11 +35,14 @@ def put_entry(index: int) -> Entry:
 class EtcdDir:
     """An etcd data directory.
 
-    Entry 1 adds the member, 2 is empty, 3 sets its attributes (v2), and the rest are puts.
+    Entry 1 adds the member, 2 is empty, 3 sets its attributes (v2), and the rest are puts. `changes` take the
+    place of the first puts in the log, and the database records only their removals. It also lists `others`.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, changes: Sequence[ConfChange] = (), others: Sequence[Member] = ()) -> None:
         self.path = path
+        self.changes = changes
+        self.others = others
         self.wal_dir = path / "member" / "wal"
         self.snap_dir = path / "member" / "snap"
 
@@ -60,7 +64,8 @@ class EtcdDir:
             add_member_entry(1, 1, MEMBER),
             Entry(EntryType.NORMAL, 2, 2, b""),
             Entry(EntryType.NORMAL, 2, 3, attributes.SerializeToString()),
-            *map(put_entry, range(4, logged + 1)),
+            *(Entry(EntryType.CONF_CHANGE, 2, index, one.encode()) for index, one in enumerate(self.changes, 4)),
+            *map(put_entry, range(4 + len(self.changes), logged + 1)),
         ]
         log.append(entries, HardState(2, MEMBER.id, committed))
         if snapshot:
@@ -76,6 +81,11 @@ class EtcdDir:
             store.put(b"k%d" % index, b"v")
         row = {"id": MEMBER.id, "peerURLs": ["http://localhost:2380"], "name": "old"} | member_fields
         store.bucket_put(b"members", b"beef", json.dumps(row).encode())
+        for other in self.others:
+            store.bucket_put(b"members", b"%x" % other.id, json.dumps(other.to_json()).encode())
+        for change in self.changes:
+            if change.type == ConfChangeType.REMOVE_NODE:
+                store.bucket_put(b"members_removed", b"%x" % change.node_id, b"removed")
         store.bucket_put(b"cluster", b"clusterVersion", version)
         store.end_batch(applied, 2)
         file = io.BytesIO()
@@ -86,7 +96,8 @@ class EtcdDir:
     def write_snap(self, index: int, **changes: Any) -> Path:
         conf_state = raftpb.ConfState(voters=[MEMBER.id])
         metadata = raftpb.SnapshotMetadata(conf_state=conf_state, index=changes.get("index", index), term=2)
-        members = v2_store.encode([replace(MEMBER, client_urls=("http://c:1",))], (), None, index)
+        member = replace(MEMBER, client_urls=("http://c:1",), peer_urls=changes.get("peer_urls", MEMBER.peer_urls))
+        members = v2_store.encode([member], (), None, index)
         data = raftpb.Snapshot(data=members, metadata=metadata).SerializeToString()
         path = self.snap_dir / f"{2:016x}-{index:016x}.snap"
         path.write_bytes(snappb.snapshot(crc=crc32c(data), data=data).SerializeToString())
