@@ -97,10 +97,10 @@ def issue(
     return Pair(_sign(builder, key, authority.key), key)
 
 
-def is_issued_by(authority: Pair, certificate: x509.Certificate) -> bool:
+def is_issued_by(authority: x509.Certificate, certificate: x509.Certificate) -> bool:
     """Return whether the CA signed the certificate."""
     try:
-        certificate.verify_directly_issued_by(authority.certificate)
+        certificate.verify_directly_issued_by(authority)
     except (ValueError, TypeError, InvalidSignature):
         return False
     return True

@@ -1,7 +1,7 @@
 """`dualmode certs`, which creates development certificates and shows the contents of certificate files.
 
 Existing files are kept, so a second run can add a user without invalidating the others. A certificate is replaced only
-if the CA did not sign it or it lacks a requested host. `--force` regenerates everything.
+if no CA in `ca.pem` signed it or it lacks a requested host. `--force` regenerates everything.
 """
 
 from __future__ import annotations
@@ -61,7 +61,11 @@ def _create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: i
     maker = _Maker(dir, force)
     maker.check("ca", ["server", "peer", "proxy", *client_names])
     authority = maker.take("ca", partial(make_ca, now, days))
-    is_issued_by_ca = partial(is_issued_by, authority)
+    trusted = _read_certificates(str(dir / "ca.pem"))  # two CAs, while one replaces the other
+
+    def is_issued_by_ca(certificate: x509.Certificate) -> bool:
+        return any(is_issued_by(one, certificate) for one in trusted)
+
     wanted = {general_name(name) for name in names} if hosts != _HOSTS else set()
     for name in ("server", "peer"):
         maker.take(

@@ -48,6 +48,19 @@ def test_a_second_call_adds_files_and_keeps_existing_ones(directory: Path, capsy
     assert capsys.readouterr().out.splitlines()[0] == f"kept {directory / 'ca.pem'}"
 
 
+def test_adding_a_user_during_a_ca_rotation_keeps_the_certificates_of_the_new_ca(directory, tmp_path):
+    new = tmp_path / "new"
+    _create(directory, "--hosts", "etcd.example")
+    _create(new, "--hosts", "etcd.example")
+    with (directory / "ca.pem").open("ab") as bundle:
+        bundle.write((new / "ca.pem").read_bytes())
+    for file in list(new.glob("[!c]*.pem")):
+        file.replace(directory / file.name)
+    before = _contents(directory)
+    assert _create(directory, "--client-cn", "bob") == 0
+    assert before.items() < _contents(directory).items()
+
+
 def test_force_regenerates_all_files(directory: Path) -> None:
     _create(directory)
     before = _contents(directory)
