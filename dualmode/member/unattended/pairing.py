@@ -18,6 +18,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from dualmode.member.unattended.reports import Pair, Phase, Report, State, Survey
+from dualmode.member.unattended.vote_floor import NO_FLOOR, VoteFloor
 from dualmode.peer.member import Member
 
 #: How long the third voter must have been absent before the other two form a pair. One that has exited needs both of
@@ -62,11 +63,15 @@ def pair_at_start(own: Report, peers: Sequence[Report]) -> Pair | None:
     return own.pair and replace(own.pair, phase=Phase.WITHDRAWN)
 
 
-def next_pair(own: Report, survey: Survey, absences: Mapping[int, Absence], may_offer: bool) -> Pair | None:
+def next_pair(
+    own: Report, survey: Survey, absences: Mapping[int, Absence], may_offer: bool, floor: VoteFloor = NO_FLOOR
+) -> Pair | None:
     """Return a running member's pair after a survey. `absences` is indexed by member ID."""
     pair, peers = own.pair, survey.peers_of(own)
     if pair is None:
-        return _offer(own, peers, absences) if may_offer else None
+        # Below its floor, this member's log may lack entries that it once acknowledged, so an offer would omit them.
+        has_caught_up = own.term >= floor.term and own.log_end >= floor.log_end
+        return _offer(own, peers, absences) if may_offer and has_caught_up else None
     if pair.partner_id in own.removed or pair.absent_id in own.removed:
         return None
     partner = next((report for report in peers if report.member_id == pair.partner_id), None)

@@ -207,7 +207,7 @@ class Supervisor:
         may_offer = replica.has_leader and not replica.peer_messages.has_arrived
         refusing = {member_id for member_id, peer in peering.transport.peers.items() if peer.is_refusing}
         absences = {one: Absence(now - since, one in refusing) for one, since in self._absent_since.items()}
-        pair = next_pair(own, survey, absences, may_offer)
+        pair = next_pair(own, survey, absences, may_offer, self._evidence.floor)
         if pair == own.pair:
             return
         await self._evidence.set_pair(pair)

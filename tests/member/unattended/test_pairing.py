@@ -56,6 +56,21 @@ def test_a_pair_advances_only_on_the_partners_report(own, partner, absences, exp
     assert (pair and pair.phase) == expected
 
 
+@pytest.mark.parametrize(
+    ("floor", "expected"),
+    [
+        (VoteFloor(2, LogEnd(2, 70)), None),
+        (VoteFloor(3, LogEnd(2, 50)), None),
+        (VoteFloor(2, LogEnd(2, 50)), Phase.OFFERED),
+        (VoteFloor(1, LogEnd(1, 70)), Phase.OFFERED),
+    ],
+)
+def test_a_member_offers_no_pair_before_it_has_caught_up_with_its_witnesses(floor, expected) -> None:
+    """It may be an older copy whose last writes only m2 still has. A pair would lower its floor to the log of m1."""
+    pair = next_pair(paired(0, None), Survey((paired(1, None),)), AWAY, may_offer=True, floor=floor)
+    assert (pair and pair.phase) == expected
+
+
 @pytest.mark.slow
 def test_a_member_never_vouches_for_a_partner_that_has_stopped_ignoring_the_third() -> None:
     """The third member comes and goes for each of the two separately, and a survey is acted on at any later time."""
