@@ -86,9 +86,12 @@ class PeerClient:
         self._lease_connections.close()
         await self._clients.close()
 
-    async def members(self, url: str) -> tuple[int, list[Member]]:
-        """Return the cluster ID and the member list of the peer at `url`."""
-        response = await self._call("GET", url, "/members")
+    async def members(self, url: str, timeout_seconds: float | None = None) -> tuple[int, list[Member]]:
+        """Return the cluster ID and the member list of the peer at `url`.
+
+        `timeout_seconds` replaces the client's timeout. Like that, it excludes the time for setting up the HTTP client.
+        """
+        response = await self._call("GET", url, "/members", timeout_seconds=timeout_seconds)
         cluster_id = parse_id(response.cluster_id.encode())
         if response.status_code != 200 or cluster_id is None:
             raise PeerError(f"{url}/members: {_describe(response)}")
@@ -278,8 +281,9 @@ class PeerClient:
         headers: dict[str, str] | None = None,
         extra_seconds: float = 0.0,
         server_name: str = "",
+        timeout_seconds: float | None = None,
     ) -> _Response:
-        timeout_seconds = self._timeout_seconds + extra_seconds
+        timeout_seconds = (timeout_seconds or self._timeout_seconds) + extra_seconds
         url = peer_url + path
         extensions = {"sni_hostname": server_name} if server_name else None
         try:

@@ -252,9 +252,8 @@ async def _urls_that_know(own_id: int, urls: Sequence[str], client: PeerClient) 
 
     async def query(url: str) -> None:
         try:
-            with trio.fail_after(min(client.dialer.timeout_seconds, FIRST_START_QUERY_SECONDS)):
-                _, members = await client.members(url)
-        except (PeerError, trio.TooSlowError):
+            _, members = await client.members(url, min(client.dialer.timeout_seconds, FIRST_START_QUERY_SECONDS))
+        except PeerError:
             return
         if any(member.id == own_id and member.client_urls for member in members):
             known_at.add(url)

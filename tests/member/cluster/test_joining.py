@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
 from dualmode.errors import PeerError, StartError
-from dualmode.member.cluster.joining import check_is_new, check_own_urls, join, match_members
+from dualmode.member.cluster.joining import FIRST_START_QUERY_SECONDS, check_is_new, check_own_urls, join, match_members
 from dualmode.member.state import identity
+from dualmode.peer import http_clients
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from tests.peer.fakes import CLUSTER, FakePeerService, PeerNode, running_peer
@@ -185,6 +187,24 @@ async def test_a_member_that_lost_its_data_cannot_bootstrap_again_if_a_peer_know
     with pytest.raises(StartError, match="has already been bootstrapped"):
         await check_is_new("new", initial, "token", PeerClient(None))
     await check_is_new("new", {"old": (UNREACHABLE_URL,), "new": urls}, "token", PeerClient(None))
+
+
+@pytest.mark.slow
+async def test_a_slow_start_of_the_http_client_does_not_pass_for_silent_peers(
+    peer: PeerNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """On an overloaded machine, importing httpx and loading certificates take longer than a peer may."""
+    urls = ("http://new:1",)
+    stub_responses(monkeypatch, [Member(identity.member_id(urls, "token"), urls, "new", ("http://new:2",))])
+    real_new_client = http_clients.new_client
+
+    def new_client(*arguments, **options):
+        time.sleep(FIRST_START_QUERY_SECONDS)
+        return real_new_client(*arguments, **options)
+
+    monkeypatch.setattr(http_clients, "new_client", new_client)
+    with pytest.raises(StartError, match="has already been bootstrapped"):
+        await check_is_new("new", {"old": (peer.url,), "new": urls}, "token", PeerClient(None))
 
 
 def test_joining_matches_all_members_by_url() -> None:

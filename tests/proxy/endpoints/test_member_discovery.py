@@ -29,7 +29,7 @@ class FakePeers(PeerClient):
         self.members_by_url = members_by_url
         self.queried: list[str] = []
 
-    async def members(self, url: str) -> tuple[int, list[Member]]:
+    async def members(self, url: str, timeout_seconds: float | None = None) -> tuple[int, list[Member]]:
         self.queried.append(url)
         if url not in self.members_by_url:
             raise PeerError(f"{url}: nobody is there")
