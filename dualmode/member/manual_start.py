@@ -20,6 +20,7 @@ from dualmode.member.replica.open_member import Bootstrap
 from dualmode.member.replica.start_checks import check_has_never_run
 from dualmode.member.server import MemberServer
 from dualmode.member.state.identity import member_id
+from dualmode.member.unattended.progress_record import drop_pair
 from dualmode.member.unattended.reporter import empty_report, running_report
 from dualmode.member.unattended.reports import Report
 from dualmode.peer.client import PeerClient
@@ -90,7 +91,10 @@ class ManualStarter:
         return await open_data(self._settings, client, await _bootstrap(self._settings, serving, client), self._lock)
 
     def supervise(self, member: MemberServer, data: Opened) -> Unsupervised:
-        return Unsupervised(self._settings, member, data)
+        supervision = Unsupervised(self._settings, member, data)
+        # A manual member ignores no peer, so a pair from an unattended run would vouch for too much in a later one.
+        drop_pair(self._settings.member_dir, supervision.report().data_identity)
+        return supervision
 
 
 async def _bootstrap(settings: MemberSettings, serving: Serving, client: PeerClient) -> Bootstrap:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -64,6 +64,13 @@ def read_progress(member_dir: Path, owner: str) -> Progress:
     except (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError) as error:
         _log.warning("ignoring an unreadable file", path=str(member_dir / NAME), error=str(error))
         return Progress()
+
+
+def drop_pair(member_dir: Path, owner: str) -> None:
+    """Remove the pair from the record of `owner`, if it has one."""
+    progress = read_progress(member_dir, owner)
+    if progress.pair is not None:
+        write_progress(member_dir, owner, replace(progress, pair=None))
 
 
 def write_progress(member_dir: Path, owner: str, progress: Progress) -> bool:

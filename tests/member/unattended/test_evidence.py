@@ -6,13 +6,15 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+import httpx
 import pytest
 
+import dualmode
 from dualmode.errors import CorruptionError
 from dualmode.member.replica.data_dir_record import new_record, read_record, write_record
 from dualmode.member.unattended.evidence import Evidence
 from dualmode.member.unattended.progress_record import Progress, read_progress, write_progress
-from dualmode.member.unattended.reports import Forcing, LogEnd, Pair, Phase, Survey
+from dualmode.member.unattended.reports import Forcing, LogEnd, Pair, Phase, Report, Survey
 from dualmode.raft import Message, MessageType
 from tests.member.unattended.reports import running_report
 
@@ -86,3 +88,14 @@ async def test_a_pair_whose_end_cannot_be_written_does_not_return_at_the_next_st
     (tmp_path / "progress.tmp").mkdir()
     await evidence.set_pair(None)
     assert Evidence(tmp_path, OWN).added_to(OWN).pair is None
+
+
+@pytest.mark.slow
+def test_a_manual_start_ends_the_pair(tmp_path: Path) -> None:
+    """A manual member does not ignore the absent member, so it must not vouch for its partner afterwards."""
+    with dualmode.Member(data_dir=tmp_path) as member, member.client() as etcd:
+        report = httpx.get(f"{etcd.members()[0].peer_urls[0]}/dualmode/report", trust_env=False)
+    owner = Report.from_json(report.json()).data_identity
+    write_progress(tmp_path / "member", owner, PROGRESS)
+    with dualmode.Member(data_dir=tmp_path):
+        assert read_progress(tmp_path / "member", owner) == replace(PROGRESS, pair=None)
