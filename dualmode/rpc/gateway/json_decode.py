@@ -128,6 +128,9 @@ def _describe_syntax_error(error: JSONDecodeError) -> str:
     """Describe a syntax error. Quoting the unexpected character exposes comments and pasted Markdown fences."""
     if error.pos >= len(error.doc) or error.msg.startswith("Unterminated"):
         return _TRUNCATED
+    if error.msg.startswith("Illegal trailing comma"):  # Since Python 3.13, the position is that of the comma.
+        rest = error.doc[error.pos + 1 :].lstrip(_SPACE)
+        error = JSONDecodeError(error.msg, error.doc, len(error.doc) - len(rest))
     found = error.doc[error.pos]
     where = f"line {error.lineno} column {error.colno}"
     if found in "}]" and error.doc[: error.pos].rstrip(_SPACE).endswith(","):
