@@ -139,12 +139,13 @@ def test_a_proxy_limits_each_client_separately_and_members_trust_it(tmp_path: Pa
         start_proxy(tmp_path, member.url, flags=flags) as proxy,
     ):
         for server in (member, proxy):
-            assert count_statuses(server, "127.0.0.2", 100).keys() == {200, 429}
+            statuses = count_statuses(server, "127.0.0.2", 100)
+            assert statuses.keys() == {200, 429}
             assert count_statuses(server, "127.0.0.3", 5) == {200: 5}
         connection = http.client.HTTPConnection(proxy.target, timeout=10)
         connection.request("GET", "/proxy/metrics")
-        # The prefix "9" matches the roughly 95 of 100 requests that were refused.
-        assert b'dualmode_requests_refused_total{limit="max-requests-per-second"} 9' in connection.getresponse().read()
+        refused = b'dualmode_requests_refused_total{limit="max-requests-per-second"} %d' % statuses[429]
+        assert refused in connection.getresponse().read().splitlines()
         connection.close()
 
 
