@@ -91,6 +91,14 @@ class _Call:
             messages.append(message)
         return messages
 
+    def _open(self, head: Fields, body: bytes, *, end: bool) -> None:
+        # The server can close the connection during any wait between choosing it and starting the call.
+        if not self.connection.has_free_stream:
+            error = status.lost("its connection takes no new calls", may_have_left=False)
+            self._end(error)
+            raise error
+        self.stream_id = self.connection.open_stream(head, self, body, end=end)
+
     def _take(self, messages: list[bytes], flow_bytes: int) -> None:
         raise NotImplementedError
 
@@ -116,8 +124,8 @@ class UnaryCall(_Call):
         self._messages: list[bytes] = []
 
     def start(self, head: Fields, message: bytes) -> None:
-        """Send the complete request."""
-        self.stream_id = self.connection.open_stream(head, self, frame(message), end=True)
+        """Send the complete request. Raises CallError if the connection cannot take it."""
+        self._open(head, frame(message), end=True)
 
     async def result(self) -> bytes:
         """Wait for the response and return it. Raises CallError. Cancelling the task cancels the call."""
@@ -196,8 +204,8 @@ class ClientStream(_Call):
         self._is_half_closed = self._is_paused = False
 
     def start(self, head: Fields) -> None:
-        """Send the request headers."""
-        self.stream_id = self.connection.open_stream(head, self)
+        """Send the request headers. Raises CallError if the connection cannot take them."""
+        self._open(head, b"", end=False)
 
     async def send(self, message: bytes) -> None:
         """Send a message, waiting while too much is unsent. Raises CallError if the call has ended."""

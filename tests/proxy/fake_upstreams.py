@@ -81,6 +81,10 @@ class FakeUpstreams:
         self.waiting_for_capacity: list[Callable[[], None]] = []
 
     @property
+    def has_free_stream(self) -> bool:
+        return self.can_open_stream
+
+    @property
     def is_open(self) -> bool:
         return not self.leaving.is_set()
 

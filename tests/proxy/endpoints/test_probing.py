@@ -139,3 +139,21 @@ async def test_a_member_list_is_trusted_only_from_a_member_at_its_own_address(
         call.sink.on_head(200, (*HEAD, *fields))
         call.respond(pb.MemberListResponse(header=HEADER, members=members).SerializeToString())
     assert [member.id for member in listed] == ([1, 2] if is_trusted else [])
+
+
+async def test_a_probe_opens_no_stream_after_the_endpoint_has_begun_to_close_the_connection() -> None:
+    """A member that shuts down can send GOAWAY between the two calls of a probe."""
+    member, found = FakeUpstreams(), list[EndpointInfo]()
+
+    async def run_probe() -> None:
+        found.append(await probe_endpoint(member, b"me"))
+
+    with trio.fail_after(10):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run_probe)
+            await wait_all_tasks_blocked()
+            member.can_open_stream = False
+            no_token(member.received[0])
+    await run_probe()
+    assert len(member.received) == 1
+    assert [info.problem for info in found] == ["its connection takes no new calls"] * 2
