@@ -52,6 +52,7 @@ def test_a_data_dir_of_the_newest_etcd_is_imported_joined_and_downgraded(tmp_pat
         etcd = EtcdDir(tmp_path / "etcd")
         etcd.write(10, 11, 10, 8)  # the applied, last logged, committed and snapshot indexes
         etcd.write_database(10, version=b"3.7.0", peerURLs=[old.peer_url])
+        etcd.write_snap(8, peer_urls=(old.peer_url,))
         import_data_dir(etcd.path, old.directory)
         cluster.launch(old)
         old.running.wait_ready()
