@@ -45,7 +45,8 @@ def published(function: Callable[..., Measured]) -> Callable[..., None]:
         file = file or RESULTS / f"{name}-{time.strftime('%Y%m%d-%H%M%S')}.json"
         file.parent.mkdir(parents=True, exist_ok=True)
         figures, parameters = function(programs=programs, **arguments)
-        record = {"benchmark": name, "conditions": f"{_versions_and_hardware()}; {parameters}.", "figures": figures}
+        conditions = f"dualmode {__version__}; {parameters}."
+        record = {"benchmark": name, "conditions": conditions, "machine": _machine(), "figures": figures}
         file.write_text(json.dumps(record, indent=1) + "\n")
         click.echo(f"The figures are in {file}.", err=True)
         _show(record, save)
@@ -53,18 +54,23 @@ def published(function: Callable[..., Measured]) -> Callable[..., None]:
     return run
 
 
-def _versions_and_hardware() -> str:
+def _machine() -> str:
     model = re.search(r"^model name\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
-    hardware = f"{os.cpu_count()} cores, {model[1] if model else platform.machine()}, Linux {platform.release()}"
-    return f"dualmode {__version__} on Python {platform.python_version()}; {hardware}"
+    hardware = f"{os.cpu_count()} cores, {model[1] if model else platform.machine()}"
+    return f"{hardware}, Linux {platform.release().partition('-')[0]}, Python {platform.python_version()}."
 
 
 def _show(record: dict[str, Any], save: bool) -> None:
     module = importlib.import_module(f"benchmarks.{BENCHMARKS[record['benchmark']][0]}")
     text = f"{module.render(record['figures'])}\n\n{record['conditions']}"
-    click.echo(text)
+    machine = record.get("machine", "")  # Files from 0.2.0 and earlier have it in their conditions.
+    with_machine = f"{text} {machine}".rstrip()
+    click.echo(with_machine)
     if save:
-        PAGE.write_text(with_section(PAGE.read_text(encoding="utf-8"), record["benchmark"], text), encoding="utf-8")
+        page = PAGE.read_text(encoding="utf-8")
+        is_usual_machine = machine in page.partition("\n## ")[0]  # The introduction names it once.
+        page = with_section(page, record["benchmark"], text if is_usual_machine else with_machine)
+        PAGE.write_text(page, encoding="utf-8")
 
 
 @click.command()

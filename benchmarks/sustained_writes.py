@@ -21,7 +21,7 @@ from benchmarks.options import programs_options
 from benchmarks.programs import label
 from benchmarks.publishing import Measured, published
 from benchmarks.reference.deployment import Deployment, started
-from benchmarks.tables import collapsed, table
+from benchmarks.tables import table
 from dualmode.api import etcdserverpb as pb
 from tests.interop.grpc_client import connect
 
@@ -77,19 +77,21 @@ def _measure(deployment: Deployment, keys: list[bytes], intervals: int, interval
     return measured
 
 
-def _thirds(intervals: list[Interval], name: str) -> tuple[float, float]:
-    """Return a figure for the middle and the last third of the run: the peak of a size, and otherwise the median."""
-    third, summarize = len(intervals) // 3, max if name in (BACKLOG, DISK, MEMORY) else median
-    values = [interval[name] for interval in intervals]
-    return summarize(values[-2 * third : -third]), summarize(values[-third:])
+def _thirds(intervals: list[Interval], name: str) -> list[float]:
+    """Return a figure for each third of the run: the peak of a size, the sum of failures, and otherwise the median."""
+    values, third = [interval[name] for interval in intervals], len(intervals) // 3
+    parts = (values[: -2 * third], values[-2 * third : -third], values[-third:])
+    if name == FAILED:
+        return [sum(part) for part in parts]
+    return [max(part) if name in (BACKLOG, DISK, MEMORY) else median(part) for part in parts]
 
 
 def growing(intervals: list[Interval]) -> list[str]:
     """Return the names of the figures that do not level off."""
-    negligible = {BACKLOG: _thirds(intervals, PUTS)[1] * _NEGLIGIBLE_BACKLOG_SECONDS}
+    negligible = {BACKLOG: _thirds(intervals, PUTS)[-1] * _NEGLIGIBLE_BACKLOG_SECONDS}
     names = []
     for name, allowed_growth in ALLOWED_GROWTH.items():
-        middle, last = _thirds(intervals, name)
+        _, middle, last = _thirds(intervals, name)
         if last > max(middle * (1 + allowed_growth), negligible.get(name, 0)):
             names.append(name)
     return names
@@ -115,20 +117,16 @@ def main(programs: list[str], intervals: int, interval_seconds: float, keys: int
 
 
 def render(figures: dict[str, list[Interval]]) -> str:
-    """Return a summary of the last third of each run, and the figures of every interval."""
-    names = [PUTS, *ALLOWED_GROWTH]
-    summary = [
-        [
-            program,
-            *(_thirds(intervals, name)[1] for name in names),
-            ", ".join(name.partition(",")[0] for name in growing(intervals)) or "nothing",
-        ]
+    """Return the figures for each third of each run, followed by a line for each program whose figures still grow."""
+    names = [PUTS, *ALLOWED_GROWTH, FAILED]
+    lines = [
+        [f"{program}, {third} third", *(_thirds(intervals, name)[number] for name in names)]
         for program, intervals in figures.items()
+        for number, third in enumerate(("first", "middle", "last"))
     ]
-    details = [
-        [program, number, *(interval[name] for name in (*names, FAILED))]
+    warnings = [
+        f"{program}, still growing: {', '.join(name.partition(',')[0] for name in found)}."
         for program, intervals in figures.items()
-        for number, interval in enumerate(intervals, 1)
+        if (found := growing(intervals))
     ]
-    every_interval = collapsed("Every interval", table(["Program", "Interval", *names, FAILED], details))
-    return f"{table(['Last third of the run', *names, 'Still growing'], summary)}\n\n{every_interval}"
+    return "\n\n".join([table(["Part of the run", *names], lines), *warnings])

@@ -58,12 +58,9 @@ def transposed(columns: dict[str, dict[str, float]]) -> Rows:
     return {name: {program: column[name] for program, column in columns.items()} for name in names}
 
 
-def collapsed(summary: str, text: str) -> str:
-    """Return `text` as a block that is hidden until the reader opens it."""
-    return f"<details><summary>{summary}</summary>\n\n{text}\n\n</details>"
-
-
 def with_section(page: str, name: str, text: str) -> str:
-    """Return `page` with `text` between the markers of `name`. Raises `ValueError` if they are missing."""
+    """Return `page` with `text` between the markers of `name`, in a new last section if it has no such markers."""
     begin, end = f"<!-- {name}: begin -->", f"<!-- {name}: end -->"
+    if begin not in page:
+        page += f"\n## {name.replace('-', ' ').capitalize()}\n\n{begin}{end}\n"
     return f"{page[: page.index(begin)]}{begin}\n\n{text}\n\n{page[page.index(end) :]}"

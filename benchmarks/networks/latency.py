@@ -28,7 +28,7 @@ from benchmarks.networks.site import Site
 from benchmarks.options import programs_options
 from benchmarks.programs import label
 from benchmarks.publishing import Measured, published
-from benchmarks.tables import Rows, collapsed, comparison, median_ratio, table, transposed
+from benchmarks.tables import Row, Rows, comparison, median_ratio, ratio, table, transposed
 
 
 class Condition(NamedTuple):
@@ -43,11 +43,9 @@ class Condition(NamedTuple):
         return f"{self.members} members, RTT {self.round_trip_ms} ms, sync {self.sync_ms} ms"
 
 
-#: The condition whose table is always visible.
-TYPICAL: Final = Condition(3, 1, 8)
 CONDITIONS: Final = (
     Condition(3, 1, 2),
-    TYPICAL,
+    Condition(3, 1, 8),
     Condition(3, 1, 15),
     Condition(3, 1, 100),
     Condition(3, 10, 2),
@@ -201,14 +199,23 @@ def _condition_table(condition: str, rows: Rows) -> str:
 
 
 def render(figures: dict[str, Rows]) -> str:
-    """Return the median ratio of each condition and of all rows, followed by each condition's table."""
-    _, *programs = next(iter(figures.values()))[FAILED]
-    timings = {condition: list(_timings(rows).items()) for condition, rows in figures.items()}
-    medians = [[name, *(median_ratio(rows, program) for program in programs)] for name, rows in timings.items()]
-    everything = list(itertools.chain.from_iterable(timings.values()))
-    medians.append(["**All rows**", *(f"**{median_ratio(everything, program):.2f}**" for program in programs)])
-    tables = {condition: _condition_table(condition, rows) for condition, rows in figures.items()}
-    parts = [table(["Median ratio", *programs], medians), tables.pop(str(TYPICAL), "")]
-    if tables:
-        parts.append(collapsed("The other conditions", "\n\n".join(tables.values())))
-    return "\n\n".join(filter(None, parts))
+    """Return a table of the baseline's figures and one of each other program's ratios, with a column per condition."""
+    baseline, *others = next(iter(figures.values()))[FAILED]
+    names = dict.fromkeys(name for rows in figures.values() for name in _timings(rows))
+
+    def line(name: str, program: str) -> list[str | float]:
+        def cell(row: Row) -> str | float:
+            is_absolute = program == baseline or name in (ELECTIONS, FAILED)
+            return row[program] if is_absolute else ratio(name, row, program) or ""
+
+        return [name, *(cell(rows[name]) if name in rows else "" for rows in figures.values())]
+
+    tables = []
+    for program in (baseline, *others):
+        lines = [line(name, program) for name in names]
+        if program != baseline:
+            medians = (median_ratio(_timings(rows).items(), program) for rows in figures.values())
+            lines.append(["**Median**", *(f"**{value:.2f}**" for value in medians)])
+        lines += [line(name, program) for name in (ELECTIONS, FAILED)]
+        tables.append(table([program if program == baseline else f"{program}, ratio", *figures], lines))
+    return "\n\n".join(tables)

@@ -28,10 +28,10 @@ def row_names(output: str) -> list[str]:
 
 
 @pytest.mark.parametrize("name", BENCHMARKS)
-def test_exactly_the_benchmarks_with_a_save_option_have_a_section_in_the_docs(name: str) -> None:
+def test_a_benchmark_that_has_a_section_in_the_docs_can_rewrite_it(name: str) -> None:
     """`--save` writes a benchmark's results between its `begin` and `end` markers in docs/benchmarks.md."""
     can_be_saved = "--save" in run(name, "--help")
-    assert can_be_saved == (f"<!-- {name}: begin -->" in publishing.PAGE.read_text(encoding="utf-8"))
+    assert can_be_saved or f"<!-- {name}: begin -->" not in publishing.PAGE.read_text(encoding="utf-8")
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_the_scale_benchmark_prints_its_six_rows_for_connections_and_leases() ->
 
 
 @pytest.mark.slow
-def test_sustained_writes_reports_every_interval(tmp_path: Path) -> None:
+def test_sustained_writes_reports_each_third_of_the_run(tmp_path: Path) -> None:
     size = ("--keys=100", "--minutes=3", "--interval-seconds=0.1")
     output = run("sustained-writes", "--program=plain", *size, f"--json={tmp_path}/figures.json")
-    assert all(f"| Plain | {number} |" in output for number in (1, 2, 3))
+    assert row_names(output) == [f"Plain, {third} third" for third in ("first", "middle", "last")]

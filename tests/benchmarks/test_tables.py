@@ -13,7 +13,7 @@ from benchmarks import publishing, sustained_writes
 from benchmarks.load.result import percentile
 from benchmarks.networks import latency
 from benchmarks.reference.cpu import LOADS
-from benchmarks.sustained_writes import BACKLOG, DISK, MEMORY, P50, P99, PUTS
+from benchmarks.sustained_writes import BACKLOG, DISK, FAILED, MEMORY, P50, P99, PUTS
 from benchmarks.tables import comparison
 
 
@@ -40,17 +40,23 @@ def test_a_ratio_above_1_is_better_for_both_costs_and_rates() -> None:
     ]
 
 
-def test_the_latency_summary_takes_median_ratios_without_election_and_failure_counts() -> None:
-    """Each ratio is etcd's latency divided by Plain's: the median of 1 and 2 is 1.5, and that of 1, 2 and 9 is 2."""
+def test_the_latency_tables_take_median_ratios_without_election_and_failure_counts() -> None:
+    """Each ratio is etcd's latency divided by Plain's, and the median of 1 and 2 is 1.5."""
     counts = {name: {"etcd": 100, "Plain": 1} for name in (latency.ELECTIONS, latency.FAILED)}
     figures = {
-        "fast": {"Put, ms": {"etcd": 1.0, "Plain": 1.0}, "Get, ms": {"etcd": 2.0, "Plain": 1.0}} | counts,
-        "slow": {"Put, ms": {"etcd": 9.0, "Plain": 1.0}} | counts,
+        "fast": {"Put, ms": {"etcd": 3.0, "Plain": 3.0}, "Get, ms": {"etcd": 8.0, "Plain": 4.0}} | counts,
+        "slow": {"Put, ms": {"etcd": 18.0, "Plain": 2.0}} | counts,
     }
-    assert latency.render(figures).splitlines()[2:5] == [
-        "| fast | 1.50 |",
-        "| slow | 9.00 |",
-        "| **All rows** | **2.00** |",
+    etcd, plain = (table.splitlines() for table in latency.render(figures).split("\n\n"))
+    assert etcd[2:4] == ["| Put, ms | 3.00 | 18.0 |", "| Get, ms | 8.00 |  |"]
+    assert plain == [
+        "| Plain, ratio | fast | slow |",
+        "| --- | ---: | ---: |",
+        "| Put, ms | 1.00 | 9.00 |",
+        "| Get, ms | 2.00 |  |",
+        "| **Median** | **1.50** | **9.00** |",
+        "| Elections under load | 1 | 1 |",
+        "| Failed calls | 1 | 1 |",
     ]
 
 
@@ -69,9 +75,10 @@ def test_the_latency_summary_takes_median_ratios_without_election_and_failure_co
 )
 def test_only_lasting_growth_is_reported(name: str, figure_at: Callable[[int], float], is_growing: bool) -> None:
     """A figure counts as growing if it is clearly higher in the last third of the run than in the middle third."""
-    flat = {PUTS: 1000, BACKLOG: 0, DISK: 500, MEMORY: 200, P50: 5, P99: 10}
+    flat = {PUTS: 1000, BACKLOG: 0, DISK: 500, MEMORY: 200, P50: 5, P99: 10, FAILED: 0}
     intervals = [flat | {name: figure_at(minute)} for minute in range(15)]
     assert sustained_writes.growing(intervals) == [name] * is_growing
+    assert ("Plain, still growing" in sustained_writes.render({"Plain": intervals})) == is_growing
 
 
 def test_the_benchmarks_page_has_a_row_for_every_reference_load() -> None:
@@ -96,3 +103,17 @@ def test_publishing_replaces_only_the_benchmarks_section(tmp_path: Path, monkeyp
     record.write_text("{}")
     assert "not a benchmark's result file" in CliRunner().invoke(publishing.main, [str(record)]).output
     assert page.read_text() == text
+
+
+@pytest.mark.parametrize(("machine", "line"), [("2 cores.", "3 kills."), ("8 cores.", "3 kills. 8 cores.")])
+def test_publishing_adds_a_missing_section_and_names_only_another_machine(machine, line, tmp_path, monkeypatch):
+    page, file = tmp_path / "page.md", tmp_path / "record.json"
+    monkeypatch.setattr(publishing, "PAGE", page)
+    page.write_text("Measured on 2 cores.\n")
+    record = {"benchmark": "failover", "conditions": "3 kills.", "machine": machine, "figures": {"Plain": [9, 1, 2]}}
+    file.write_text(json.dumps(record))
+    assert CliRunner().invoke(publishing.main, [str(file), str(file)]).exit_code == 0
+    text = page.read_text()
+    assert text.startswith("Measured on 2 cores.\n\n## Failover\n\n<!-- failover: begin -->\n\n| Program |")
+    assert text.endswith(f"| Plain | 2 | 1 | 9 |\n\n{line}\n\n<!-- failover: end -->\n")
+    assert text.count("## Failover") == 1

@@ -41,9 +41,15 @@ def test_referenced_source_files_exist(page: Path) -> None:
 def test_the_readmes_ratios_come_from_the_benchmarks_of_the_version_that_it_names() -> None:
     readme, benchmarks = ((ROOT / name).read_text(encoding="utf-8") for name in ("README.md", "docs/benchmarks.md"))
     [version] = re.findall(r"ratios of (dualmode \S+)", readme)
-    tables = "".join(table for table in re.findall(r"(?s): begin -->.*?: end -->", benchmarks) if version in table)
-    rows = [[cell.strip(" *") for cell in line.split("|")[1:-1]] for line in tables.splitlines() if line[:1] == "|"]
-    measured = {(row[-2 if len(row) == 3 else -3], row[-1]) for row in rows}
+    sections = "".join(text for text in re.findall(r"(?s): begin -->.*?: end -->", benchmarks) if version in text)
+    tables = [
+        [[cell.strip(" *") for cell in line.split("|")[1:-1]] for line in table.splitlines()]
+        for table in re.findall(r"(?m)(?:^\|.*\n)+", sections)
+    ]
+    # Most tables have a column of ratios for each build. The latency benchmark has a table for each.
+    measured = {(row[-3], row[-1]) for table in tables if table[0][-1] == "Ratio" for row in table}
+    compiled, plain = (table for table in tables if table[0][0].endswith(", ratio"))
+    measured |= {pair for rows in zip(compiled, plain, strict=True) for pair in zip(*rows, strict=True)}
     quoted = set(re.findall(r"\| ([\d.]+) \| ([\d.]+) \|$", readme, re.MULTILINE))
     assert quoted
     assert quoted <= measured
