@@ -31,7 +31,10 @@ class VoteFloor:
         if kind is MessageType.PRE_VOTE_RESPONSE:
             return message.reject or log_end_of(node) >= self.log_end
         if kind is MessageType.VOTE:
-            return message.term > self.term and LogEnd(message.log_term, message.index) >= self.log_end
+            # A member that has reached its floor refuses an earlier log by Raft's own rule. It must see the request:
+            # without pre-vote, it would otherwise never learn the term in which it could be elected itself.
+            is_safe = LogEnd(message.log_term, message.index) >= self.log_end or log_end_of(node) >= self.log_end
+            return message.term > self.term and is_safe
         if kind is MessageType.VOTE_RESPONSE and not message.reject:
             return message.term > self.term and log_end_of(node) >= self.log_end
         return node.term >= self.term or not 0 < message.term < self.term

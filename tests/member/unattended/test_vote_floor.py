@@ -1,0 +1,27 @@
+"""The vote requests that a restarted member receives."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from dualmode.member.unattended.reports import LogEnd
+from dualmode.member.unattended.vote_floor import VoteFloor
+from dualmode.raft import Message, MessageType
+
+
+@pytest.mark.parametrize(
+    ("own_index", "candidate_index", "term", "is_admitted"),
+    [
+        (20, 24, 9, True),
+        (20, 22, 9, False),
+        (24, 24, 2, False),
+        # Raft refuses this vote itself. Without pre-vote, the request is how the longest log learns the current term.
+        (24, 22, 9, True),
+    ],
+)
+def test_only_a_vote_that_could_undercut_the_floor_is_dropped(own_index, candidate_index, term, is_admitted) -> None:
+    node = SimpleNamespace(term=2, last_index=own_index, core=SimpleNamespace(log=SimpleNamespace(last_term=lambda: 2)))
+    request = Message(MessageType.VOTE, to=1, sender=2, term=term, log_term=2, index=candidate_index)
+    assert VoteFloor(2, LogEnd(2, 24)).admits(request, node) is is_admitted
