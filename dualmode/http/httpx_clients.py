@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from dualmode.runtime.lazy_imports import lazily
+from dualmode.runtime.platform import keepalive_options
 
 if TYPE_CHECKING:
     import ssl
@@ -19,6 +20,9 @@ else:
 
 #: The default number of idle connections to keep open, as in httpx.
 IDLE_CONNECTIONS: Final = 20
+#: The interval of TCP's probes. Only they reveal that a machine has restarted while a request waits for its response,
+#: which for a snapshot may take minutes.
+_KEEPALIVE_SECONDS: Final = 5
 
 
 def new_transport(
@@ -35,6 +39,7 @@ def new_transport(
         limits=httpx.Limits(max_connections=None, max_keepalive_connections=idle_connections),
         local_address=local_address,
         uds=unix_path,
+        socket_options=None if unix_path else keepalive_options(_KEEPALIVE_SECONDS),
     )
 
 

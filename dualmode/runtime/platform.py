@@ -166,12 +166,17 @@ def parent_death_signal() -> Callable[[int], object] | None:
     return None if prctl is None else lambda number: prctl(_PR_SET_PDEATHSIG, number)
 
 
+def keepalive_options(interval_seconds: int) -> list[tuple[int, int, int]]:
+    """Return the arguments of `setsockopt` that make the kernel probe an idle TCP connection at this interval."""
+    names = ("TCP_KEEPIDLE", "TCP_KEEPALIVE", "TCP_KEEPINTVL")  # macOS calls the first one TCP_KEEPALIVE.
+    times = [(socket.IPPROTO_TCP, getattr(socket, name), interval_seconds) for name in names if hasattr(socket, name)]
+    return [(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1), *times]
+
+
 def enable_keepalive(sock: socket.socket | trio.socket.SocketType, interval_seconds: int) -> None:
     """Make the kernel probe an idle TCP connection every `interval_seconds`."""
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name in ("TCP_KEEPIDLE", "TCP_KEEPALIVE", "TCP_KEEPINTVL"):  # macOS calls the first one TCP_KEEPALIVE.
-        if hasattr(socket, name):
-            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), interval_seconds)
+    for option in keepalive_options(interval_seconds):
+        sock.setsockopt(*option)
 
 
 def half_closed_idle_seconds(sock: socket.socket) -> float | None:

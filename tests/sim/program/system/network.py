@@ -23,6 +23,7 @@ LOOPBACK: Final = "127.0.0.1"
 _FIRST_RETRY_SECONDS: Final = 0.2
 _LONGEST_RETRY_SECONDS: Final = 120.0
 _SYN_RETRY_SECONDS: Final = 1.0
+_KEEPALIVE_PROBES: Final = 9
 _DNS_TIMEOUT_SECONDS: Final = 5.0
 #: The segments that are not data.
 _FIN, _RESET = object(), object()
@@ -262,9 +263,7 @@ class Endpoint(Pollable):
         assert peer is not None
         if not outbox:
             return
-        is_dropped = KERNEL.now - max(self.received_at, peer.received_at) > self._idle_seconds
-        has_moved = peer.own[0] not in (peer.host.address, LOOPBACK)
-        if is_dropped or has_moved or not self.host.network.is_open(self.host, peer.host):
+        if not self._reaches(peer):
             KERNEL.after(self._retry_seconds, self._deliver)
             self._retry_seconds = min(2 * self._retry_seconds, _LONGEST_RETRY_SECONDS)
             return
@@ -278,6 +277,32 @@ class Endpoint(Pollable):
                 peer._transmit(_RESET)
         if outbox:
             KERNEL.after(outbox[0][0] - KERNEL.now, self._deliver)
+
+    def _reaches(self, peer: Endpoint) -> bool:
+        is_dropped = KERNEL.now - max(self.received_at, peer.received_at) > self._idle_seconds
+        has_moved = peer.own[0] not in (peer.host.address, LOOPBACK)
+        return not is_dropped and not has_moved and self.host.network.is_open(self.host, peer.host)
+
+    def keep_alive(self, interval_seconds: float, unanswered: int = 0) -> None:
+        """Probe the peer at this interval while the connection is idle, and fail if it has gone."""
+
+        def probe() -> None:
+            peer = self.peer
+            if peer is None or self._is_closed or self._is_forgotten:
+                return
+            if self._outbox or KERNEL.now - self.received_at < interval_seconds:
+                self.keep_alive(interval_seconds)
+            elif not (self._reaches(peer) and self.host.network.is_open(peer.host, self.host)):
+                if unanswered < _KEEPALIVE_PROBES:
+                    self.keep_alive(interval_seconds, unanswered + 1)
+                else:
+                    self._fail(errno.ETIMEDOUT)
+            elif peer._is_forgotten:
+                self._fail(errno.ECONNRESET)
+            else:
+                self.keep_alive(interval_seconds)
+
+        KERNEL.after(interval_seconds, probe)
 
     def _arrive(self, segment: Any) -> None:
         self.received_at = KERNEL.now

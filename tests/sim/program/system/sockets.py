@@ -71,8 +71,10 @@ class Socket:
     def settimeout(self, seconds: float | None) -> None:
         self._timeout_seconds = seconds
 
-    def setsockopt(self, *_: Any) -> None:
-        """Ignore the option."""
+    def setsockopt(self, level: int, option: int, value: Any, *_: Any) -> None:
+        """Ignore all options but the interval of keep-alive probes, which dualmode sets whenever it enables them."""
+        if (level, option) == (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE):
+            self._endpoint.keep_alive(value)
 
     def getsockopt(self, level: int, option: int, size: int = 0) -> Any:
         endpoint = self._endpoint
@@ -120,7 +122,12 @@ class Socket:
         return self._endpoint.send(data)
 
     def sendmsg(self, chunks: Any) -> int:
-        return self.send(b"".join(chunks))
+        data, window_bytes = bytearray(), self._process.host.network.window_bytes
+        for chunk in chunks:  # A backlog can be many times the window.
+            data += memoryview(chunk)[: window_bytes - len(data)]
+            if len(data) == window_bytes:
+                break
+        return self.send(data)
 
     def recv(self, size: int, _: int = 0) -> bytes:
         self._wait(select.EPOLLIN)

@@ -1,0 +1,26 @@
+"""The sockets of the httpx clients."""
+
+from __future__ import annotations
+
+import socket
+
+import trio
+
+from dualmode.http.httpx_clients import new_client
+
+
+async def test_a_connection_is_probed_while_it_waits() -> None:
+    """A peer that loses power while it installs a snapshot leaves the sender with a connection that only looks open."""
+
+    async def respond(stream: trio.SocketStream) -> None:
+        await stream.receive_some()
+        await stream.send_all(b"HTTP/1.1 204 No Content\r\n\r\n")
+        await trio.sleep_forever()
+
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    async with trio.open_nursery() as nursery, new_client(False, timeout=30) as client:
+        nursery.start_soon(trio.serve_listeners, respond, [listener])
+        response = await client.get(f"http://127.0.0.1:{listener.socket.getsockname()[1]}/")
+        connection = response.extensions["network_stream"].get_extra_info("socket")
+        assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        nursery.cancel_scope.cancel()
