@@ -83,6 +83,8 @@ class History:
         """Raise Violation unless a fault can explain the error."""
         if error.code in (Code.INTERNAL, Code.DATA_LOSS):
             raise Violation(f"{what} failed with {error.code.name}: {error.message}")
+        if error.message == errors.AUTH_OLD_REVISION.message and began_at <= self._world.users_changed_until:
+            return
         if error.message not in _ORDINARY and self.is_settled(began_at):
             raise Violation(f"{what} failed in a healthy cluster with {error.code.name}: {error.message}")
 

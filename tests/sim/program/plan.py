@@ -54,6 +54,11 @@ class Plan:
     #: Whether `whole_api` runs instead of the applications and procedures.
     uses_whole_api: bool = False
 
+    @property
+    def keeps_connections(self) -> bool:
+        """Whether members leave connections open, whatever their age."""
+        return not any("connection-age" in flag for flag in self.member_flags)
+
     def fork(self, purpose: str) -> random.Random:
         """Return a random generator that is independent of the others."""
         return random.Random(f"{self.seed} {purpose}")

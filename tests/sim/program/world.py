@@ -171,6 +171,8 @@ class World:
         #: The processes of the applications.
         self.applications: list[Process] = []
         self.has_auth = False
+        #: The time until which an administrator may have been changing users or roles.
+        self.users_changed_until = 0.0
         #: Called in a server's own thread with each message that it logs.
         self.on_log: Callable[[str], None] = lambda _: None
         self._disturbed_until = 0.0

@@ -8,6 +8,7 @@ from typing import Final
 import httpx
 import trio
 
+from dualmode import AsyncClient
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
 from tests.sim.program.applications.application import Application
@@ -22,6 +23,8 @@ _MEMBER_PAGES: Final = (
     ":2379/version",
     ":2380/members",
 )
+#: More than a healthy cluster takes for the requests of `_add_or_remove_user`.
+_USER_CHANGE_SECONDS: Final = 1.0
 _PROXY_PAGES: Final = (":2379/proxy/metrics", ":2379/proxy/health", ":2379/proxy/endpoints", ":2379/health")
 
 
@@ -39,7 +42,9 @@ async def monitor(app: Application) -> None:
             except httpx.TransportError as error:
                 status = repr(error)
             world.trace.note("page", f"{url} {status}")
-            if status == 500 or (status != 200 and app.history.is_settled(began_at)):
+            # The proxy has no endpoint for a few round trips whenever a member retires its connection.
+            may_reconnect = url.endswith("/proxy/health") and status == 503 and not world.plan.keeps_connections
+            if status == 500 or (status != 200 and app.history.is_settled(began_at) and not may_reconnect):
                 raise Violation(f"{url} returned {status}")
             await trio.sleep(app.rng.expovariate(1))
 
@@ -66,16 +71,22 @@ async def maintain(app: Application) -> None:
                 elif action == 4:
                     for lease in (await client.leases())[:2]:
                         await client.lease_info(lease)
-                elif name in await client.users.names():
-                    await client.users.change_password(name, "other")
-                    await client.users.roles_of(name)
-                    await client.users.remove(name)
-                    await client.users.remove_role(name)
                 else:
-                    await client.users.add(name, "guest")
-                    await client.users.add_role(name)
-                    await client.users.grant_permission(name, name)
-                    await client.users.grant_role(name, name)
-                    await client.users.permissions_of(name)
-                    await client.users.revoke_permission(name, name)
-                    await client.users.revoke_role(name, name)
+                    world.users_changed_until = max(world.users_changed_until, KERNEL.now + _USER_CHANGE_SECONDS)
+                    await _add_or_remove_user(client, name)
+
+
+async def _add_or_remove_user(client: AsyncClient, name: str) -> None:
+    if name in await client.users.names():
+        await client.users.change_password(name, "other")
+        await client.users.roles_of(name)
+        await client.users.remove(name)
+        await client.users.remove_role(name)
+    else:
+        await client.users.add(name, "guest")
+        await client.users.add_role(name)
+        await client.users.grant_permission(name, name)
+        await client.users.grant_role(name, name)
+        await client.users.permissions_of(name)
+        await client.users.revoke_permission(name, name)
+        await client.users.revoke_role(name, name)

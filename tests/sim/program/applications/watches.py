@@ -111,7 +111,7 @@ class _Watches:
             if response.canceled:
                 # A watch from an old revision has caught up after a second.
                 created_at = self._created_at.pop(watch_id, KERNEL.now)
-                keeps_connections = not any("connection-age" in flag for flag in app.world.plan.member_flags)
+                keeps_connections = app.world.plan.keeps_connections
                 if KERNEL.now > created_at + 1 and keeps_connections and app.history.is_settled(KERNEL.now):
                     raise Violation(
                         f"{app.name}: an established watch was cancelled in a healthy cluster: {brief(response)}"
