@@ -24,13 +24,18 @@ class VoteResult(IntEnum):
         return ("", "VotePending", "VoteLost", "VoteWon")[self]
 
 
+def quorum_of(voters: int) -> int:
+    """Return how many of `voters` make a majority."""
+    return voters // 2 + 1
+
+
 def majority_committed(voters: Collection[int], acknowledged: Mapping[int, int]) -> int:
     """Return the highest index that a majority of `voters` has acknowledged, or `NO_LIMIT` if there are no voters."""
     count = len(voters)
     if count == 0:
         return NO_LIMIT
     ascending = sorted([acknowledged.get(voter, 0) for voter in voters])
-    return ascending[count - (count // 2 + 1)]
+    return ascending[count - quorum_of(count)]
 
 
 def joint_committed(incoming: Collection[int], outgoing: Collection[int], acknowledged: Mapping[int, int]) -> int:
@@ -42,7 +47,7 @@ def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteRes
     """Return the state of an election among `voters`. A voter that is missing from `votes` has not responded yet."""
     if not voters:
         return VoteResult.WON
-    needed = len(voters) // 2 + 1
+    needed = quorum_of(len(voters))
     responses = [votes.get(voter) for voter in voters]
     if responses.count(True) >= needed:
         return VoteResult.WON

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dualmode.member.cluster.admission import name_order
-from dualmode.member.cluster.reconfiguration import quorum_of
 from dualmode.member.unattended.overrides import Override
 from dualmode.member.unattended.reports import LogEnd, Pair, Report, State, Survey
 from dualmode.peer.member import Member
+from dualmode.raft.quorum import quorum_of
 
 
 def describe_logs(own: Report, survey: Survey) -> str:
@@ -107,9 +107,12 @@ def _after_quorum_loss(own: Report, survey: Survey) -> str:
             "lost for good, move all data directories aside and restore a backup with --restore-from"
         )
     longest = max(candidates, key=lambda report: report.log_end)
+    how = "once with --force-new-cluster"
+    if longest.has_force_flag and not longest.is_forcing:
+        how = "first without --force-new-cluster, which counts as used there, and then once with it"
     return (
-        f"If a quorum's data is lost for good, start {longest.name}, which has the longest log, once with "
-        "--force-new-cluster. The others then join it, and writes that it lacks are lost"
+        f"If a quorum's data is lost for good, start {longest.name}, which has the longest log, {how}. The others "
+        "then join it, and writes that it lacks are lost"
     )
 
 

@@ -15,15 +15,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from dualmode.member.cluster.admission import name_order, rank_of
-from dualmode.member.cluster.reconfiguration import quorum_of
 from dualmode.member.unattended import advice
 from dualmode.member.unattended.pairing import pair_at_start, pair_without, vouches_for
 from dualmode.member.unattended.reports import LogEnd, Pair, Report, State, Survey
 from dualmode.member.unattended.vote_floor import VoteFloor
 from dualmode.peer.member import Member
+from dualmode.raft.quorum import quorum_of
 from dualmode.urls import Url, parse_url
 
 
@@ -170,6 +170,16 @@ def is_beyond_size(own: Report, hosts: Collection[Url]) -> bool:
 def is_waived(own: Report, survey: Survey) -> bool:
     """Return whether the operator has ended the wait for absent members, at this member or at one of its peers."""
     return any(report.has_waived for report in (own, *survey.peers_of(own)))
+
+
+def with_waiver(own: Report, survey: Survey, is_told: bool) -> Report:
+    """Return `own`, with a waiver if the operator has given one, here (`is_told`) or at a peer, and it ends the wait.
+
+    A member that would still wait, as it does beside another cluster, must not spare its peers their witnesses.
+    """
+    waived = replace(own, has_waived=True)
+    is_due = is_waived(own, survey) or (is_told and isinstance(decide(own, survey), Wait))
+    return waived if is_due and isinstance(decide(waived, survey), Start) else own
 
 
 def _start(own: Report, survey: Survey) -> Start | Wait:

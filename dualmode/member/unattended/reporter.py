@@ -56,6 +56,7 @@ def empty_report(settings: MemberSettings) -> Report:
         backups=hashlib.sha256(location.encode(errors="replace")).hexdigest() if location else "",
         forbids_empty=bool(unattended and unattended.forbids_empty),
         hosts=tuple(host.address for host in unattended.hosts) if unattended else (),
+        has_force_flag=cluster.force_new_cluster,
     )
 
 

@@ -122,6 +122,8 @@ class Report:
     has_lost_log_end: bool = False
     #: Whether it is about to force a new cluster.
     is_forcing: bool = False
+    #: Whether it was started with --force-new-cluster, which a restart with the same options would ignore.
+    has_force_flag: bool = False
     #: Set if the cluster was forced on this member.
     forcing: Forcing | None = None
 
@@ -190,6 +192,7 @@ class Report:
             "hasWaived": self.has_waived,
             "hasLostLogEnd": self.has_lost_log_end,
             "isForcing": self.is_forcing,
+            "hasForceFlag": self.has_force_flag,
             "forcing": self.forcing and self.forcing.to_json(),
         }
 
@@ -225,6 +228,7 @@ class Report:
                 has_waived=bool(fields.get("hasWaived")),
                 has_lost_log_end=bool(fields.get("hasLostLogEnd")),
                 is_forcing=bool(fields.get("isForcing")),
+                has_force_flag=bool(fields.get("hasForceFlag")),
                 forcing=Forcing.from_json(fields.get("forcing")),
             )
         except (LookupError, TypeError, AttributeError, OverflowError) as error:

@@ -43,6 +43,7 @@ from dualmode.member.unattended.decision import (
     has_quorum,
     is_beyond_size,
     is_waived,
+    with_waiver,
 )
 from dualmode.member.unattended.evidence import Evidence
 from dualmode.member.unattended.overrides import Override
@@ -142,6 +143,7 @@ class UnattendedStarter:
                 if data is None:
                     data = await open_data(self._settings, client, await self._find_place(surveyor, client))
                     self._evidence = None
+                    Override.START.take(self._settings.data_dir)  # It ended no wait, and must not waive a later one.
                 on_failure.callback(data.member.close)
                 nursery.cancel_scope.cancel()
             on_failure.pop_all()
@@ -254,11 +256,10 @@ class UnattendedStarter:
         while True:
             own, survey = await self._survey(surveyor)
             is_told = Override.START.take(self._settings.data_dir) or trio.current_time() >= deadline
-            decision = decide(own, survey)
-            if not own.has_waived and (is_waived(own, survey) or (is_told and isinstance(decision, Wait))):
+            own = with_waiver(own, survey, is_told)
+            if own.has_waived:
                 _log.warning("no longer waiting for absent members to confirm this member's data")
-                own = standing.own = replace(own, has_waived=True)
-                decision = decide(own, survey)
+            decision = decide(own, survey)
             if isinstance(decision, Abandon):
                 return decision
             if isinstance(decision, Start):

@@ -17,6 +17,7 @@ from dualmode.member.unattended.decision import (
     has_quorum,
     is_beyond_size,
     is_outvoted,
+    with_waiver,
 )
 from dualmode.member.unattended.reports import Forcing, LogEnd, Pair, Phase, Report, State, Survey
 from dualmode.member.unattended.vote_floor import VoteFloor
@@ -176,6 +177,14 @@ def test_a_majority_does_not_revive_its_cluster_beside_another_one(survey: Surve
     decision = decide(restarting_report(0, has_waived=True), survey)
     assert isinstance(decision, Wait)
     assert "belongs to another one" in decision.reason
+    assert not with_waiver(restarting_report(0), survey, is_told=True).has_waived
+
+
+def test_a_member_passes_on_a_waiver_only_if_that_ends_its_own_wait() -> None:
+    own, peer = restarting_report(0), restarting_report(1)
+    assert with_waiver(own, Survey((peer,)), is_told=True).has_waived
+    assert not with_waiver(own, Survey((peer,)), is_told=False).has_waived
+    assert not with_waiver(own, Survey((peer, running_report(0, run="twin"))), is_told=True).has_waived
 
 
 def test_a_member_rejoins_its_running_cluster_although_it_sees_another_one() -> None:
@@ -202,6 +211,7 @@ def test_claims_about_another_data_directory_leave_a_healthy_member_alone(claims
     [
         (restarting_report(0), [restarting_report(1)], "start-anyway", "--force-new-cluster"),
         (restarting_report(0), [empty_report(1)], "start m0, which has the longest log", "start-anyway"),
+        (empty_report(0), [restarting_report(1, has_force_flag=True)], "first without --force", "once with --force"),
         (empty_report(0), [restarting_report(1), restarting_report(2)], "A quorum has its data", "--force-new-cluster"),
         (
             running_report(0, state=State.DAMAGED, has_lost_log_end=True),
@@ -280,7 +290,7 @@ def test_peers_have_a_quorum_if_one_leads_or_a_majority_of_voters_is_running(
 
 def test_a_report_round_trips_through_json() -> None:
     report = running_report(0, is_leader=True, removed=frozenset({2**63 + 1}), reached={2: 7}, token="t", backups="b")
-    flags = {"has_waived": True, "has_lost_log_end": True, "is_forcing": True}
+    flags = {"has_waived": True, "has_lost_log_end": True, "is_forcing": True, "has_force_flag": True}
     report = replace(report, hosts=("h:1",), callers=("http://c:1",), absent=frozenset({3}), **flags)
     report = replace(report, pair=Pair(Phase.OFFERED, 2, 3, 4, 5), forcing=Forcing(frozenset({6}), LogEnd(7, 8)))
     assert Report.from_json(json.loads(json.dumps(report.to_json()))) == report
