@@ -140,7 +140,10 @@ def test_an_updated_learner_that_the_database_lists_as_a_voter_votes_only_if_pro
     assert [member.is_learner for member in _imported_members(etcd, target)] == [not is_promoted, False]
 
 
-def test_custom_wal_directories_are_supported(etcd: EtcdDir, target: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_volume", [False, True])
+def test_custom_wal_directories_are_supported(etcd: EtcdDir, target: Path, tmp_path: Path, is_volume: bool) -> None:
+    if is_volume:
+        (tmp_path / "new-wal" / "lost+found").mkdir(parents=True)
     etcd.write(10, 10, 10)
     etcd.wal_dir.rename(tmp_path / "old-wal")
     import_data_dir(etcd.path, target, tmp_path / "old-wal", tmp_path / "new-wal")
