@@ -21,7 +21,6 @@ from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor
 from dualmode.member.cluster.overview import Overview, client_watches
 from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.cluster.quorum_monitor import QuorumMonitor
-from dualmode.member.cluster.reconfiguration import quorum_of
 from dualmode.member.cluster.version_monitor import VersionMonitor
 from dualmode.member.server import MemberServer
 from dualmode.peer.data_dir_identity import REPLACE
@@ -29,6 +28,7 @@ from dualmode.peer.member import Member
 from dualmode.peer.routes import peer_mux
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import Message
+from dualmode.raft.quorum import quorum_of
 from dualmode.runtime import log
 from dualmode.runtime.backoff import Backoff
 
@@ -47,8 +47,8 @@ class Peering:
         self,
         member: MemberServer,
         transport: PeerTransport,
-        remotes: tuple[Member, ...] = (),
-        admits: Callable[[Message], bool] = lambda message: True,
+        remotes: tuple[Member, ...],
+        admits: Callable[[Message], bool],
     ) -> None:
         """`remotes` are the members of a cluster that is being joined, contacted before the log lists them.
 

@@ -130,8 +130,7 @@ class MemberServer:
         )
         self._snapshot_wanted = WakeUp()
         self.wanted_snapshots = WantedSnapshots(trio.current_time, self._snapshot_wanted.set)
-        quota, alarms = Quota(settings.quota_bytes, settings.max_request_bytes), Alarms(self.store)
-        alarm_log.log_alarms(alarms)
+        quota, alarms = Quota(settings.quota_bytes, settings.max_request_bytes), alarm_log.logged_alarms(self.store)
         #: The quota is checked twice: before a request is proposed, and when it is applied.
         self.space_guard = SpaceGuard(quota, self.store, alarms, opened.member_id, self._propose)
         #: None if no prefix has a quota.

@@ -107,7 +107,7 @@ class MemberProcess:
         self.handlers: dict[str, Any] = {method.name: method.handler for method in self.member.methods()}
         joined = node.bootstrap.joined
         remotes = tuple(one for one in joined.members if one.id != joined.member_id) if joined else ()
-        self.receiver = Peering(self.member, self.transport, remotes)
+        self.receiver = Peering(self.member, self.transport, remotes, admits=lambda message: True)
         member = self.member
         self.peer_service = MemberPeerService(
             member.replica,

@@ -18,7 +18,6 @@ from dualmode import errors
 from dualmode.errors import PeerError, RpcError
 from dualmode.http.interface import RequestHead
 from dualmode.member.cluster import peer_urls
-from dualmode.member.cluster.reconfiguration import quorum_of
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.member.replica.replica import Replica
@@ -26,6 +25,7 @@ from dualmode.member.state import identity
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.peer.responses import JSON, TEXT
+from dualmode.raft.quorum import quorum_of
 from dualmode.runtime import log
 from dualmode.urls import Url, parse_url
 

@@ -23,6 +23,7 @@ from dualmode.member.state.alarms import CORRUPT
 from dualmode.peer.client import PeerClient
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
+from dualmode.raft.quorum import quorum_of
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
 from dualmode.runtime.backoff import Backoff
@@ -61,7 +62,7 @@ def outvoted_members(values: Mapping[int, int], members: int) -> list[int]:
     if len(counts) < 2:
         return []
     (majority, count), *_ = counts.most_common(1)
-    if count < members // 2 + 1:
+    if count < quorum_of(members):
         return [UNKNOWN_MEMBER]
     return sorted(member_id for member_id, found in values.items() if found != majority)
 
@@ -137,7 +138,7 @@ class CorruptionChecks:
         peers = sorted(self._others(), key=lambda member: (member.id < own_id, member.id))
         if not peers:
             return
-        needed = (len(peers) + 1) // 2
+        needed = quorum_of(len(peers) + 1) - 1
         own = await self._own_hash(0)
         hashes, _ = await self._peer_hashes(peers[:needed], own.revision, own.compact_revision)
         if sum((kv.hash, kv.compact_revision) == (own.hash, own.compact_revision) for kv in hashes.values()) < needed:

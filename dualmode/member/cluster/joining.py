@@ -14,13 +14,13 @@ import trio
 
 from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster.peer_urls import Resolve, describe_mismatch, initial_urls_of, resolve_host
-from dualmode.member.cluster.reconfiguration import quorum_of
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.member.state import identity
 from dualmode.peer.client import PeerClient
 from dualmode.peer.data_dir_identity import REPLACE
 from dualmode.peer.identity_headers import release_of
 from dualmode.peer.member import Member
+from dualmode.raft.quorum import quorum_of
 from dualmode.runtime import log
 from dualmode.urls import parse_url
 from dualmode.version import ETCD_VERSION

@@ -8,9 +8,10 @@ from typing import Final
 
 import trio
 
-from dualmode.member.cluster.reconfiguration import ConnectedSince, quorum_of
+from dualmode.member.cluster.reconfiguration import ConnectedSince
 from dualmode.member.replica.replica import Replica
 from dualmode.peer.member import Member
+from dualmode.raft.quorum import quorum_of
 from dualmode.runtime import log
 
 #: An election takes one or two timeouts. This many without a leader means that something prevents it.

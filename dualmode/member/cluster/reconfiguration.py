@@ -12,6 +12,7 @@ from typing import Final
 
 from dualmode import errors
 from dualmode.peer.member import Member
+from dualmode.raft.quorum import quorum_of
 
 #: The share of the leader's log that a learner must have, as in etcd.
 LEARNER_READY_PERCENT: Final = 90
@@ -77,11 +78,6 @@ def is_caught_up(match_index: int, leader_index: int) -> bool:
 def spare_voters(voters: int, connected: int) -> int:
     """Return how many more connected voters can fail without losing the quorum; negative if it is lost already."""
     return connected - quorum_of(voters)
-
-
-def quorum_of(voters: int) -> int:
-    """Return how many of `voters` make a majority."""
-    return voters // 2 + 1
 
 
 def not_connected(members: Sequence[Member], own_id: int, connected_since: ConnectedSince, now: float) -> list[Member]:

@@ -27,10 +27,11 @@ from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster.admission import Applicant, request_admission
 from dualmode.member.cluster.joining import manual_replacement
-from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS, quorum_of
+from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
+from dualmode.raft.quorum import quorum_of
 from dualmode.runtime import log
 from dualmode.urls import parse_address
 

@@ -6,6 +6,7 @@ from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.member.state.alarms import CORRUPT, NOSPACE, Alarms
+from dualmode.member.state.buckets import BucketRows
 from dualmode.runtime import log
 
 _MESSAGES: Final = {
@@ -20,11 +21,12 @@ _NAMES: Final = {NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}
 _log = log.get("member")
 
 
-def log_alarms(alarms: Alarms) -> None:
-    """Log the active alarms, and every later change."""
-    alarms.on_change = _log_alarm
+def logged_alarms(rows: BucketRows) -> Alarms:
+    """Return the alarms in `rows`. The active ones are logged, and so is every later change."""
+    alarms = Alarms(rows, _log_alarm)
     for alarm in alarms.raised():
         _log_alarm(alarm, True)
+    return alarms
 
 
 def _log_alarm(alarm: etcdserverpb.AlarmMember, is_raised: bool) -> None:

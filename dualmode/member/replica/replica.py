@@ -49,6 +49,7 @@ from dualmode.raft import (
     Snapshot,
     StateType,
 )
+from dualmode.raft.quorum import quorum_of
 from dualmode.rpc.calls import ClientCall, Reply
 from dualmode.rpc.fair_queue import Party
 from dualmode.runtime import log
@@ -597,7 +598,7 @@ class Replica:
         voters = self.conf_state.voters
         others = [self._peers.active_since(voter) for voter in voters if voter != own_id]
         connected = sum(active is not None and active <= since for active in others)
-        return connected + 1 > len(voters) // 2
+        return connected + 1 >= quorum_of(len(voters))
 
 
 def _only_commits_keys(ready: Ready) -> bool:

@@ -41,14 +41,18 @@ _CHANGES_DATA: Final = frozenset(
 class Alarms:
     """The set of raised (member ID, alarm type) pairs."""
 
-    def __init__(self, rows: BucketRows) -> None:
+    def __init__(
+        self,
+        rows: BucketRows,
+        on_change: Callable[[etcdserverpb.AlarmMember, bool], None] = lambda alarm, is_raised: None,
+    ) -> None:
+        """`on_change` is called after each change, with the AlarmMember and whether it is now raised."""
         self._rows = rows
         self._raised: set[tuple[int, int]] = set()
         #: The raised types, and the subset that etcd before 3.6 enforces.
         self.types: frozenset[int] = frozenset()
         self.in_force: frozenset[int] = frozenset()
-        #: Called with the AlarmMember and whether it is now raised, after each change.
-        self.on_change: Callable[[etcdserverpb.AlarmMember, bool], None] = lambda alarm, is_raised: None
+        self._on_change = on_change
         self.load()
 
     def load(self) -> None:
@@ -100,13 +104,13 @@ class Alarms:
             self._rows.bucket_put(_BUCKET, row.SerializeToString(), b"")
             if is_news:
                 self._note_types(frozenset((request.alarm,)))
-                self.on_change(row, True)
+                self._on_change(row, True)
             return [row]
         if request.action == _DEACTIVATE and entry in self._raised:
             self._raised.discard(entry)
             self._rows.bucket_delete(_BUCKET, row.SerializeToString())
             self._note_types(frozenset())
-            self.on_change(row, False)
+            self._on_change(row, False)
             return [row]
         return []
 

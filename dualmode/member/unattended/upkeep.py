@@ -13,9 +13,9 @@ from typing import Final
 
 from dualmode.member.cluster.admission import name_order, rank_of
 from dualmode.member.cluster.autopilot import Removal
-from dualmode.member.cluster.reconfiguration import quorum_of
 from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.peer.member import Member
+from dualmode.raft.quorum import quorum_of
 
 #: How long a surplus member must be absent before it is removed.
 SURPLUS_ABSENT_SECONDS: Final = 5.0
