@@ -1,23 +1,18 @@
 """Compare etcd, a manual cluster and an unattended one after restarts and changes to a volume.
 
-    python -m tests.interop.clusters.comparison [PART OF A ROW'S NAME...]
-
 A cell has the seconds from the last start until a write through the restarted member m1 succeeds, or says why none
-does. No operator intervenes. The three clusters of a row run concurrently. Use a quiet machine, since a slow start
-looks like a wait.
+does. No operator intervenes. Use a quiet machine, since a slow start looks like a wait.
 """
 
 from __future__ import annotations
 
+import argparse
 import base64
 import shutil
-import sys
 import tempfile
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 
 import httpx
@@ -139,13 +134,17 @@ def measure(row: str, kind: str) -> str:
         return trial.outcome()
 
 
-def main(parts: list[str]) -> None:
-    print("| Event | etcd | Manual | Unattended |\n| --- | --- | --- | --- |")
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("parts", nargs="*", help="run only the rows whose name contains one of these")
+    parser.add_argument("--kind", action="append", choices=KINDS, help="run only this column; may be repeated")
+    arguments = parser.parse_args()
+    kinds = arguments.kind or KINDS
+    print(f"| Event | {' | '.join(kinds)} |\n|{' --- |' * (len(kinds) + 1)}")
     for row in ROWS:
-        if not parts or any(part in row for part in parts):
-            with ThreadPoolExecutor(len(KINDS)) as threads:
-                print(f"| {row} | {' | '.join(threads.map(partial(measure, row), KINDS))} |", flush=True)
+        if not arguments.parts or any(part in row for part in arguments.parts):
+            print(f"| {row} | {' | '.join(measure(row, kind) for kind in kinds)} |", flush=True)
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    main()
