@@ -19,6 +19,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 
@@ -36,6 +37,7 @@ from tests.kubernetes.release import Release
 
 PEERS = f"{RELEASE}-peers.{DOMAIN}"
 MEMBERS = [f"{RELEASE}-{ordinal}" for ordinal in range(3)]
+STAGING_PEERS = f"{RELEASE}-peers.staging.svc.cluster.local"
 LEASES = 5
 LEASE_TTL_SECONDS = 30
 
@@ -100,6 +102,7 @@ class Scenarios:
         "five_members",
         "three_members",
         "new_addresses",
+        "copied_namespace",
         "two_deleted_volumes",
         "restore",
     )
@@ -139,6 +142,31 @@ class Scenarios:
 
     def new_addresses(self) -> None:
         self._release.stop(*MEMBERS, number=signal.SIGKILL)
+
+    def copied_namespace(self) -> None:
+        """A release in another namespace, with the same certificates, starts from copies of the live volumes."""
+        release, client = self._release, self._clients.client
+        members = client.members()
+        node = replace(release.node, directory=release.node.directory / "staging")
+        for name in MEMBERS:
+            release.pods[name].process.send_signal(signal.SIGSTOP)
+        for name in MEMBERS:
+            shutil.copytree(self._volume(name), node.volume_of(name))
+        for name in MEMBERS:
+            release.pods[name].process.send_signal(signal.SIGCONT)
+        staging = Release(node, "staging")
+        staging.wait_until(lambda: staging.is_rolled_out)
+        with connect(*(f"{name}.{STAGING_PEERS}" for name in MEMBERS), timeout=30) as copy:
+            copy.put("only-in-staging", "")
+            client.put("only-in-production", "")
+            assert client.members() == members
+            release.upgrade(extraArgs=["--snapshot-count=9999"])  # During a rollout, each identity is free in turn.
+            self.recover()
+            assert client.members() == members
+            assert client.get("only-in-staging") is None
+            assert copy.get("only-in-production") is None
+            assert all(STAGING_PEERS in url for member in copy.members() for url in member.peer_urls)
+        staging.stop(*MEMBERS, number=signal.SIGKILL)
 
     def two_deleted_volumes(self) -> None:
         """Nothing may happen until the operator does what the log says."""
@@ -216,7 +244,7 @@ class Scenarios:
 def install(directory: Path) -> Release:
     """Create the network, an S3 server and the Secrets, and install the chart as the manual does."""
     node = Node(directory, PodNetwork(directory), image_under_test())
-    hosts = f"*.{PEERS},{PEERS},{RELEASE}.{DOMAIN},{RELEASE}-proxy.{DOMAIN}"
+    hosts = f"*.{PEERS},{PEERS},{RELEASE}.{DOMAIN},{RELEASE}-proxy.{DOMAIN},*.{STAGING_PEERS},{STAGING_PEERS}"
     subprocess.run([*DUALMODE, "certs", "create", "--hosts", hosts], check=True, capture_output=True)
     node.secrets["etcd-tls"] = {file.name: file.read_bytes() for file in Path("certs").glob("*.pem")}
     s3 = S3Server(directory / "s3", GATEWAY)

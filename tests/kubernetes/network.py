@@ -39,7 +39,8 @@ class PodNetwork:
         require_own_namespaces()
         self._numbers = count(2)
         self._records = directory / "records"
-        self.publish(())
+        self._zones: dict[str, list[tuple[str, str]]] = {}
+        self.publish(DOMAIN, ())
         run("mount -t tmpfs none /run")
         run("ip link add pods address 02:00:00:00:00:01 type bridge")
         run(f"ip address add {GATEWAY}/16 dev pods")
@@ -68,8 +69,9 @@ class PodNetwork:
         run(f"ip link delete {name}")
         run(f"ip netns delete {name}")
 
-    def publish(self, records: Iterable[tuple[str, str]]) -> None:
-        """Replace the DNS records with pairs of an address and a name. CoreDNS serves them up to 1 s later."""
+    def publish(self, domain: str, records: Iterable[tuple[str, str]]) -> None:
+        """Replace a domain's DNS records with pairs of an address and a name. CoreDNS serves them up to 1 s later."""
+        self._zones[domain] = list(records)
         staged = self._records.with_suffix(".new")
-        staged.write_text("".join(f"{address} {name}\n" for address, name in records))
+        staged.write_text("".join(f"{address} {name}\n" for zone in self._zones.values() for address, name in zone))
         staged.replace(self._records)

@@ -8,15 +8,15 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from tests.kubernetes.chart import RELEASE, Manifest, render
-from tests.kubernetes.network import DOMAIN
+from tests.kubernetes.chart import NAMESPACE, RELEASE, Manifest, render
 from tests.kubernetes.pods import Node, Pod
 
 
 class Release:
     """The pods of a release. They are started, probed and replaced only while `wait_until` runs."""
 
-    def __init__(self, node: Node, **values: Any) -> None:
+    def __init__(self, node: Node, namespace: str = NAMESPACE, **values: Any) -> None:
+        self._namespace, self._domain = namespace, f"{namespace}.svc.cluster.local"
         self.node = node
         self.pods: dict[str, Pod] = {}
         #: The names of pods that are not started again for now.
@@ -29,7 +29,7 @@ class Release:
     def upgrade(self, **values: Any) -> None:
         """Change values, as `helm upgrade --reuse-values` does."""
         self._values |= values
-        self._manifests = render(**self._values)
+        self._manifests = render(self._namespace, **self._values)
 
     @property
     def wanted(self) -> dict[str, Manifest]:
@@ -93,7 +93,7 @@ class Release:
         records = self._dns_records()
         if records != self._records:
             self._records = records
-            self.node.network.publish(records)
+            self.node.network.publish(self._domain, records)
 
     def _replace_one_outdated_pod(self, wanted: dict[str, Manifest]) -> None:
         """Go down from the highest ordinal. With the Parallel policy, Kubernetes does not look at the lower ones."""
@@ -113,6 +113,6 @@ class Release:
                 if kind != "Service" or not spec["selector"].items() <= pod.template["metadata"]["labels"].items():
                     continue
                 if pod.is_ready or spec.get("publishNotReadyAddresses"):
-                    own = [f"{name}.{service}.{DOMAIN}"] if spec.get("clusterIP") == "None" else []
-                    records.append((pod.address, " ".join([*own, f"{service}.{DOMAIN}"])))
+                    own = [f"{name}.{service}.{self._domain}"] if spec.get("clusterIP") == "None" else []
+                    records.append((pod.address, " ".join([*own, f"{service}.{self._domain}"])))
         return records
