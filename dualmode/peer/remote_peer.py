@@ -3,6 +3,17 @@
 In etcd's protocol the receiver dials. This member requests both of the peer's streams and reads them. It sends on the
 streams that the peer has requested, or by POST (the "pipeline") while there are none. Sending never waits: a message
 that cannot be sent is dropped and reported, and Raft retransmits what it needs.
+
+Each direction has an `APPEND` stream for log entries and a `MESSAGE` stream for everything else, so that large entries
+do not delay heartbeats and votes. `RemotePeer` does no I/O itself. It holds the state that these parts share:
+
+- `StreamReader` dials and reads the inbound streams, and reports each attempt and each loss here.
+- `OutboundStream` is attached when the peer requests a stream from this member.
+- `Pipeline` sends the POSTs.
+
+From their reports it tells the `RaftReceiver` that the peer is *unreachable* (a message was dropped) or *down* (its
+streams were lost and all its URLs refuse connections, which permits an early election), that this member has been
+removed, or that another data directory is at the peer's address (`data_dir_identity.py`).
 """
 
 from __future__ import annotations
@@ -75,8 +86,11 @@ class RemotePeer:
         self._receiver = receiver
         self._reader = StreamReader(self, identity, receiver, polling, tls, start_task, read_seconds, dialer)
         self._pipeline = Pipeline(self, identity, clients, start_task)
+        #: The outbound streams, by kind.
         self._attached: dict[str, OutboundStream] = {}
+        #: The number of open inbound streams.
         self._reading = 0
+        #: How many times `urls` has been rotated after a failure.
         self._failed_urls = 0
         #: The number of failed connection attempts since the last successful one.
         self._failed_dials = 0
@@ -124,7 +138,7 @@ class RemotePeer:
         streams = self._attached
         general = streams.get(MESSAGE)
         appends = streams.get(APPEND) or general
-        if general is appends:
+        if general is appends:  # There is no separate stream for entries, or no stream at all.
             self._send_on(general, messages)
             return
         rest = [message for message in messages if message.type is not _APPEND_MESSAGE]
@@ -147,7 +161,7 @@ class RemotePeer:
         """Report a failure to send. `unsent` holds the messages that are certain not to have arrived."""
         self.counters.send_failures += 1
         for message in unsent:
-            if message.type is MessageType.PROPOSAL:
+            if message.type is MessageType.PROPOSAL:  # Raft does not retransmit these.
                 self._receiver.return_proposal(message)
         self._receiver.report_unreachable(self.member_id)
 

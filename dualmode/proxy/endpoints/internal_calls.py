@@ -1,4 +1,9 @@
-"""Calls that the proxy itself makes to the current endpoint."""
+"""Waiting for an upstream connection in a task, and the calls that the proxy makes on its own behalf.
+
+`Upstreams` reports connections through callbacks, because most forwarded calls have no task. `ready_connection` is the
+awaitable form, for code that has one, such as shared watches and keep-alives. `EndpointCalls` builds on it for requests
+that no client has sent, such as the proxy's logins.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +31,14 @@ async def ready_connection(upstreams: Upstreams, path: bytes = b"", client: obje
     If `client` is given, connections that other clients have reserved are avoided. Raises CallError (UNAVAILABLE) if no
     endpoint is reachable.
     """
-    while True:
+    while True:  # After each wait, select again: the endpoint may have changed.
         connection = upstreams.for_call(path) if path else upstreams.ready
         if connection is None:
             await _found(upstreams)
             continue
         if connection.can_open_stream and (client is None or connection.reserved_for is None):
             return connection
+        # The connection is at its stream limit, or a client has reserved it. Try another to the same endpoint.
         if client is None:
             other = upstreams.with_capacity(connection)
         else:
@@ -45,6 +51,7 @@ async def ready_connection(upstreams: Upstreams, path: bytes = b"", client: obje
 
 
 async def _found(upstreams: Upstreams) -> None:
+    """Wait for the next round of connection attempts. Raises CallError (UNAVAILABLE) if it reaches no endpoint."""
     found = trio.Event()
     outcome: list[UpstreamConnection | None] = []
 

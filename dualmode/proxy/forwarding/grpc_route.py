@@ -2,6 +2,17 @@
 
 This is the proxy's hot path. Most requests arrive complete in one read and become a `BufferedCall`, which needs no flow
 control or queueing. Other requests, and responses that arrive in several reads, use a `StreamedCall`.
+
+A `BufferedCall` joins two HTTP/2 streams: the client's (`_link`, `_stream_id`) and the upstream one (`connection`,
+`server_stream`). Callbacks drive it through these steps:
+
+1. `begin_in_turn`: a call that may return much data waits for a turn of its client's connection (`call_turns.py`).
+2. `begin`: it waits for an upstream connection with a free stream, and sends the request.
+3. `on_response` relays a complete response. `on_head` hands an incomplete one over to a `StreamedCall`. After
+   `on_reset`, it returns to step 2 if `retry_rule.py` allows that.
+
+The client can leave (`cancel`) and the deadline can pass (`expire`) at any step. A waiting call is not removed from its
+queue, so each callback that ends a wait checks `is_over`.
 """
 
 from __future__ import annotations
@@ -34,6 +45,7 @@ class GrpcForwardRoute:
         self._scheme = upstreams.scheme
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
+        """Forward a call. `body` is the complete request, or empty if that will be streamed to the returned sink."""
         forwarded = headers.forwarded_head(head, self._scheme)
         turns = self._turns if forwarded.needs_turn else None
         if body:
@@ -98,6 +110,7 @@ class BufferedCall:
             turns.wait(client, self)
 
     def take_turn(self) -> bool:
+        """Begin with the turn that `CallTurns` offers. Return False if the call no longer needs it."""
         if self.is_over or not self._link.is_awaited(self._stream_id):
             return False
         self._client = id(self._link.peer)
@@ -105,10 +118,12 @@ class BufferedCall:
         return True
 
     def give_up(self, error: RpcError) -> None:
+        """Fail a call that is waiting for a turn."""
         if not self.is_over:
             self._fail(error)
 
     def _end_turn(self, response_bytes: int) -> None:
+        """Release the call's turn, if it has one: now, or once the client has read a large response."""
         turns, client = self._turns, self._client
         if turns is not None and client:
             self._client = 0
@@ -190,6 +205,7 @@ class BufferedCall:
         self._streamed().on_server_end(trailers)
 
     def on_reset(self, error_code: int, may_have_left: bool, reason: str) -> None:
+        """Retry or fail the call after the loss of its upstream stream. `may_have_left` is false if it was unsent."""
         if self._rest is not None:
             self._rest.on_server_reset(error_code, may_have_left, reason)
             return
@@ -206,6 +222,7 @@ class BufferedCall:
         """Do nothing; the request is complete, so the client needs no more credit."""
 
     def _streamed(self) -> StreamedCall:
+        """Return the `StreamedCall` that relays the response. At first use it takes over the turn and the deadline."""
         rest = self._rest
         if rest is None:
             assert self.connection is not None, "a response implies a connection"

@@ -3,9 +3,17 @@
 Compacting at revision C keeps each key's newest version at or below C. If that is a deletion it is removed too, unless
 it was made at C itself: etcd 3.4.34, 3.5.16 and later keep that one so that a watch from C sees it.
 
-Only the records written since the last compaction are walked. Each makes its key's previous version unreachable, and
-that is the only older version left, because earlier ones were removed when it was walked. Removals are written together
-with the position reached, so a compaction resumes there after a crash.
+Each version has two rows (`rows.py`): its record, ordered by revision, and a history row, ordered by key. Removing a
+version deletes both. The compaction *walks* the records in order, from the previous compaction's revision to C. Each
+record makes its key's previous version obsolete, and becomes the key's *survivor*. No older version is left, because
+it was removed when that previous version was walked. For example, with C = 5:
+
+    revision 2  put a     a's survivor is 2
+    revision 3  put b     b's survivor is 3
+    revision 4  delete b  removes 3 and itself
+    revision 5  put a     removes 2; a's survivor is 5
+
+Removals are written in one batch with the position reached, so a compaction resumes there after a crash.
 
 Two things keep the cost per record low. The last walked version of each key is cached (`survivors.py`), so removing it
 rarely needs a read. And long runs of adjacent rows are removed with one range deletion, because a tombstone per row
@@ -166,7 +174,7 @@ class Compaction:
         Raises `NoSpaceError` if the disk is full; the removals are then written by a later step.
         """
         state = self._state
-        target = state.compacted
+        target = state.compacted  # Reads below it already fail; only the removal of their rows is outstanding.
         if state.compaction_finished >= target:
             return True
         if self._survivors_position != (state.compaction_main, state.compaction_sub):
@@ -196,6 +204,7 @@ class Compaction:
             if before is not None:
                 walked.remove(key, before)
             version = Survivor(row, len(record))
+            # A deletion's row is longer than a put's, by its mark. Below the target, it leaves no survivor.
             if len(row) > rows.PUT_REVISION_ROW_BYTES and row < at_target:
                 walked.remove(key, version)
                 left[key] = None
@@ -217,6 +226,7 @@ class Compaction:
         main, sub, _ = rows.revision_of(row)
         if (is_below_target or sub == 0) and _creates(record):
             return None  # any earlier deletion has been walked and removed
+        # A key's history rows sort newest first, and end with 16 bytes of revision. The next one is the predecessor.
         start = rows.history_row(key, main, sub)
         for older, mark in self._backend.rows(start + b"\x00", prefix_end(start[:-16]), limit=1):
             _, main, sub = rows.history_of(older)
@@ -229,7 +239,7 @@ class Compaction:
         """Write the removals and the new position in one batch."""
         batch = self._backend.new_batch()
         self._remove(batch, walked)
-        after = State.decode(self._state.encode())
+        after = State.decode(self._state.encode())  # A copy, so that a failed write leaves the state unchanged.
         after.record_bytes -= walked.removed_bytes + self._measure(walked.unmeasured)
         after.record_count -= walked.removed_count
         if is_end:
@@ -263,6 +273,7 @@ class Compaction:
         return size_bytes
 
     def _remove(self, batch: Batch, walked: _Walked) -> None:
+        """Delete the obsolete versions' history rows, then their records among the walked rows, then earlier ones."""
         removed: set[bytes] = set()
         for key, versions in walked.removed.items():
             removed.update(versions)
