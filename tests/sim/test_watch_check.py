@@ -79,6 +79,13 @@ def test_invalid_responses_are_violations(check: WatchCheck, responses: list[Any
         check.take(invalid)
 
 
+def test_a_proxy_may_not_cancel_a_watch_for_revisions_that_it_has_reported(check: WatchCheck) -> None:
+    check = WatchCheck(check._ledger, b"quiet", b"", 2, ())
+    check.take(response(5), is_proxied=True)
+    with pytest.raises(Violation):
+        check.take(response(0, canceled=True, compact_revision=6), is_proxied=True)
+
+
 def test_a_filter_excuses_only_the_events_that_it_excludes(check: WatchCheck) -> None:
     """Revisions 2 to 6 put k1, so a response at revision 6 without events is valid only under NOPUT."""
     WatchCheck(check._ledger, b"k1", b"", 2, (pb.WatchCreateRequest.NOPUT,)).take(response(6))

@@ -39,11 +39,14 @@ class WatchCheck:
         self._range_end = range_end
         self._filters = filters
         self.next_revision = next_revision
+        #: Where etcd's client would resume: after the last event or progress notification.
+        self._resume_revision = next_revision
         self.events = 0
         self.compactions = 0
 
     def request(self, watch_id: int) -> Any:
         """Return the request that resumes the watch."""
+        self._resume_revision = self.next_revision
         create = pb.WatchCreateRequest(
             key=self._key,
             range_end=self._range_end,
@@ -54,12 +57,15 @@ class WatchCheck:
         )
         return pb.WatchRequest(create_request=create)
 
-    def take(self, response: Any) -> None:
-        """Check one response. Raises Violation."""
+    def take(self, response: Any, *, is_proxied: bool = False) -> None:
+        """Check one response. Raises Violation.
+
+        A proxy resumes as etcd's client does, because etcd's header may be ahead of the events in a response.
+        """
         if response.created:
             return
         if response.canceled:
-            self._take_cancellation(response)
+            self._take_cancellation(response, self._resume_revision if is_proxied else self.next_revision)
             return
         reached = response.header.revision
         if reached > self._ledger.revision:
@@ -69,6 +75,7 @@ class WatchCheck:
         if received != expected:
             raise Violation(f"{self}: received {received} up to revision {reached}, expected {expected}")
         self.events += len(received)
+        self._resume_revision = max(self._resume_revision, (received[-1][0] if received else reached) + 1)
         self.next_revision = max(self.next_revision, reached + 1)
 
     def _expected_events(self, reached: int) -> list[tuple[int, int, bytes]]:
@@ -80,13 +87,13 @@ class WatchCheck:
                     expected.append((revision, int(is_delete), kv))
         return expected
 
-    def _take_cancellation(self, response: Any) -> None:
+    def _take_cancellation(self, response: Any, needed_revision: int) -> None:
         if not response.compact_revision:
             raise Violation(f"{self}: canceled: {response.cancel_reason}")
-        if response.compact_revision <= self.next_revision:
+        if response.compact_revision <= needed_revision:
             raise Violation(f"{self}: canceled, but only revisions before {response.compact_revision} are compacted")
         self.compactions += 1
-        self.next_revision = response.compact_revision
+        self.next_revision = max(self.next_revision, response.compact_revision)
 
     def __str__(self) -> str:
         return f"the watch of {self._key!r} to {self._range_end!r} from {self.next_revision}"

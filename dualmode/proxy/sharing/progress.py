@@ -88,3 +88,5 @@ class Progress:
                 progress_requests.popleft()
             if stream.watches:
                 stream.client.send_now(response.addressed(NO_WATCH))
+            for watch in stream.watches.values():
+                watch.reported = max(watch.reported, response.revision)

@@ -198,6 +198,7 @@ class UpstreamResponses:
                 client = watch.stream.client
                 if watch.floor <= response.revision and client.unsent_bytes <= limits.WATCH_STREAM_UNSENT_BYTES:
                     client.send_now(response.addressed(watch.watch_id))
+                    watch.reported = max(watch.reported, response.revision)
             return
         kind = upstream.kind
         is_group = self._subscriptions.upstream.groups.get(kind) is upstream
@@ -216,7 +217,9 @@ class UpstreamResponses:
         if response.compacted:  # until cancelled, it stays at the member and blocks progress responses
             self._subscriptions.upstream.send_cancel(upstream)
         for watch in list(upstream.members):
-            if 0 < response.compacted <= watch.floor + 1:  # only delivered events were compacted
+            reached = max(watch.floor, watch.reported, upstream.resumed_after)
+            if 0 < response.compacted <= reached + 1:  # only revisions that the watch has passed were compacted
+                watch.floor = max(watch.floor, response.compacted - 1)
                 watch.is_silent = True
                 self._subscriptions.begin(watch, watch.floor + 1)
             else:

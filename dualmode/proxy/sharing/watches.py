@@ -39,6 +39,7 @@ class ClientWatch:
         "is_silent",
         "kind",
         "known_events",
+        "reported",
         "request",
         "sent_events",
         "stream",
@@ -56,6 +57,9 @@ class ClientWatch:
         self.request = request
         #: Only events above this revision are delivered.
         self.floor = 0
+        #: The newest revision of a progress response that the client has received. It does not raise the floor, because
+        #: etcd before 3.5.8 may send events after a progress response that covers them.
+        self.reported = 0
         self.upstream: UpstreamWatch | None = None
         #: Whether the client has received the confirmation, and whether the member has cancelled the watch.
         self.is_confirmed = self.is_ended = False

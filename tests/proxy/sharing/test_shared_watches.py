@@ -737,6 +737,33 @@ def test_a_resumed_watch_is_cancelled_only_by_a_compaction_beyond_its_resume_rev
     assert client.received[-1].compact_revision == 30
 
 
+@pytest.mark.parametrize("source", ["requested progress", "notification", "the proxy's progress"])
+@pytest.mark.parametrize(("compacted", "is_cancelled"), [(21, False), (22, True)])
+def test_a_resumed_watch_survives_a_compaction_of_the_revisions_that_it_has_passed(source, compacted, is_cancelled):
+    """The quiet watch starts at revision 10, and is known to have reached 20 when its member is lost."""
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create(b"a"))
+    sim.deliver()
+    sim.put_elsewhere(10)
+    if source == "requested progress":
+        sim.shared.request_progress(stream)
+    elif source == "notification":
+        sim.member.events.append(sim.member._response(*sim.member.watches))
+    else:
+        for _ in range(3):
+            sim.shared.note_progress()
+            sim.deliver()
+    sim.deliver()
+    sim.member.put(b"a")
+    sim.put_elsewhere(5)
+    sim.member.compacted = compacted
+    sim.lose_member()
+    sim.deliver()
+    assert any(response.canceled for response in client.received) == is_cancelled
+    assert client.revisions(0) == ([] if is_cancelled else [21])
+
+
 def test_a_compacted_watch_does_not_block_the_progress_responses_of_other_clients() -> None:
     """A response with watch ID -1 answers a progress request."""
     sim = Simulation()

@@ -104,9 +104,7 @@ class _Watches:
                 check.take(response)
         elif watch_id in self._checks:
             check = self._checks[watch_id]
-            # A proxy resumes a watch from its own record of the progress, which is older than the client's.
-            if not (app.uses_proxy and 0 < response.compact_revision <= check.next_revision):
-                check.take(response)
+            check.take(response, is_proxied=app.uses_proxy)
             app.world.trace.note("watch response", f"{app.name} {watch_id} {check.next_revision}")
             if response.canceled:
                 # A watch from an old revision has caught up after a second.
