@@ -9,6 +9,7 @@ A delayed read is still linearizable, because it sees a later state and is respo
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable
 from time import perf_counter
@@ -41,11 +42,21 @@ _PARTY: Final = Party("", "reads")
 
 
 class _QueuedRead(Read):
-    __slots__ = ("call",)
+    __slots__ = ("call", "unread_bytes")
 
     def __init__(self, respond: Callable[[], None], call: UnaryCall, deadline: float) -> None:
         super().__init__(respond, call, deadline)
         self.call = call
+        #: What the connection had left unread at the previous check.
+        self.unread_bytes = call.unread_bytes
+
+    def is_overdue(self, now: float, served_at: float) -> bool:
+        """Return whether the client has read nothing for too long. A response at `served_at` replaced what it read."""
+        unread_bytes = self.call.unread_bytes
+        if unread_bytes < self.unread_bytes:
+            self.deadline = now + READER_TIMEOUT_SECONDS
+        self.unread_bytes = unread_bytes
+        return now >= max(self.deadline, served_at + READER_TIMEOUT_SECONDS)
 
 
 class ReadQueue:
@@ -61,6 +72,8 @@ class ReadQueue:
         self._is_serving = False
         #: The reads of each party. Every party with a line is either ready or stalled.
         self._lines: dict[Party, deque[_QueuedRead]] = {}
+        #: When a read of each line was last served.
+        self._served_at: dict[Party, float] = {}
         self._ready: FairQueue[Party] = FairQueue()
         self._stalled: list[Party] = []
         self._pause_seconds = _SHORTEST_PAUSE_SECONDS
@@ -137,8 +150,9 @@ class ReadQueue:
             read.call.fail(errors.REQUEST_CANCELED())
         elif read.call.unread_bytes <= UNREAD_BYTES:
             self._pause_seconds = _SHORTEST_PAUSE_SECONDS
+            self._served_at[party] = now
             read.serve()
-        elif now >= read.deadline:
+        elif read.is_overdue(now, self._served_at.get(party, -math.inf)):
             read.call.fail(UNREAD())
         else:
             line.append(read)  # At the back, because all Unix socket clients share one line.
@@ -148,3 +162,4 @@ class ReadQueue:
             self._ready.add(party, party)
         else:
             del self._lines[party]
+            self._served_at.pop(party, None)

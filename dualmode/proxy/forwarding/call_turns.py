@@ -42,11 +42,13 @@ class Waiter(Protocol):
 class _Line:
     """The calls that wait on one connection, and the calls whose responses it has not received yet."""
 
-    __slots__ = ("is_advancing", "moved_at", "unread", "waiting")
+    __slots__ = ("is_advancing", "moved_at", "unread", "unread_bytes", "waiting")
 
     def __init__(self) -> None:
         self.waiting: deque[Waiter] = deque()
         self.unread: list[tuple[Link, int]] = []
+        #: The unsent bytes of the unread responses at the previous check.
+        self.unread_bytes = 0
         self.moved_at = trio.current_time()
         self.is_advancing = False
 
@@ -139,6 +141,10 @@ class CallTurns:
         before = len(line.unread)
         line.unread = [(link, stream_id) for link, stream_id in line.unread if _is_unread(link, stream_id)]
         freed = before - len(line.unread)
+        unread_bytes = sum(link.unsent_bytes(stream_id) for link, stream_id in line.unread)
+        if unread_bytes < line.unread_bytes:
+            line.moved_at = trio.current_time()
+        line.unread_bytes = unread_bytes
         if not freed and before and trio.current_time() - line.moved_at >= READER_TIMEOUT_SECONDS:
             while line.waiting:
                 with contained():

@@ -19,6 +19,7 @@ import trio
 
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
+from dualmode.edge.mux import plain
 from dualmode.errors import DEADLINE_EXCEEDED, HTTP_STATUS, REQUEST_CANCELED, Code, PeerError, RpcError, reason_of
 from dualmode.http.interface import STREAMED, RequestHead
 from dualmode.http.routing import BodylessRoute, Link, Sink
@@ -32,6 +33,7 @@ from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.http_exchange import SWITCHED, Exchange
 from dualmode.proxy.forwarding.retry_rule import may_send_again
 from dualmode.rpc.departed_clients import DepartedClients, waits_for_lock
+from dualmode.rpc.gateway.json_paths import with_aliases
 from dualmode.rpc.tasks import scope_for
 from dualmode.runtime import log
 from dualmode.urls import Url
@@ -44,6 +46,13 @@ PROXY_HTTP_REQUESTS: Final = 128
 #: The same for requests that wait for a lock. These are refused instead, because a queue could hold back the request
 #: that others are waiting for.
 PROXY_HTTP_LOCK_REQUESTS: Final = 512
+#: The same for watches, keep-alives and observers, which stay open and so must not hold back other requests.
+PROXY_HTTP_STREAMS: Final = 1024
+_STREAM_PATHS: Final = frozenset(
+    alias.encode()
+    for path in ("/v3/watch", "/v3/lease/keepalive", "/v3/election/observe")
+    for alias in with_aliases(path)
+)
 _TOO_MANY: Final = f"dualmode: {PROXY_HTTP_LOCK_REQUESTS} requests on this connection wait for locks; open another one"
 
 _SWITCHED_CLUSTER: Final = "the proxy has switched to another cluster"
@@ -55,6 +64,15 @@ _log = log.get("proxy")
 _NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout, PeerError)
 
 
+def _kind_and_limit(path: bytes) -> tuple[str, int]:
+    """Return the kind of a request, and how many of that kind one connection may have in flight."""
+    if waits_for_lock(path):
+        return "lock", PROXY_HTTP_LOCK_REQUESTS
+    if plain(path.partition(b"?")[0]) in _STREAM_PATHS:
+        return "stream", PROXY_HTTP_STREAMS
+    return "other", PROXY_HTTP_REQUESTS
+
+
 class HttpForwardRoute(BodylessRoute):
     """The route of all forwarded requests other than gRPC."""
 
@@ -64,9 +82,9 @@ class HttpForwardRoute(BodylessRoute):
         self._upstreams = upstreams
         self._transports = transports
         self._departed_clients = departed_clients
-        #: By the `id` of each connection's `PeerIdentity`, and whether the requests wait for locks. Only requests in
-        #: flight keep a limiter alive.
-        self._limiters: WeakValueDictionary[tuple[int, bool], trio.CapacityLimiter] = WeakValueDictionary()
+        #: By the `id` of each connection's `PeerIdentity`, and the kind of request. Only requests in flight keep a
+        #: limiter alive.
+        self._limiters: WeakValueDictionary[tuple[int, str], trio.CapacityLimiter] = WeakValueDictionary()
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
         exchange = Exchange(link, stream_id, head)
@@ -74,9 +92,9 @@ class HttpForwardRoute(BodylessRoute):
         return exchange
 
     async def _forward(self, exchange: Exchange) -> None:
-        is_lock = waits_for_lock(exchange.head.path)
-        limit = PROXY_HTTP_LOCK_REQUESTS if is_lock else PROXY_HTTP_REQUESTS
-        limiter = self._limiters.setdefault((id(exchange.link.peer), is_lock), trio.CapacityLimiter(limit))
+        kind, limit = _kind_and_limit(exchange.head.path)
+        is_lock = kind == "lock"
+        limiter = self._limiters.setdefault((id(exchange.link.peer), kind), trio.CapacityLimiter(limit))
         if is_lock and not limiter.available_tokens:
             exchange.refuse(HTTPStatus.TOO_MANY_REQUESTS, _TOO_MANY, Code.RESOURCE_EXHAUSTED)
             return

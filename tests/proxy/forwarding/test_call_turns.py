@@ -76,3 +76,23 @@ async def test_waiting_calls_fail_if_the_client_reads_nothing_for_too_long(autoj
                 pass
         assert trio.current_time() == pytest.approx(READER_TIMEOUT_SECONDS, abs=0.1)
         nursery.cancel_scope.cancel()
+
+
+async def test_waiting_calls_outlast_the_timeout_while_the_client_reads_slowly(autojump_clock):
+    turns, link = CallTurns(1), FakeLink()
+    link.unsent = 1 << 30
+
+    async def read_slowly():
+        for _ in range(3):
+            await trio.sleep(READER_TIMEOUT_SECONDS * 0.4)
+            link.unsent -= 1
+        link.unsent = 0
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(turns.run)
+        nursery.start_soon(read_slowly)
+        for stream_id in (1, 3):
+            async with turns.turn(1, link, stream_id):
+                pass
+        assert trio.current_time() > READER_TIMEOUT_SECONDS
+        nursery.cancel_scope.cancel()

@@ -424,6 +424,21 @@ async def test_requests_beyond_a_clients_limit_wait_for_its_earlier_ones(monkeyp
         await until(lambda: len(member.sinks) == 3)
 
 
+@pytest.mark.parametrize("path", [b"/v3/watch", b"/v3beta/election/observe", b"/v3/lease/keepalive"])
+async def test_open_streams_do_not_hold_back_a_clients_other_requests(monkeypatch, path):
+    monkeypatch.setattr(http_route, "PROXY_HTTP_REQUESTS", 2)
+    async with proxied() as (address, (member,), _):
+        member.behaviour = lambda link, stream_id, head, body: member.requests.append(head)
+        peer = H2Peer(await dial(address))
+        for _ in range(3):
+            peer.open(path)
+        await peer.flush()
+        await until(lambda: len(member.requests) == 3)
+        peer.open(b"/park")
+        await peer.flush()
+        await until(lambda: len(member.sinks) == 1)
+
+
 async def test_a_body_in_tiny_chunks_is_coalesced_and_can_be_read_again_for_a_retry() -> None:
     """Each chunk has 2 bytes of data and uses 3 bytes of flow-control credit, which is returned only once."""
     link = FakeLink()
