@@ -10,8 +10,8 @@ from typing import Final
 class ApplyBudget:
     """The work of one apply batch, or of one step of a paused entry. It affects timing, but never a result."""
 
-    #: The keys that are compared, read or changed. Uncompiled, that is 5 ms for a step and up to 40 ms for a batch.
-    keys: int = 1024
+    #: The keys that are compared, read or changed. Uncompiled, that is 2 ms for a step and up to 10 ms for a batch.
+    keys: int = 256
     #: The size of the stored records that are loaded. The default lets one batch compare and replace the largest value.
     size_bytes: int = 4 * 1024 * 1024
     #: The wait after the budget is spent. A simulation sets it, so that its clock advances.
