@@ -217,7 +217,7 @@ class UpstreamResponses:
         if response.compacted:  # until cancelled, it stays at the member and blocks progress responses
             self._subscriptions.upstream.send_cancel(upstream)
         for watch in list(upstream.members):
-            reached = max(watch.floor, watch.reported, upstream.resumed_after)
+            reached = max(watch.floor, watch.resumable_after)
             if 0 < response.compacted <= reached + 1:  # only revisions that the watch has passed were compacted
                 watch.floor = max(watch.floor, response.compacted - 1)
                 watch.is_silent = True

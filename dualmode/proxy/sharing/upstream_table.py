@@ -141,6 +141,7 @@ class UpstreamTable:
         for watch in watches:
             watch.is_silent = True
             watch.known_events = watch.sent_events
+            watch.resumable_after = max(watch.reported, position)
             watch.upstream = upstream
             upstream.take(watch)
 

@@ -764,6 +764,27 @@ def test_a_resumed_watch_survives_a_compaction_of_the_revisions_that_it_has_pass
     assert client.revisions(0) == ([] if is_cancelled else [21])
 
 
+@pytest.mark.parametrize("is_resumed", [False, True])
+def test_a_premature_progress_response_does_not_hide_compacted_events(is_resumed):
+    """Before 3.5.8, etcd reports progress even if a watch lags. This one lacks revision 11 when that is compacted."""
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create(b"a"))
+    sim.deliver()
+    if is_resumed:
+        sim.lose_member()
+        sim.deliver()
+    member = sim.member
+    member.put(b"a")
+    member.events.clear()
+    sim.put_elsewhere(9)
+    sim.shared.request_progress(stream)
+    member.compacted = 15
+    member.events.append(member._response(*member.watches, canceled=True, compact_revision=15))
+    sim.deliver()
+    assert client.received[-1].compact_revision == 15
+
+
 def test_a_compacted_watch_does_not_block_the_progress_responses_of_other_clients() -> None:
     """A response with watch ID -1 answers a progress request."""
     sim = Simulation()
