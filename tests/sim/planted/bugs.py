@@ -4,6 +4,7 @@ Where the code has been rewritten since, the replacement restores the wrong beha
 
 Some fixes have no entry, because no mode can show their bugs. These need a real etcd member (entries that crash etcd or
 make it diverge), RocksDB's own behaviour, TLS, a measure of memory, or the threads and forks of the Python client.
+Nor does a mode read the advice in a log, take scheduled backups, or send hundreds of megabytes on one connection.
 """
 
 from __future__ import annotations
@@ -14,9 +15,12 @@ from tests.sim.planted.planting import Bug
 
 _REPLICA: Final = "member/replica/replica.py"
 _LOG_WRITER: Final = "member/replica/log_writer.py"
+_DECISION: Final = "member/unattended/decision.py"
+_PAIRING: Final = "member/unattended/pairing.py"
 _LEASE_SERVICE: Final = "member/lease/service.py"
 
 _RARE: Final = "the simulation can reach it, but the few hundred seeds tried so far did not"
+_FOUND_IT: Final = "random seeds found the original, but have not been tried on this reversal"
 _NOT_TRIED: Final = "no seeds have been tried"
 
 BUGS: Final = (
@@ -28,6 +32,13 @@ BUGS: Final = (
         "if proposal is None:",
     ),
     Bug("forwarded-write-outlives-its-term", "raft/follower.py", "term=core.term, entries=entries", "entries=entries"),
+    Bug(
+        "colliding-request-ids-swap-requests",
+        "member/replica/proposals.py",
+        " or proposal.data != data",
+        "",
+        missed="no seed makes the request IDs of two members collide",
+    ),
     Bug("only-voter-ignores-its-learner", _REPLICA, " and not self._batches.conf_state.learners", ""),
     Bug("last-member-reads-before-catching-up", _REPLICA, " and is_caught_up", "", missed=_RARE),
     Bug("only-member-reads-before-its-first-entry", _REPLICA, "term == node.term and is_only_member", "is_only_member"),
@@ -305,6 +316,108 @@ BUGS: Final = (
         "member/unattended/supervisor.py",
         "expiry.on_term_begun()",
         "pass",
+        mode="program",
+        missed=_NOT_TRIED,
+    ),
+    Bug(
+        "large-put-goes-to-old-cluster",
+        "proxy/endpoints/failover.py",
+        'self.pool.abort_all("the proxy has switched to another cluster")',
+        "pass",
+        mode="program",
+        missed="no procedure keeps the old cluster running behind the load balancer",
+    ),
+    Bug(
+        "only-selected-connections-are-checked",
+        "proxy/endpoints/health_checks.py",
+        "for connection in pool.connections():",
+        "for connection in self._upstreams.connections():",
+        mode="program",
+        missed=_NOT_TRIED,
+    ),
+    Bug(
+        "spare-connections-are-never-closed",
+        "proxy/endpoints/health_checks.py",
+        "pool.close_idle(self._upstreams.connections())",
+        "pass",
+        mode="program",
+        missed="no check counts connections, and no seed limits them",
+    ),
+    Bug(
+        "snapshot-waits-on-a-dead-connection",
+        "http/httpx_clients.py",
+        "None if unix_path else keepalive_options(_KEEPALIVE_SECONDS)",
+        "None",
+        mode="program",
+        missed=_FOUND_IT,
+    ),
+    # --- Unattended members -------------------------------------------------------------------------------------
+    Bug(
+        "copied-volumes-take-over-original",
+        "member/unattended/hosts.py",
+        "if url not in self._trusted and",
+        "if False and",
+        mode="program",
+        missed=_NOT_TRIED,
+        also=(
+            ("member/unattended/surveyor.py", "if _is_foreign(report, own):", "if False:"),
+            ("member/cluster/admission.py", "if applicant.token == self._token or", "if True or"),
+        ),
+    ),
+    Bug(
+        "old-majority-serves-beside-new-cluster",
+        _DECISION,
+        "(rival := find_rival(own, survey)):",
+        "(rival := None):",
+        mode="program",
+        missed=_NOT_TRIED,
+    ),
+    Bug(
+        "two-intact-members-stay-down",
+        _DECISION,
+        "if any(vouches_for(witness, own, members) for witness in witnesses):",
+        "if False:",
+        mode="program",
+        missed=_NOT_TRIED,
+    ),
+    Bug(
+        "flipped-progress-bit-replaces-healthy-member",
+        "member/unattended/progress_record.py",
+        "not has_valid_checksum(fields) or ",
+        "",
+        mode="program",
+        missed=_NOT_TRIED,
+    ),
+    Bug(
+        "forcing-discards-newer-survivor",
+        "member/unattended/forcing.py",
+        "if report.log_end > own.log_end or ",
+        "if ",
+        mode="program",
+        missed=_NOT_TRIED,
+        also=((_DECISION, "and own.log_end > forcing.log_end", "and False"),),
+    ),
+    Bug(
+        "longest-log-never-learns-the-term",
+        "member/unattended/vote_floor.py",
+        " or log_end_of(node) >= self.log_end\n            return message.term > self.term and is_safe",
+        "\n            return message.term > self.term and is_safe",
+        mode="program",
+        missed=_FOUND_IT,
+    ),
+    Bug(
+        "pair-does-not-ignore-the-absent-member",
+        "member/unattended/evidence.py",
+        "message.sender != self._ignored_id and ",
+        "",
+        mode="program",
+        missed=_NOT_TRIED,
+    ),
+    Bug(
+        "pair-is-offered-below-the-vote-floor",
+        _PAIRING,
+        " and has_caught_up else",
+        " else",
         mode="program",
         missed=_NOT_TRIED,
     ),

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from importlib.util import cache_from_source
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -29,12 +30,18 @@ class Bug:
     mode: str = "fast"
     #: Why random seeds have not found it, if they have not.
     missed: str = ""
+    #: Further replacements, each as a path and two texts, if the fix has several lines of defence.
+    also: tuple[tuple[str, str, str], ...] = ()
 
-    def planted_in(self, source: str) -> str:
-        """Return the text of the file with the bug. Raises ValueError unless `fixed` occurs exactly once."""
-        if (count := source.count(self.fixed)) != 1:
-            raise ValueError(f"cannot plant {self.name}: {self.path} has {self.fixed!r} {count} times; update bugs.py")
-        return source.replace(self.fixed, self.broken)
+    def planted_in(self, package: Path) -> dict[Path, str]:
+        """Return the texts of the files with the bug. Raises ValueError unless each fixed text occurs exactly once."""
+        sources: dict[Path, str] = {}
+        for name, fixed, broken in ((self.path, self.fixed, self.broken), *self.also):
+            source = sources.get(package / name) or (package / name).read_text()
+            if (count := source.count(fixed)) != 1:
+                raise ValueError(f"cannot plant {self.name}: {name} has {fixed!r} {count} times; update bugs.py")
+            sources[package / name] = source.replace(fixed, broken)
+        return sources
 
 
 class Finding(NamedTuple):
@@ -54,13 +61,13 @@ class SourceCopy:
     @contextmanager
     def planted(self, bug: Bug) -> Iterator[None]:
         """Plant `bug` for the duration of the block."""
-        path = self._package / bug.path
-        source = path.read_text()
-        _write_module(path, bug.planted_in(source))
+        broken = bug.planted_in(self._package)
+        fixed = {path: path.read_text() for path in broken}
+        _write_modules(broken)
         try:
             yield
         finally:
-            _write_module(path, source)
+            _write_modules(fixed)
 
     def simulate(self, mode: str, seeds: range) -> Finding | None:
         """Run seeds on this copy until one fails. Raises RuntimeError if the simulation itself fails."""
@@ -75,8 +82,8 @@ class SourceCopy:
         return None
 
 
-def _write_module(path: Path, source: str) -> None:
-    """Replace a module, and remove its bytecode, which only a change of size or of the second would invalidate."""
-    path.write_text(source)
-    for cached in path.parent.glob(f"__pycache__/{path.stem}.*.pyc"):
-        cached.unlink()
+def _write_modules(sources: dict[Path, str]) -> None:
+    """Replace modules, and remove their bytecode, which only a change of size or of the second would invalidate."""
+    for path, source in sources.items():
+        path.write_text(source)
+        Path(cache_from_source(path)).unlink(missing_ok=True)

@@ -15,8 +15,8 @@ pytestmark = pytest.mark.plain
 def test_every_bug_can_be_planted() -> None:
     """If this fails, a change has touched the text that a bug replaces. Update its entry in `bugs.py`."""
     for bug in BUGS:
-        source = (ROOT / "dualmode" / bug.path).read_text()
-        assert bug.planted_in(source) != source, bug.name
+        for path, source in bug.planted_in(ROOT / "dualmode").items():
+            assert source != path.read_text(), bug.name
     assert len({bug.name for bug in BUGS}) == len(BUGS)
 
 
