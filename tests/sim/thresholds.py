@@ -14,6 +14,8 @@ from functools import reduce
 from importlib import import_module
 from typing import Any, Final
 
+from dualmode.storage.mvcc.budget import DEFAULT_BUDGET
+
 _KEYS: Final = (1, 2, 5, 16)
 _ROWS: Final = (2, 5, 16)
 _BYTES: Final = (200, 1000, 6000)
@@ -105,6 +107,16 @@ def shrunk(seed: int, share: float | None = None) -> AbstractContextManager[dict
 def shrunk_for_a_large_store() -> AbstractContextManager[dict[str, int]]:
     """Give all thresholds on keys and bytes the largest of their small values during the block."""
     return _replaced(lambda name, values: None if name in _REQUEST_COUNTS else max(values))
+
+
+@contextmanager
+def with_apply_budget(keys: int) -> Iterator[None]:
+    """Let an apply batch touch this many keys during the block, unless its member was given another budget."""
+    former = _exchange(DEFAULT_BUDGET, "keys", keys)
+    try:
+        yield
+    finally:
+        _exchange(DEFAULT_BUDGET, "keys", former)
 
 
 @contextmanager

@@ -9,6 +9,7 @@
     history.py       the record against which responses are checked
     applications/    the programs that use the cluster
     whole_api.py     clients of the whole API, checked against the reference model
+    pairs.py         the invariant of two members that vouch for each other
     liveness.py      the checks that the cluster recovers
     run.py           the phases of a run
     reach.py         the share of dualmode's functions that the runs enter

@@ -1,7 +1,8 @@
 """Failures of machines, disks and the network. None of them loses synced data.
 
 Some strike at random times. Others aim at a moment: a server logs when it does something rare, such as voting,
-installing a snapshot or starting a repair, so a message that is new in this run may trigger a fault.
+installing a snapshot or starting a repair, so a message that is new in this run may trigger a fault. So may a
+paused entry.
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ class Faults:
 
     def begin(self) -> None:
         self._is_active, self._world.on_log = True, self._aim
+        self._world.on_paused_entry = lambda: self._aim("paused entry")
 
     def end(self) -> None:
         """Inject no further faults, and make the current ones last until they are repaired."""
@@ -58,6 +60,10 @@ class Faults:
         world = self._world
         self.repair(world.all_members + world.servers)
         world.network.blocked_until.clear()
+
+    def isolate(self, victim: Machine) -> None:
+        """Cut a member off until it is repaired."""
+        self._isolate(victim, math.inf)
 
     def _schedule(self) -> None:
         def strike() -> None:
@@ -171,3 +177,9 @@ class Faults:
 
     def _lose_dns(self, victim: Machine, until: float) -> None:
         victim.host.no_dns_until = until
+
+    def _lose_name(self, victim: Machine, until: float) -> None:
+        """Make the victim's name resolve for only some of the servers."""
+        for machine in self._world.servers:
+            if self._rng.random() < 0.5:
+                machine.host.unknown_until[victim.name] = until

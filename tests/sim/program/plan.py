@@ -8,11 +8,15 @@ from typing import Final
 
 FAULTS: Final = (
     *("kill", "power_cut", "stop", "crash_at_file_operation", "crash_all", "pause", "reschedule"),
-    *("isolate", "partition", "block_link", "reset_connections", "lose_dns", "stall_disk", "fail_sync", "set_date"),
+    *("isolate", "partition", "block_link", "reset_connections", "lose_dns", "lose_name"),
+    *("stall_disk", "fail_sync", "set_date"),
 )
 APPLICATIONS: Final = ("json", "watches", "readers", "locks", "counters", "monitoring", "maintenance")
 _MANUAL_PROCEDURES: Final = ("replace", "resize", "force", "restart_all", "restart_degraded", "restore")
-_UNATTENDED_PROCEDURES: Final = (*_MANUAL_PROCEDURES, "roll_back", "damage", "copy_volumes", "start_afresh")
+_UNATTENDED_PROCEDURES: Final = (
+    *_MANUAL_PROCEDURES,
+    *("roll_back", "damage", "copy_volumes", "start_afresh", "alternate_outages"),
+)
 
 
 @dataclass(frozen=True)
@@ -35,6 +39,8 @@ class Plan:
     splits: float
     sync_seconds: float
     tick_seconds: float
+    #: The keys that one apply batch may touch. With a low value, ordinary entries are executed in steps.
+    apply_budget_keys: int
 
     applications: tuple[str, ...]
     #: The mean pause between the requests of one client.
@@ -116,6 +122,7 @@ def make_plan(seed: int) -> Plan:
         splits=rng.choice((0.0, 0.02, 0.3)),
         sync_seconds=rng.choice((0.0002, 0.002, 0.015)),
         tick_seconds=rng.choice((1e-6, 1e-6, 1e-5)),
+        apply_budget_keys=rng.choice((1, 1, 4, 1024)),
         applications=some(APPLICATIONS, 0.45),
         pause_seconds=rng.choice((0.1, 0.3, 1.0)),
         large_values=rng.choice((0.0, 0.0, 0.0, 0.1)),

@@ -7,14 +7,18 @@ and affects one volume unless it is meant to lose the cluster. Faults continue m
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 import trio
 
 from dualmode import AsyncClient
 from dualmode.client.status import CallError
+from dualmode.member.replica import store_directories
+from dualmode.member.replica.start_checks import StoredState
 from tests.sim.files import Directory, File
 from tests.sim.program.faults import Faults
 from tests.sim.program.history import CHECKED, History
@@ -25,10 +29,14 @@ from tests.sim.program.liveness import (
     keep_trying,
     read_whole_cluster,
 )
+from tests.sim.program.system.kernel import KERNEL
 from tests.sim.program.world import MOST_MEMBERS, PASSWORD, Machine, World, until
 from tests.sim.trace import Violation
 
 _EXISTING: Final = "--initial-cluster-state=existing"
+_FORCE: Final = "--force-new-cluster"
+#: The first digit of a number in JSON. A flip of one of its low bits often leaves the file well-formed.
+_FIRST_DIGIT: Final = re.compile(rb'(?<=": )\d|(?<=":)\d')
 #: How long the operator watches a state in which a second cluster could appear.
 _OBSERVATION_SECONDS: Final = 10.0
 
@@ -109,6 +117,7 @@ class Operator:
         while True:
             await trio.sleep(_OBSERVATION_SECONDS)
             self._world.trace.note("start anyway")
+            self._world.pairs.excuse_all()
             for machine in machines:
                 with open(f"{machine.data_dir}/start-anyway", "wb"):  # noqa: ASYNC230 - the file is simulated
                     pass
@@ -135,6 +144,7 @@ class Operator:
                 machine.is_wanted = False
                 machine.crash(is_power_cut=False)
             self._ids.clear()
+            world.pairs.excuse_all()
             await (self._start_from_backup(history) if self._backed_up else self._start_afresh())
             if world.proxy is not None and self._plan.proxy_command[0] == "proxy":
                 world.proxy.terminate()  # Only `grpc-proxy start` switches to another cluster without a restart.
@@ -146,6 +156,7 @@ class Operator:
         with self._world.disturbed():
             await getattr(self, f"_{procedure}")()
             await self._wait_until_whole()
+        self._world.pairs.excused.clear()
         self._is_busy = False
 
     async def _wait_until_whole(self) -> list[Any]:
@@ -176,6 +187,7 @@ class Operator:
         """Return a member that may get a new ID."""
         victim = self._rng.choice(self._world.members)
         self._ids.pop(victim.name, None)
+        self._world.pairs.excused.add(victim.name)
         return victim
 
     # --- Membership ---------------------------------------------------------------------------------------------
@@ -241,8 +253,19 @@ class Operator:
         absent.is_wanted = True
         self._resume_faults()
 
+    async def _alternate_outages(self) -> None:
+        """Lose one member for long enough that the others pair up, and then another just as the first returns."""
+        if self._world.size < 3:
+            return
+        for machine in self._rng.sample(self._world.members, 2):
+            machine.is_wanted = False
+            machine.crash(is_power_cut=False)
+            await trio.sleep(_OBSERVATION_SECONDS)
+            machine.is_wanted = True
+
     async def _resize(self) -> None:
         world = self._world
+        world.pairs.excuse_all()
         before, world.size = world.size, 3 if world.size != 3 else MOST_MEMBERS
         added, surplus = world.all_members[before : world.size], world.all_members[world.size : before]
         if not self._plan.is_unattended:
@@ -293,10 +316,16 @@ class Operator:
         victim = self._victim()
         victim.crash(is_power_cut=True)
         files = [(path, file) for path, file in _files_under(victim.volume.files.root, "") if any(file.data[:64])]
-        path, file = self._rng.choice([one for one in files if "member.old" not in one[0]])
-        at = self._rng.randrange(len(file.data.rstrip(b"\0")))
+        files = [one for one in files if "member.old" not in one[0]]
+        texts = [one for one in files if one[0].endswith(".json") and _FIRST_DIGIT.search(one[1].data)]
+        if texts and self._rng.random() < 0.5:
+            path, file = self._rng.choice(texts)
+            at, bits = self._rng.choice([digit.start() for digit in _FIRST_DIGIT.finditer(file.data)]), 4
+        else:
+            path, file = self._rng.choice(files)
+            at, bits = self._rng.randrange(len(file.data.rstrip(b"\0"))), 8
         self._world.trace.note("damage", f"{victim.name} {path} at {at} of {bytes(file.data[:200])}")
-        file.disk[at] = file.data[at] = file.data[at] ^ 1 << self._rng.randrange(8)
+        file.disk[at] = file.data[at] = file.data[at] ^ 1 << self._rng.randrange(bits)
 
     async def _copy_volumes(self) -> None:
         """Run copies of all volumes as another environment, with its own names. It must leave the original alone."""
@@ -314,31 +343,75 @@ class Operator:
     # --- Losing the quorum or the cluster -----------------------------------------------------------------------
 
     async def _force(self) -> None:
-        """Lose all members but the leader, which has every acknowledged write, and force a new cluster on it."""
+        """Cut all power, if possible during a paused entry, and force a new cluster on the longest log.
+
+        That log has every acknowledged write. An unattended cluster of three may keep a second volume, which the
+        operator tries first.
+        """
         world = self._world
         await self._suspend_faults()
-        async with world.client(world.members[0].url) as client:
-            leader_id = (await keep_trying("no status", RECOVERY_SECONDS, client.status)).leader_id
-        if not (leaders := [one for one in world.members if self._ids[one.name] == leader_id]):
-            return
-        survivor, lost = leaders[0], [one for one in world.members if one is not leaders[0]]
-        for machine in lost:
-            machine.is_wanted = False
-            machine.crash(is_power_cut=True)
-            machine.erase()
+        if world.size > 1:  # Some logs will be shorter.
+            self._faults.isolate(self._rng.choice(world.members))
+        await self._cut_all_power()
+        self._faults.repair_all()
+        world.pairs.excuse_all()
+        *others, survivor = sorted(world.members, key=_log_end)
+        second = others[0] if self._plan.is_unattended and world.size == 3 and self._rng.random() < 0.7 else None
+        for machine in others:
             del self._ids[machine.name]
-        await survivor.retire()
-        survivor.flags.append("--force-new-cluster")
-        survivor.is_wanted = True
+            if machine is not second:
+                machine.erase()
+        if second is not None and await self._is_forced_beside(second, survivor):
+            del self._ids[survivor.name]
+            others, survivor = [one for one in world.members if one is not second], second
+        else:
+            await survivor.retire()
+            survivor.flags.append(_FORCE)
+            survivor.is_wanted = True
+            if second is not None and not await until(lambda: survivor.is_ready, RECOVERY_SECONDS):
+                raise Violation(f"no cluster can be forced on {survivor.name}, which has the longest log")
         self._resume_faults()
-        for machine in lost:
+        for machine in others:
             if self._plan.is_unattended:
                 machine.is_wanted = True
             else:
                 await self._add(machine)
         await self._wait_until_whole()
-        survivor.flags.remove("--force-new-cluster")
+        survivor.flags.remove(_FORCE)
         await self._restart(survivor)  # The flag takes effect again only after a start without it.
+
+    async def _cut_all_power(self) -> None:
+        """Cut the power of all members during the next paused entry, or after a while without one."""
+        world = self._world
+
+        def cut() -> None:
+            world.on_paused_entry = lambda: None
+            for machine in world.members:
+                machine.is_wanted = False
+            running = KERNEL.running.process
+            for machine in sorted(world.members, key=lambda one: one.process is running):  # That one ends this call.
+                machine.crash(is_power_cut=True)
+
+        def cut_during_entry() -> None:
+            world.trace.note("power cut during a paused entry")
+            cut()
+
+        await trio.sleep(0.5)
+        world.on_paused_entry = cut_during_entry
+        if not await until(lambda: not world.members[0].is_wanted, 2):
+            cut()
+
+    async def _is_forced_beside(self, machine: Machine, other: Machine) -> bool:
+        """Try to force a new cluster on `machine` while `other` waits. If that is refused, stop it again."""
+        other.is_wanted = True
+        await trio.sleep(3)
+        machine.flags.append(_FORCE)
+        machine.is_wanted = True
+        if await until(lambda: machine.is_ready, _OBSERVATION_SECONDS):
+            return True
+        await machine.retire()
+        machine.flags.remove(_FORCE)
+        return False
 
     async def _restore(self) -> None:
         """Take the backup from which `replace_cluster` will restore."""
@@ -391,6 +464,15 @@ class Operator:
             machine.crash(is_power_cut=False)
             machine.erase()
         await self._restart(first)
+
+
+def _log_end(machine: Machine) -> tuple[int, int]:
+    """Return the term and the index of the last entry on a stopped member's volume."""
+    member_dir = Path(machine.data_dir, "member")
+    stored = StoredState.read(store_directories.select(member_dir, member_dir / "wal"))
+    log = stored.read_log(member_dir / "wal")
+    last_term = log.entries[-1].term if log.entries else log.snapshot_term
+    return max((last_term, log.last_index), (stored.applied_term, stored.applied_index))
 
 
 def _files_under(directory: Directory, path: str) -> Iterator[tuple[str, File]]:

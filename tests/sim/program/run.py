@@ -36,7 +36,8 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
     try:
         world = World(plan, trace)
         # Megabytes would take too long through thresholds of a few bytes.
-        with shrunk(seed, 0.0 if plan.large_values else None), redirect_stderr(io.StringIO()):
+        thresholds = shrunk(seed, 0.0 if plan.large_values else None)
+        with thresholds, world.pausing_entries(), world.pairs.observed(), redirect_stderr(io.StringIO()):
             KERNEL.run(spawn("operator", world.operator_host, lambda: _run(world)))
     except (Exception, BaseExceptionGroup) as error:
         violation = "\n".join(_describe(error))

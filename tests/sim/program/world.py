@@ -10,6 +10,7 @@ import traceback
 from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
+from unittest.mock import patch
 
 import structlog
 import trio
@@ -18,11 +19,14 @@ from dualmode import AsyncClient, start
 from dualmode.config.load import load
 from dualmode.errors import StartError, StorageError
 from dualmode.main import main as dualmode_main
+from dualmode.member.state.paused_entry import PausedEntry
 from tests.sim.files import FileSystem
+from tests.sim.program.pairs import Pairs
 from tests.sim.program.plan import Plan
 from tests.sim.program.system.disks import Volume
 from tests.sim.program.system.kernel import KERNEL, Process
 from tests.sim.program.system.network import Balancer, Host, Network
+from tests.sim.thresholds import with_apply_budget
 from tests.sim.trace import Trace, Violation
 
 PASSWORD: Final = "secret"
@@ -142,6 +146,7 @@ class Machine:
     def repair(self) -> None:
         """End the faults of the machine itself."""
         self.down_until = self.paused_until = self.volume.stalled_until = self.host.no_dns_until = 0.0
+        self.host.unknown_until.clear()
         self.volume.files.failing_syncs, self.volume.files.before_change = 0, None
 
 
@@ -167,6 +172,7 @@ class World:
         #: The number of members that the operator wants.
         self.size = plan.size
         self.all_members = [self.add_member(f"m{number + 1}") for number in range(MOST_MEMBERS)]
+        self.pairs = Pairs(trace, (one.name for one in self.all_members))
         self.proxy = Machine(self, "proxy", self._proxy_command) if plan.proxy_command else None
         #: The processes of the applications.
         self.applications: list[Process] = []
@@ -175,6 +181,8 @@ class World:
         self.users_changed_until = 0.0
         #: Called in a server's own thread with each message that it logs.
         self.on_log: Callable[[str], None] = lambda _: None
+        #: Called in a member's own thread after each step of a paused entry but the last.
+        self.on_paused_entry: Callable[[], None] = lambda: None
         self._disturbed_until = 0.0
         self._disturbances = 0
         if plan.balancer_idle_seconds:
@@ -244,6 +252,20 @@ class World:
         if self.proxy is None or self.proxy.url not in urls:
             options["namespace"] = self.plan.namespace
         return AsyncClient(*urls, **options)
+
+    @contextmanager
+    def pausing_entries(self) -> Iterator[None]:
+        """Give the members the plan's apply budget during the block, and report their paused entries."""
+        step = PausedEntry.step
+
+        def observe_step(entry: PausedEntry) -> bool:
+            if not (is_done := step(entry)):
+                self.trace.note("paused entry", KERNEL.running.process.name)
+                self.on_paused_entry()
+            return is_done
+
+        with patch.object(PausedEntry, "step", observe_step), with_apply_budget(self.plan.apply_budget_keys):
+            yield
 
     def disturb(self, seconds: float = 0.0) -> None:
         """Record that requests may fail now, and for that long."""

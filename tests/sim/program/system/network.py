@@ -63,6 +63,8 @@ class Host:
         self.address = ""
         self.is_up = True
         self.no_dns_until = 0.0
+        #: The time until which this host's name server denies that a name exists.
+        self.unknown_until: dict[str, float] = {}
         self.date_offset_seconds = 0.0
         self.listeners: dict[int, Endpoint] = {}
         self.endpoints: dict[Endpoint, None] = {}
@@ -129,7 +131,7 @@ class Network:
             KERNEL.block(_DNS_TIMEOUT_SECONDS)
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         KERNEL.block(2 * self.delay_seconds())
-        if not (addresses := self.names.get(name, list)()):
+        if KERNEL.now < host.unknown_until.get(name, 0) or not (addresses := self.names.get(name, list)()):
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return addresses
 
@@ -147,6 +149,8 @@ class Endpoint(Pollable):
         self.backlog: deque[Endpoint] | None = None
         #: The errno that the next call reports.
         self.error = 0
+        #: How long data may remain undelivered before the connection fails.
+        self.user_timeout_seconds = float("inf")
         self.has_peer_ended = False
         self.received_at = KERNEL.now
         self._inbox = bytearray()
@@ -201,6 +205,7 @@ class Endpoint(Pollable):
             accepted = Endpoint(target)
             accepted.own, accepted.remote = (target.address, remote[1]), self.own
             accepted._idle_seconds, self.received_at = self._idle_seconds, KERNEL.now
+            accepted.user_timeout_seconds = listener.user_timeout_seconds
             self.peer, accepted.peer = accepted, self
             assert listener.backlog is not None
             listener.backlog.append(accepted)
@@ -264,7 +269,10 @@ class Endpoint(Pollable):
         if not outbox:
             return
         if not self._reaches(peer):
-            KERNEL.after(self._retry_seconds, self._deliver)
+            if (left_seconds := outbox[0][0] + self.user_timeout_seconds - KERNEL.now) <= 0:
+                self._fail(errno.ETIMEDOUT)
+                return
+            KERNEL.after(min(self._retry_seconds, left_seconds + 1e-6), self._deliver)
             self._retry_seconds = min(2 * self._retry_seconds, _LONGEST_RETRY_SECONDS)
             return
         self._retry_seconds = _FIRST_RETRY_SECONDS

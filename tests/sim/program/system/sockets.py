@@ -72,9 +72,11 @@ class Socket:
         self._timeout_seconds = seconds
 
     def setsockopt(self, level: int, option: int, value: Any, *_: Any) -> None:
-        """Ignore all options but the interval of keep-alive probes, which dualmode sets whenever it enables them."""
+        """Ignore all options but the user timeout, and the interval of keep-alive probes, which enables them."""
         if (level, option) == (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE):
             self._endpoint.keep_alive(value)
+        elif (level, option) == (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT):
+            self._endpoint.user_timeout_seconds = value / 1000
 
     def getsockopt(self, level: int, option: int, size: int = 0) -> Any:
         endpoint = self._endpoint
