@@ -71,6 +71,9 @@ class RemotePeer:
         self.server_version: str | None = None
         #: The ID of the process that serves the peer's address, while a stream is open.
         self._run = ""
+        #: Since when another process than that one has been calling as the peer.
+        self._other_run_since = math.inf
+        self._read_seconds = read_seconds
         #: Whether the peer has presented a different data directory than before.
         self.has_new_data_dir = False
         #: Whether a different member responds at the peer's address.
@@ -185,12 +188,18 @@ class RemotePeer:
         `is_response` means that the header came from the peer's own address, in response to a request.
         """
         data_dirs = self._identity.data_dirs
-        conflict = data_dirs.conflict(self.member_id, header, "" if is_response else self._run)
+        conflict = data_dirs.conflict(self.member_id, header, self._run if self._reading and not is_response else "")
         self.has_new_data_dir = conflict is Conflict.PEER_REPLACED
         if conflict is None:
             run = data_dirs.learn(self.member_id, header) if not self.is_remote else ""
-            self._run = run if is_response else self._run
+            if is_response and run != self._run:
+                self._run, self._other_run_since = run, math.inf
             return False
+        if conflict is Conflict.COPY:
+            # A power cut leaves the previous process's streams open until they time out. Only a copy outlasts that.
+            self._other_run_since = min(self._other_run_since, trio.current_time())
+            if trio.current_time() - self._other_run_since < 1.5 * self._read_seconds:
+                return True
         self._warn_once(conflict.name, conflict.value)
         if self.has_new_data_dir:
             self._receiver.on_other_data_dir()

@@ -8,8 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 from structlog.testing import capture_logs
 
+from dualmode.peer.data_dir_identity import DataDir
 from dualmode.peer.routes import PeerEndpoints
 from tests.peer.fakes import A, B, PeerNode, add_as_peers, running_peer, until, wait_until_connected
 
@@ -38,6 +40,22 @@ async def test_a_refused_connection_is_logged(tmp_path: Path) -> None:
             warning = await first_warning(a, lines)
     assert warning.startswith(f"no connection to {address}: ")
     assert warning.endswith("Connection refused")
+
+
+async def test_a_second_process_is_logged_as_a_copy_only_if_the_first_ones_stream_stays_open(tmp_path: Path) -> None:
+    """After a power cut, the restarted peer calls while the stream from its previous process is still timing out."""
+    with capture_logs() as lines:
+        async with running_peer(A, tmp_path, read_seconds=0.02) as a:
+            a.transport.identity.data_dirs.own = DataDir("a")
+            a.transport.add_peer(B, ())
+            peer = a.transport.peers[B]
+            assert not peer.has_data_dir_conflict(b"b first - -", is_response=True)
+            peer.stream_opened("message")
+            assert peer.has_data_dir_conflict(b"b second - -")
+            assert not any(line["event"] == "problem with a peer" for line in lines)
+            await trio.sleep(0.04)
+            assert peer.has_data_dir_conflict(b"b second - -")
+            assert "another process runs with a copy" in await first_warning(a, lines)
 
 
 async def test_clock_skew_is_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
