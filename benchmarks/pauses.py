@@ -7,6 +7,7 @@ during one call. That is an upper bound for its longest iteration.
 
 from __future__ import annotations
 
+import subprocess
 import tempfile
 import threading
 import time
@@ -28,7 +29,7 @@ from benchmarks.reference.deployment import PREFIX, Deployment, deployed
 from benchmarks.tables import table
 from dualmode.api import etcdserverpb as pb
 from tests.interop.grpc_client import Client, RequestFeed, connect
-from tests.interop.servers import Server
+from tests.interop.servers import ETCDCTL, Server
 
 _LOW, _HIGH = PREFIX + b"bulk/", PREFIX + b"bulk0"
 _TXN_KEYS: Final = 1000
@@ -57,7 +58,7 @@ def _renew(client: Client, leases: list[int]) -> None:
         raise click.ClickException("a lease expired while the keys were written; the machine is too busy")
 
 
-def expiring_leases(client: Client, scale: float) -> Trigger:
+def expiring_leases(_: Server, client: Client, scale: float) -> Trigger:
     """Prepare leases that expire together, because their last renewals coincide."""
     leases: list[int] = []
     is_due = after(_BULK_TTL_SECONDS / 5)
@@ -71,7 +72,7 @@ def expiring_leases(client: Client, scale: float) -> Trigger:
     return lambda: None
 
 
-def deleting_transaction(client: Client, scale: float) -> Trigger:
+def deleting_transaction(_: Server, client: Client, scale: float) -> Trigger:
     """Prepare a transaction that deletes many keys and puts one."""
     for group in range(round(200 * scale)):
         _put_keys(client, group, _TXN_KEYS)
@@ -79,11 +80,15 @@ def deleting_transaction(client: Client, scale: float) -> Trigger:
     return lambda: client.Txn(success=[deletion, pb.RequestOp(request_put=pb.PutRequest(key=PREFIX + b"done"))])
 
 
-def large_values(client: Client, scale: float) -> Trigger:
+def large_values(member: Server, client: Client, scale: float) -> Trigger:
     """Prepare a deletion that returns 300 values of 1 MiB, or fewer at a scale below 1."""
     for number in range(round(300 * min(scale, 1))):
         client.Put(key=b"%b%03d" % (_LOW, number), value=bytes(1 << 20))
-    return lambda: client.DeleteRange(key=_LOW, range_end=_HIGH, prev_kv=True)
+    # Receiving the response in this process would delay the other clients, because they share its GIL.
+    assert member.tls is not None, "the deployment has mutual TLS"
+    options = [f"--endpoints={member.url}", *member.tls.client_flags(), f"--command-timeout={_TIMEOUT_SECONDS}s"]
+    command = [str(ETCDCTL), *options, "del", "--prev-kv", _LOW.decode(), _HIGH.decode()]
+    return lambda: subprocess.run(command, stdout=subprocess.DEVNULL, check=False)
 
 
 EVENTS: Final = {
@@ -145,13 +150,13 @@ def _wait_until_empty(member: Server) -> None:
 
 
 def _measure(
-    cluster: Deployment, prepare: Callable[[Client, float], Trigger], scale: float, has_loop: bool
+    cluster: Deployment, prepare: Callable[[Server, Client, float], Trigger], scale: float, has_loop: bool
 ) -> list[Any]:
     """Run one event, and return its figures."""
     leader, members = cluster.leader(), cluster.members
     is_ready, is_over = threading.Barrier(len(members) + 1), threading.Event()
     with Client(leader.target, leader.tls, _TIMEOUT_SECONDS) as client, ThreadPoolExecutor(len(members)) as pool:
-        trigger = prepare(client, scale)
+        trigger = prepare(leader, client, scale)
         probes = [pool.submit(_probe, member, is_ready, is_over) for member in members]
         try:
             is_ready.wait(_TIMEOUT_SECONDS)
