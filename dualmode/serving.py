@@ -21,7 +21,7 @@ from dualmode.edge.address import listen_sockets
 from dualmode.edge.admission import Admission
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.http_date import HttpClock
-from dualmode.edge.listener import Listener, bind_all
+from dualmode.edge.listener import Listener, bind_all, bound_writes
 from dualmode.edge.mux import Guard, PartialMux
 from dualmode.edge.options import ServerOptions, new_http1_engine
 from dualmode.edge.polling import Polling
@@ -45,6 +45,10 @@ _log = log.get("embed")
 GRPC_AND_HTTP: Final = "grpc+http"
 GRPC: Final = "grpc"
 HTTP: Final = "http"
+
+#: How long a peer's machine may accept no data before its connection is dropped. Raft messages would otherwise go into
+#: a dead stream until TCP gives up: a new member that restarts without a member list does not request another.
+_PEER_UNACKNOWLEDGED_SECONDS: Final = 20.0
 
 
 class Serving:
@@ -107,6 +111,8 @@ class Serving:
                 self._client_listeners[traffic] = self._bind(client_urls)
             self._metrics_listeners = self._bind(settings.metrics_urls)
             self._peer_listeners = self._bind(peer_urls)
+            for listener in self._peer_listeners:  # The connections that it accepts inherit the limit.
+                bound_writes(listener.sock, _PEER_UNACKNOWLEDGED_SECONDS)
         except BaseException:
             self.abandon()
             raise

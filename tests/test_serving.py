@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
 
 import h2.events
+import pytest
 import trio
 import trio.testing
 
@@ -13,6 +15,7 @@ from dualmode.edge.mux import MuxBuilder
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link
 from dualmode.serving import Serving
+from dualmode.urls import parse_url
 from tests.edge.fakes import BufferedRoute
 from tests.edge.peers import H2Peer, dial
 from tests.interop.processes import free_port
@@ -78,3 +81,17 @@ async def test_a_drain_fails_readiness_before_goaway(tmp_path: Path, mock_clock:
             assert not peer.is_ended
             await peer.pump()
         mock_clock.autojump_threshold = 0
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="the system has no TCP_USER_TIMEOUT")
+def test_a_peer_connection_is_dropped_if_its_data_is_not_acknowledged(tmp_path: Path) -> None:
+    """Messages for a peer that has returned at another address would otherwise go to its old stream for minutes."""
+    settings = proxy_settings("--listen-client-urls=http://127.0.0.1:0").serving
+    serving = Serving(settings, tmp_path, Flusher(), [parse_url("http://127.0.0.1:0")])
+    try:
+        (listener,) = serving._peer_listeners
+        listener.sock.settimeout(30)
+        with socket.create_connection(listener.sock.getsockname()), listener.sock.accept()[0] as accepted:
+            assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) > 0
+    finally:
+        serving.abandon()

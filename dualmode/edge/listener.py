@@ -164,6 +164,12 @@ def keep_alive(sock: socket.socket | trio.socket.SocketType) -> None:
     platform.enable_keepalive(sock, TCP_KEEPALIVE_SECONDS)
 
 
+def bound_writes(sock: socket.socket | trio.socket.SocketType, timeout_seconds: float) -> None:
+    """Make the kernel drop the connection if the remote accepts no data for `timeout_seconds`; 0 means never."""
+    if timeout_seconds and sock.family != socket.AF_UNIX and hasattr(socket, "TCP_USER_TIMEOUT"):
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(timeout_seconds * 1000))
+
+
 def _listen(sock: socket.socket) -> None:
     sock.setblocking(False)
     sock.listen(LISTEN_BACKLOG)

@@ -10,14 +10,13 @@ import errno
 import math
 import os
 import random
-import socket
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final
 
 import trio
 
 from dualmode import limits
-from dualmode.edge.listener import Listener, keep_alive
+from dualmode.edge.listener import Listener, bound_writes, keep_alive
 from dualmode.errors import PeerError, StartError
 from dualmode.proxy.endpoints.connecting import OpenTcp, open_bytes
 from dualmode.proxy.endpoints.srv import Draw, Remote
@@ -60,12 +59,6 @@ async def dial(remote: Remote, timeout_seconds: float, open_tcp: OpenTcp | None 
             if cause.errno in SHORTAGES:
                 raise cause from None
         raise PeerError("; ".join(dict.fromkeys(map(_describe, causes)))) from None
-
-
-def bound_writes(sock: trio.socket.SocketType, timeout_seconds: float) -> None:
-    """Make the kernel drop the connection if the remote accepts no data for `timeout_seconds`; 0 means never."""
-    if timeout_seconds and sock.family != socket.AF_UNIX and hasattr(socket, "TCP_USER_TIMEOUT"):
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(timeout_seconds * 1000))
 
 
 def _describe(cause: OSError) -> str:
