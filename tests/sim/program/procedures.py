@@ -39,6 +39,8 @@ _FORCE: Final = "--force-new-cluster"
 _FIRST_DIGIT: Final = re.compile(rb'(?<=": )\d|(?<=":)\d')
 #: How long the operator watches a state in which a second cluster could appear.
 _OBSERVATION_SECONDS: Final = 10.0
+#: Long enough for two members to pair up without one that is cut off.
+_ISOLATION_SECONDS: Final = 40.0
 
 
 class Operator:
@@ -257,7 +259,13 @@ class Operator:
         """Lose one member for long enough that the others pair up, and then another just as the first returns."""
         if self._world.size < 3:
             return
-        for machine in self._rng.sample(self._world.members, 2):
+        machines = self._rng.sample(self._world.members, 2)
+        if self._rng.random() < 0.5:  # A member that was only cut off takes part in Raft as soon as it returns.
+            await until(lambda: self.is_done)  # The end of the faults would end its isolation.
+            self._faults.isolate(machines.pop())
+            await trio.sleep(_ISOLATION_SECONDS)
+            self._faults.repair_all()
+        for machine in machines:
             machine.is_wanted = False
             machine.crash(is_power_cut=False)
             await trio.sleep(_OBSERVATION_SECONDS)
