@@ -49,6 +49,7 @@ async def test_a_copied_data_dir_is_a_separate_cluster_with_all_the_data(tmp_pat
         with pytest.raises(InUseError, match="running member: stop the member first"):
             offline.copy_data_dir(live_dir, copy, None, None, lambda *_: None)
     before = {path: path.read_bytes() for path in killed_dir.rglob("*") if path.is_file()}
+    (tmp_path / "copied-log" / "lost+found").mkdir(parents=True)  # The log goes to a new volume.
     copied = offline.copy_data_dir(killed_dir, copy, None, tmp_path / "copied-log", lambda *_: None)
     assert {path: path.read_bytes() for path in killed_dir.rglob("*") if path.is_file()} == before
     assert copied.revision <= revision

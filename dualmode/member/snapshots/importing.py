@@ -77,7 +77,7 @@ def import_data_dir(
     wal_dir = target_wal_dir or target / Mode.MEMBER / "wal"
     if not (snap_dir / "db").is_file():
         raise StartError(f"{source} is not an etcd data dir: there is no database file {snap_dir / 'db'}")
-    check_is_unused(target, wal_dir, accepts_wal_volume=True)
+    check_is_unused(target, wal_dir)
     with open_mapped(snap_dir / "db", lock=True) as mapped:
         check_file(mapped, progress)
         with creating_member_dir(target, wal_dir) as member_dir:

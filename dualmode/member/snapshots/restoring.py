@@ -66,7 +66,7 @@ def restore_snapshot(source: Path, plan: RestorePlan, progress: ProgressCallback
     """
     check_members(plan)
     wal_dir = plan.wal_dir or plan.data_dir / Mode.MEMBER / "wal"
-    check_is_unused(plan.data_dir, wal_dir, accepts_wal_volume=True)
+    check_is_unused(plan.data_dir, wal_dir)
     with open_mapped(source) as mapped:
         if not plan.skip_hash_check:
             progress("verifying the hash", None)
@@ -99,14 +99,11 @@ def check_members(plan: RestorePlan) -> None:
                 raise StartError(f"initial cluster has duplicate url: {url} is given to both {owners[url]} and {name}")
 
 
-def check_is_unused(data_dir: Path, wal_dir: Path, accepts_wal_volume: bool = False) -> None:
-    """Raise StartError, with etcd's message, if `data_dir` is not empty or `wal_dir` exists.
-
-    With `accepts_wal_volume`, `wal_dir` may be an empty directory, as the top of a new volume is.
-    """
+def check_is_unused(data_dir: Path, wal_dir: Path) -> None:
+    """Raise StartError, with etcd's message, if `data_dir` or `wal_dir` contains more than a new volume does."""
     if not _is_empty(data_dir):
         raise StartError(f'data-dir "{data_dir}" not empty or could not be read')
-    if wal_dir.exists() and not (accepts_wal_volume and _is_empty(wal_dir)):
+    if not _is_empty(wal_dir):
         raise StartError(f'wal-dir "{wal_dir}" exists')
 
 
