@@ -55,8 +55,18 @@ def can_change_members(client: Client) -> bool:
     try:
         call_method(client, "MemberPromote", ID=1)
     except grpc.RpcError as error:
+        wait_until_ready_for_a_change(client)  # A refused promotion also goes through the log.
         return bool(error.code() is not grpc.StatusCode.UNIMPLEMENTED)
     raise AssertionError("the promotion of a nonexistent member succeeded")
+
+
+def wait_until_ready_for_a_change(client: Client) -> None:
+    """Wait until Raft knows that the previous membership change has been applied.
+
+    etcd 3.5.1 responds before that, and meanwhile drops the next change. It applies a later entry only afterwards.
+    """
+    with contextlib.suppress(grpc.RpcError):  # A deletion that is refused has been in the log too.
+        call_method(client, "DeleteRange", key=b"no such key")
 
 
 def member_ids(*clients: Client) -> list[int]:

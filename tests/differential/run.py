@@ -13,7 +13,7 @@ from tests.differential.history import line_of
 from tests.differential.known import explanation
 from tests.differential.operation import Operation
 from tests.differential.operations import KnownState, OperationGenerator
-from tests.differential.reset import can_change_members, member_ids, reset_servers
+from tests.differential.reset import can_change_members, member_ids, reset_servers, wait_until_ready_for_a_change
 from tests.differential.services import LEADER_REVISION, LEARNER_ID, SELF_ID
 from tests.differential.transport import Transport, Watches, wait_until
 from tests.interop.grpc_client import has_auth_status
@@ -113,6 +113,9 @@ class Run:
                 # A server reads an event's previous value when it sends the event, and a compaction could delete it.
                 self._wait_for_events()
             a, b = self._send_to_both(operation)
+            if operation.method in ("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"):
+                for transport in self._transports:
+                    wait_until_ready_for_a_change(transport.client)
             if operation.method == "HashKV" and _hash(a) != _hash(b):
                 # etcd 3.5.1 hashes records that a running compaction has not deleted yet, so wait for it to finish.
                 wait_until(lambda: _hash_pair_agrees(self._send_to_both(operation)), WATCH_SETTLE_SECONDS)

@@ -74,7 +74,8 @@ COMMANDS_BY_TOPIC = {
         "lease revoke {lease0}",
         "lease timetolive {lease0}",
     ),
-    "members": ("member list", "member update 1234 --peer-urls=http://127.0.0.1:9", "member remove 1234"),
+    # etcd 3.5.1 can drop a change that directly follows another, so a write separates them.
+    "members": ("member list", "member update 1234 --peer-urls=http://127.0.0.1:9", "del none", "member remove 1234"),
     "endpoints": ("endpoint health", "endpoint status", "endpoint hashkv", "alarm list", "defrag", "compaction 1"),
     "accounts": (
         "user list",

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.differential.reset import can_change_members
+from tests.differential.reset import can_change_members, wait_until_ready_for_a_change
 from tests.interop.clusters.cluster import eventually
 from tests.interop.ctl import CtlRunner, ServerGroup
 from tests.interop.grpc_client import connect
@@ -130,6 +130,7 @@ def test_member_commands_match_etcd(pair: ServerGroup, command: str) -> None:
     if "--learner" in command:
         for runner in pair.runners:
             (learner,) = (member for member in runner.client.MemberList().members if member.isLearner)
+            wait_until_ready_for_a_change(runner.client)
             removal = subprocess.run(runner.command(f"member remove {learner.ID:x}"), capture_output=True, check=True)
             assert b"removed" in removal.stdout
 
