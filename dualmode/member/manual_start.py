@@ -13,8 +13,9 @@ from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import StartError
 from dualmode.http.interface import RequestHead
-from dualmode.member.cluster.joining import ReplaceLost, check_is_new, check_own_urls, join
+from dualmode.member.cluster.joining import Replacer, check_is_new, check_own_urls, join
 from dualmode.member.cluster.opening import Opened, open_data
+from dualmode.member.cluster.replacement_record import ReplacementRecord
 from dualmode.member.peering import Peering
 from dualmode.member.replica.open_member import Bootstrap
 from dualmode.member.replica.start_checks import check_has_never_run
@@ -122,8 +123,10 @@ async def _bootstrap(settings: MemberSettings, serving: Serving, client: PeerCli
         return Bootstrap(settings.name, members, discovery.token)
     await check_own_urls(settings.name, members, advertised)
     if cluster.is_existing:
-        replace = _lost_member_replacer(settings, client) if cluster.replace_lost_member else None
-        joined = await join(settings.name, members, client, replace_lost=replace)
+        record = ReplacementRecord(settings.data_dir)
+        replacer = _lost_member_replacer(settings, client, record) if cluster.replace_lost_member else None
+        joined = await join(settings.name, members, client, replacer=replacer)
+        record.delete()  # The member is listed, so any later removal is the operator's.
         return Bootstrap(settings.name, members, cluster.token, joined)
     if len(members) > 1:
         await _responding_as_empty(serving, partial(check_is_new, settings.name, members, cluster.token, client))
@@ -148,7 +151,7 @@ async def _responding_as_empty(serving: Serving, check: Callable[[], Awaitable[N
         raise refusal
 
 
-def _lost_member_replacer(settings: MemberSettings, client: PeerClient) -> ReplaceLost:
+def _lost_member_replacer(settings: MemberSettings, client: PeerClient, record: ReplacementRecord) -> Replacer:
     from dualmode.member.cluster.replacing import LostMemberReplacer  # deferred: it imports the whole client
 
     tls = settings.serving.tls
@@ -157,4 +160,4 @@ def _lost_member_replacer(settings: MemberSettings, client: PeerClient) -> Repla
         cert_file=tls.client_cert_file or tls.cert_file,
         key_file=tls.client_key_file or tls.key_file,
     )
-    return LostMemberReplacer(client, client_tls).replace
+    return LostMemberReplacer(client, client_tls, record)

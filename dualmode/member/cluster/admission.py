@@ -42,7 +42,7 @@ _log = log.get("member")
 
 @dataclass(frozen=True, slots=True)
 class Applicant:
-    """A member that asks to join. With a `size` of 0, it may only replace the member that has its peer URLs."""
+    """A member that asks to join. With a `size` of 0, its former identity is found by its peer URLs, not its name."""
 
     name: str
     peer_urls: tuple[str, ...]

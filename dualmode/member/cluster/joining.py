@@ -7,8 +7,8 @@ acknowledged a write that it no longer remembers.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Final
+from collections.abc import Mapping, Sequence
+from typing import Final, Protocol
 
 import trio
 
@@ -33,10 +33,18 @@ _log = log.get("member")
 
 #: Peer URLs by member name, as in --initial-cluster.
 InitialCluster = Mapping[str, Sequence[str]]
-#: Replaces the given lost member of the given cluster, and returns the cluster with the new member.
-ReplaceLost = Callable[[Member, JoinedCluster], Awaitable[JoinedCluster]]
 #: The addresses that each URL resolves to. A URL without an entry matches only itself.
 Addresses = Mapping[str, frozenset[object]]
+
+
+class Replacer(Protocol):
+    """The procedure of --replace-lost-member."""
+
+    def unfinished(self, cluster_id: int) -> Member | None:
+        """Return the member whose replacement an earlier start has begun in that cluster, if there is one."""
+
+    async def replace(self, lost: Member, cluster: JoinedCluster) -> JoinedCluster:
+        """Replace `lost`, and return the cluster with the new member that this process becomes. Raises StartError."""
 
 
 def match_members(
@@ -110,15 +118,19 @@ async def join(
     initial_cluster: InitialCluster,
     client: PeerClient,
     resolve: Resolve = resolve_host,
-    replace_lost: ReplaceLost | None = None,
+    replacer: Replacer | None = None,
 ) -> JoinedCluster:
     """Get the cluster's ID and members from a running cluster.
 
     Raises StartError if no member responds, if this member has not been added, or if it has run before and
-    `replace_lost` is None.
+    `replacer` is None.
     """
     others = [url for member_name, urls in initial_cluster.items() if member_name != name for url in urls]
     cluster_id, members = await _fetch_members(others, client)
+    # Evidence that this member may add itself: its own record that it requested the removal. An operator who removed it
+    # after such a request had failed, and then let it start again, looks the same.
+    if replacer is not None and len(members) < len(initial_cluster) and (lost := replacer.unfinished(cluster_id)):
+        members.append(lost)
     try:
         joined = match_members(name, initial_cluster, members, cluster_id)
     except StartError:
@@ -132,9 +144,9 @@ async def join(
     if not own.name and not own.client_urls:
         return joined
     # A member publishes its name at its first start, so this one has run before.
-    if replace_lost is None:
+    if replacer is None:
         raise StartError(_lost_data_message(name, own))
-    return await replace_lost(own, joined)
+    return await replacer.replace(own, joined)
 
 
 async def _fetch_members(urls: Sequence[str], client: PeerClient) -> tuple[int, list[Member]]:

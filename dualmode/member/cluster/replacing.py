@@ -8,6 +8,9 @@ when it is safe:
 - The responding members are a majority of all voters, including the lost one, so they have every acknowledged write and
   can commit without it.
 - Nothing responds at the lost member's peer URLs, so it is not still running elsewhere.
+
+The intent is recorded before the removal (`replacement_record.py`), so that the next start can finish an interrupted
+replacement. That start repeats every step, and finds the removal done.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster.admission import Applicant, request_admission
 from dualmode.member.cluster.joining import manual_replacement
 from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS
+from dualmode.member.cluster.replacement_record import ReplacementRecord
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
@@ -89,15 +93,29 @@ async def when_healthy(change: Callable[[], Awaitable[Response]]) -> Response:
 
 
 class LostMemberReplacer:
-    """The procedure that replaces a lost member. `tls` is used for the other members' client URLs."""
+    """The `Replacer` of a member with --replace-lost-member. `tls` is used for the other members' client URLs."""
 
-    def __init__(self, peers: PeerClient, tls: ClientTlsOptions) -> None:
+    def __init__(self, peers: PeerClient, tls: ClientTlsOptions, record: ReplacementRecord) -> None:
         self._peers = peers
         self._tls = tls
+        self._record = record
+
+    def unfinished(self, cluster_id: int) -> Member | None:
+        """Return the member whose replacement an earlier start has begun in that cluster, if there is one."""
+        return self._record.read(cluster_id)
 
     async def replace(self, lost: Member, cluster: JoinedCluster) -> JoinedCluster:
         """Replace `lost`, and return the cluster with the new member that this process becomes. Raises StartError."""
-        check_is_safe(lost, cluster.members, await self._responding(cluster.members))
+        listed_ids = await self._listed_ids(cluster.members)
+        check_is_safe(lost, cluster.members, set(listed_ids))
+        if self.unfinished(cluster.cluster_id) != lost:
+            # The list that has `lost` may be stale. One member of any quorum knows of a removal by the operator.
+            if unaware := [f"{member_id:x}" for member_id, listed in listed_ids.items() if lost.id not in listed]:
+                raise StartError(
+                    f"member {lost.id:x} cannot be replaced: it is not in the member list of {', '.join(unaware)}. If "
+                    "it was removed, add this member to the cluster first. Nothing was changed"
+                )
+            self._record.write(cluster.cluster_id, lost)
         joined = await self._through_peer_port(lost, cluster) or await self._through_client_port(lost, cluster.members)
         _log.warning("replaced a lost member with a new one", lost=f"{lost.id:x}", member_id=f"{joined.member_id:x}")
         return joined
@@ -133,18 +151,19 @@ class LostMemberReplacer:
             f"member {lost.id:x} cannot be replaced: " + "; ".join(problems or ["no other member has client URLs"])
         )
 
-    async def _responding(self, members: Sequence[Member]) -> set[int]:
-        found: set[int] = set()
+    async def _listed_ids(self, members: Sequence[Member]) -> dict[int, set[int]]:
+        """Return the IDs in the member list of each member that responds, by that member's ID."""
+        found: dict[int, set[int]] = {}
 
         async def probe(member: Member) -> None:
             for url in member.peer_urls:
                 # This process already listens on the lost member's port but does not respond yet, hence the timeout.
                 with trio.move_on_after(self._peers.dialer.timeout_seconds):
                     try:
-                        await self._peers.version(url)
+                        _, listed = await self._peers.members(url)
                     except PeerError:
                         continue
-                    found.add(member.id)
+                    found[member.id] = {one.id for one in listed}
                     return
 
         async with trio.open_nursery() as nursery:
@@ -163,7 +182,11 @@ class LostMemberReplacer:
                 remove = partial(client.call, "/etcdserverpb.Cluster/MemberRemove", removal, pb.MemberRemoveResponse)
                 addition = pb.MemberAddRequest(peerURLs=lost.peer_urls, isLearner=True)
                 add = partial(client.call, "/etcdserverpb.Cluster/MemberAdd", addition, pb.MemberAddResponse)
-                await when_healthy(remove)
+                try:
+                    await when_healthy(remove)
+                except CallError as error:
+                    if error.message != errors.MEMBER_NOT_FOUND.message:  # An earlier attempt has removed it.
+                        raise
                 outcome.append((await when_healthy(add)).member.ID)
             except CallError as error:
                 outcome.append(error)

@@ -35,6 +35,7 @@ from tests.sim.trace import Violation
 
 _EXISTING: Final = "--initial-cluster-state=existing"
 _FORCE: Final = "--force-new-cluster"
+_REPLACE: Final = "--replace-lost-member"
 #: The first digit of a number in JSON. A flip of one of its low bits often leaves the file well-formed.
 _FIRST_DIGIT: Final = re.compile(rb'(?<=": )\d|(?<=":)\d')
 #: How long the operator watches a state in which a second cluster could appear.
@@ -302,11 +303,34 @@ class Operator:
             return
         # With authentication, the flag needs mutual TLS.
         if not world.has_auth and self._rng.random() < 0.5:
-            victim.flags = [*world.membership_flags(world.members), _EXISTING, "--replace-lost-member"]
+            victim.flags = [*world.membership_flags(world.members), _EXISTING, _REPLACE]
         else:
             victim.is_wanted = False
             await self._remove(victim)
             await self._add(victim)
+
+    async def _interrupt_replacement(self) -> None:
+        """Lose a manual member's volume, and then its power between the two changes of --replace-lost-member."""
+        world = self._world
+        if world.size < 3 or world.has_auth:
+            return
+        await self._suspend_faults()
+        victim = self._victim()
+        victim.crash(is_power_cut=False)
+        victim.erase()
+        victim.flags = [*world.membership_flags(world.members), _EXISTING, _REPLACE]
+
+        def interrupt(message: str) -> None:
+            if message == "removed member":
+                world.on_log = lambda _: None
+                world.trace.note("interrupted replacement")
+                victim.crash(is_power_cut=True)
+
+        world.on_log = interrupt
+        await self._wait_until_whole()
+        if "replacing.json" in os.listdir(f"{victim.data_dir}/member"):
+            raise Violation(f"{victim.name} has kept the record that lets it add itself")
+        self._resume_faults()
 
     async def _roll_back(self) -> None:
         """Replace one volume with an older copy of itself."""
