@@ -94,7 +94,7 @@ class Cluster:
             if not member.is_running:
                 member.launch()
         wanted = [member for member in self.members if not self._injected_failure(member)]
-        if 2 * len(wanted) <= len(self.members):
+        if not self._is_quorum(len(wanted)):
             raise StartError(f"the cluster has no quorum: {self._missing_for_quorum()}")
         self._wait_started(wanted, timeout)
         for member in wanted:
@@ -149,7 +149,10 @@ class Cluster:
         """Describe the unavailable members if the rest are no quorum; otherwise return an empty string."""
         states = {one.name: self._injected_failure(one) if one.is_running else "is not running" for one in self.members}
         missing = [f"{name} {state}" for name, state in states.items() if state]
-        return ", ".join(missing) if 2 * len(missing) >= len(self.members) else ""
+        return "" if self._is_quorum(len(self.members) - len(missing)) else ", ".join(missing)
+
+    def _is_quorum(self, count: int) -> bool:
+        return 2 * count > len(self.members)  # Importing `quorum_of` would load the Raft core into the program.
 
     def _obstacle_for(self, member: Member) -> str:
         """Return why `member` cannot serve although it has been started, or an empty string."""

@@ -51,7 +51,7 @@ def _server(member: MemberServer) -> Bindings:
         "etcd_server_snapshot_apply_in_progress_total": lambda: int(member.snapshot_receiver.is_installing),
         "etcd_server_learner_promote_successes": lambda: member.cluster.promotions,
         "etcd_server_learner_promote_failures": lambda: member.cluster.promotions_refused,
-        "dualmode_cluster_spare_voters": lambda: member.cluster.spare_voters,
+        "dualmode_cluster_spare_voters": lambda: member.cluster.roster.spare_voters,
         "dualmode_autopilot_decisions_total": lambda: member.cluster.autopilot_decisions,
         "etcd_server_proposals_failed_total": lambda: counters.proposals_failed,
         "etcd_server_quota_backend_bytes": lambda: -1 if quota_bytes is None else quota_bytes,

@@ -114,9 +114,7 @@ class Peering:
                 nursery.start_soon(self.etcd_members.run)
                 nursery.start_soon(self.legacy_entries.run)
                 if member.settings.autopilot.is_wanted:
-                    since = self.transport.active_since
-                    pilot = AutopilotTask(member.settings.autopilot, self._replica, member.cluster, since)
-                    nursery.start_soon(pilot.run)
+                    nursery.start_soon(AutopilotTask(member.settings.autopilot, self._replica, member.cluster).run)
                 nursery.start_soon(self._hurry_first_election)
                 nursery.start_soon(self._end_when_superseded)
                 task_status.started()

@@ -1,8 +1,7 @@
 """Admit a member without data to the cluster, at the leader and on its own request to the peer port.
 
 The steps are those of a manual replacement: remove the applicant's former identity, if it had one, and add a learner
-with a new ID. The learner requests its promotion once it has caught up. An applicant is refused unless the connected
-voters are a quorum without it, and while another learner is catching up, so that repairs happen one at a time.
+with a new ID. The learner requests its promotion once it has caught up.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 import secrets
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -18,6 +17,7 @@ from dualmode import errors
 from dualmode.errors import PeerError, RpcError
 from dualmode.http.interface import RequestHead
 from dualmode.member.cluster import peer_urls
+from dualmode.member.cluster.reconfiguration import Roster
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.member.replica.replica import Replica
@@ -25,7 +25,6 @@ from dualmode.member.state import identity
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.peer.responses import JSON, TEXT
-from dualmode.raft.quorum import quorum_of
 from dualmode.runtime import log
 from dualmode.urls import Url, parse_url
 
@@ -72,12 +71,10 @@ def former_identity(applicant: Applicant, members: Sequence[Member]) -> Member |
     return next(iter(named + [member for member in at_its_urls if not member.name]), None)
 
 
-def refusal_of(applicant: Applicant, members: Sequence[Member], connected: Collection[int]) -> str:
-    """Return why the applicant cannot join now, or "" if it can. `connected` includes the leader's own ID."""
-    former = former_identity(applicant, members)
-    others = [member for member in members if member is not former]
-    if former is not None and former.id in connected:
-        return f"member {former.id:x} ({former.name}) is still connected: give each member its own --name and URLs"
+def refusal_of(applicant: Applicant, roster: Roster) -> str:
+    """Return why the applicant cannot join now, or "" if it can."""
+    former = former_identity(applicant, roster.members)
+    others = [member for member in roster.members if member is not former]
     names = sorted((member.name for member in others), key=name_order)
     if applicant.size and rank_of(applicant.name, names) >= applicant.size:
         return (
@@ -87,13 +84,7 @@ def refusal_of(applicant: Applicant, members: Sequence[Member], connected: Colle
     for member in others:
         if not set(member.peer_urls).isdisjoint(applicant.peer_urls):
             return f"member {member.name} has this member's peer URL: start it at its new address, or remove it"
-        if member.is_learner:
-            return f"members join one at a time, and {member.name or f'{member.id:x}'} is still a learner"
-    voters = [member.id for member in members if not member.is_learner]
-    present, needed = sum(voter in connected for voter in voters), quorum_of(len(voters))
-    if present < needed:
-        return f"only {present} of {len(voters)} voters are connected, and {needed} are needed"
-    return ""
+    return roster.refusal_to_join(former)
 
 
 class Admissions:
@@ -153,7 +144,7 @@ class Admissions:
         await replica.pending.wait_until_readable()  # A new leader may not have applied the last change yet.
         if not replica.is_leader:
             raise errors.NOT_LEADER
-        if refusal := refusal_of(applicant, cluster.members, cluster.connected):
+        if refusal := refusal_of(applicant, cluster.roster):
             raise RpcError(errors.Code.FAILED_PRECONDITION, refusal)
         former = former_identity(applicant, cluster.members)
         # The name lets an applicant that crashes now be recognised at another address. etcd's way to join, which

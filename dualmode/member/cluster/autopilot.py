@@ -1,14 +1,12 @@
 """The autopilot: membership changes that the leader makes automatically. It extends etcd and is disabled by default.
 
 A learner is promoted once it has been connected and caught up for a while, and a member that has been unreachable for a
-long time is removed. Neither change lowers the number of further failures that the cluster tolerates: a voter is
-removed only while all other voters are connected, and at least three remain, because two voters tolerate no failure.
-Changes are made one at a time.
+long time is removed. Changes are made one at a time, and only if `reconfiguration.py` allows them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Set
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,17 +14,13 @@ import trio
 
 from dualmode.config.settings import AutopilotSettings
 from dualmode.errors import RpcError
-from dualmode.member.cluster.reconfiguration import ConnectedSince, is_caught_up
+from dualmode.member.cluster.reconfiguration import Roster, is_caught_up
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.replica.replica import Replica
-from dualmode.peer.member import Member
 from dualmode.runtime import log
 
 #: The interval between the autopilot's checks.
 AUTOPILOT_SECONDS: Final = 1.0
-
-#: A removal must leave at least this many voters.
-_MIN_VOTERS: Final = 3
 
 _log = log.get("autopilot")
 
@@ -61,79 +55,29 @@ class Autopilot:
         self._ready_since.clear()
         self._dead_since.clear()
 
-    def decide(
-        self,
-        own_id: int,
-        members: Sequence[Member],
-        connected: Mapping[int, bool],
-        caught_up: Mapping[int, bool],
-        now: float,
-    ) -> Promotion | Removal | None:
-        """Return the change to propose now, if any. `connected` and `caught_up` are indexed by member ID."""
-        others = [member for member in members if member.id != own_id]
-        for member in others:
-            is_connected = connected.get(member.id, False)
-            _track(self._dead_since, member.id, not is_connected, now)
-            _track(
-                self._ready_since,
-                member.id,
-                is_connected and member.is_learner and caught_up.get(member.id, False),
-                now,
-            )
-        for removed_id in {*self._dead_since, *self._ready_since} - {member.id for member in others}:
-            self._dead_since.pop(removed_id, None)
-            self._ready_since.pop(removed_id, None)
-        return self._promotion(others, now) or self._removal(others, now)
-
-    def _promotion(self, others: Sequence[Member], now: float) -> Promotion | None:
-        wait = self._settings.promote_after_seconds
-        for member in others:
-            if wait and member.is_learner and member.name and now - self._ready_since.get(member.id, now) >= wait:
+    def decide(self, roster: Roster, caught_up: Set[int], now: float) -> Promotion | Removal | None:
+        """Return the change to propose now, if any. `caught_up` has the IDs of the members that have caught up."""
+        ready = {member.id for member in roster.members if member.is_learner} & roster.connected & caught_up
+        dead = {member.id for member in roster.members} - roster.connected
+        self._ready_since = {member_id: self._ready_since.get(member_id, now) for member_id in ready}
+        self._dead_since = {member_id: self._dead_since.get(member_id, now) for member_id in dead}
+        promote_after, remove_after = self._settings.promote_after_seconds, self._settings.remove_after_seconds
+        for member in roster.members:
+            if member.name and 0 < promote_after <= now - self._ready_since.get(member.id, now):
                 return Promotion(member.id)
-        return None
-
-    def _removal(self, others: Sequence[Member], now: float) -> Removal | None:
-        wait = self._settings.remove_after_seconds
-        if not wait:
-            return None
-        # A learner without a name was added but has not started yet. It does not affect the quorum, so it stays.
-        unstarted = [member.id for member in others if member.is_learner and not member.name]
-        dead = [
-            member
-            for member in others
-            if now - self._dead_since.get(member.id, now) >= wait and member.id not in unstarted
-        ]
-        for member in dead:
-            if member.is_learner or self._is_safe_without(member, others):
+        for member in roster.members:
+            if 0 < remove_after <= now - self._dead_since.get(member.id, now) and roster.may_remove_unreachable(member):
                 return Removal(member.id)
         return None
-
-    def _is_safe_without(self, dead: Member, others: Sequence[Member]) -> bool:
-        voters = [member for member in others if not member.is_learner and member.id != dead.id]
-        are_all_connected = all(member.id not in self._dead_since for member in voters)
-        return are_all_connected and len(voters) + 1 >= _MIN_VOTERS
-
-
-def _track(since: dict[int, float], member_id: int, holds: bool, now: float) -> None:
-    """Track in `since` the time from which a condition has held continuously for a member."""
-    if holds:
-        since.setdefault(member_id, now)
-    else:
-        since.pop(member_id, None)
 
 
 class AutopilotTask:
     """The task that drives one member's autopilot."""
 
-    def __init__(
-        self, settings: AutopilotSettings, replica: Replica, cluster: ClusterService, connected_since: ConnectedSince
-    ) -> None:
+    def __init__(self, settings: AutopilotSettings, replica: Replica, cluster: ClusterService) -> None:
         self._pilot = Autopilot(settings)
         self._replica = replica
         self._cluster = cluster
-        self._connected_since = connected_since
-        #: The number of decisions by kind and outcome; exported as a metric.
-        self.decisions = cluster.autopilot_decisions
         replica.leadership.on_change.append(lambda is_leading: self._pilot.reset())
 
     async def run(self) -> None:
@@ -146,21 +90,13 @@ class AutopilotTask:
 
     async def evaluate(self) -> None:
         """Examine the cluster once, and propose the change that the autopilot chooses, if any."""
-        members, node = self._cluster.members, self._replica.node
+        node = self._replica.node
         progress = node.status().progress
         own = progress.get(node.id)
         if own is None:
             return
-        decision = self._pilot.decide(
-            node.id,
-            members,
-            {member.id: self._connected_since(member.id) is not None for member in members},
-            {
-                member.id: member.id in progress and is_caught_up(progress[member.id].match, own.match)
-                for member in members
-            },
-            trio.current_time(),
-        )
+        caught_up = {member_id for member_id, one in progress.items() if is_caught_up(one.match, own.match)}
+        decision = self._pilot.decide(self._cluster.roster, caught_up, trio.current_time())
         if decision is None:
             return
         try:

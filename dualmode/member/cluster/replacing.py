@@ -2,12 +2,7 @@
 
 The steps are those of a manual replacement: remove the old member, add a learner with its peer URLs, start that empty,
 and promote it once it has caught up. A dualmode leader with mutual TLS on its peer port makes the changes itself
-(`admission.py`), which needs no credentials. Otherwise they are requested through the client API. Both are done only
-when it is safe:
-
-- The responding members are a majority of all voters, including the lost one, so they have every acknowledged write and
-  can commit without it.
-- Nothing responds at the lost member's peer URLs, so it is not still running elsewhere.
+(`admission.py`), which needs no credentials. Otherwise they are requested through the client API.
 
 The intent is recorded before the removal (`replacement_record.py`), so that the next start can finish an interrupted
 replacement. That start repeats every step, and finds the removal done.
@@ -30,12 +25,11 @@ from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster.admission import Applicant, request_admission
 from dualmode.member.cluster.joining import manual_replacement
-from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS
+from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS, Roster
 from dualmode.member.cluster.replacement_record import ReplacementRecord
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
-from dualmode.raft.quorum import quorum_of
 from dualmode.runtime import log
 from dualmode.urls import parse_address
 
@@ -49,31 +43,16 @@ _HEALTHY_WITHIN_SECONDS: Final = 3 * HEALTHY_AFTER_SECONDS
 Response = TypeVar("Response")
 
 
-def check_is_safe(lost: Member, members: Sequence[Member], responding: set[int]) -> None:
-    """Raise StartError unless `lost` can be replaced safely. `responding` are the IDs that respond at their URLs."""
-    if lost.id in responding:
-        raise StartError(
-            f"member {lost.id:x} is not lost: it responds at {', '.join(lost.peer_urls)}. Give this member "
-            "different URLs, or stop the other one first"
-        )
-    if lost.is_learner:
+def check_is_safe(lost: Member, roster: Roster) -> None:
+    """Raise StartError unless `lost` can be replaced. A member counts as connected if it responds at its URLs."""
+    if lost.is_learner and lost.id not in roster.connected:
         # The replacement would promote itself and so change the size of the quorum.
         raise StartError(
             f"member {lost.id:x} was a learner, and learners are not replaced automatically. Run "
             f"{manual_replacement(lost.name, lost, is_learner=True)}, without --replace-lost-member"
         )
-    if other := next((member for member in members if member.is_learner), None):
-        raise StartError(
-            f"member {lost.id:x} cannot be replaced while there is a learner, {other.id:x}, because clusters "
-            "allow one learner by default: promote or remove it first. Nothing was changed"
-        )
-    voters = [member.id for member in members if not member.is_learner]
-    reachable, needed = len(responding.intersection(voters)), quorum_of(len(voters))
-    if reachable < needed:
-        raise StartError(
-            f"member {lost.id:x} cannot be replaced: only {reachable} of {len(voters)} voters respond, and {needed} "
-            "are needed. Start the other members first; if they are permanently lost, see docs/clusters.md"
-        )
+    if refusal := roster.refusal_to_join(lost):
+        raise StartError(f"member {lost.id:x} cannot be replaced: {refusal}")
 
 
 async def when_healthy(change: Callable[[], Awaitable[Response]]) -> Response:
@@ -107,7 +86,7 @@ class LostMemberReplacer:
     async def replace(self, lost: Member, cluster: JoinedCluster) -> JoinedCluster:
         """Replace `lost`, and return the cluster with the new member that this process becomes. Raises StartError."""
         listed_ids = await self._listed_ids(cluster.members)
-        check_is_safe(lost, cluster.members, set(listed_ids))
+        check_is_safe(lost, Roster(cluster.members, set(listed_ids)))
         if self.unfinished(cluster.cluster_id) != lost:
             # The list that has `lost` may be stale. One member of any quorum knows of a removal by the operator.
             if unaware := [f"{member_id:x}" for member_id, listed in listed_ids.items() if lost.id not in listed]:

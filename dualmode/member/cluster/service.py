@@ -12,8 +12,8 @@ from google.protobuf.message import Message
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import PeerError, RpcError
-from dualmode.member.cluster import peer_urls, reconfiguration
-from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS, ConnectedSince
+from dualmode.member.cluster import peer_urls
+from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS, ConnectedSince, Roster, is_caught_up
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import identity
 from dualmode.member.state.cluster import conf_changes
@@ -90,15 +90,12 @@ class ClusterService:
         return self._replica.applier.membership.members()
 
     @property
-    def spare_voters(self) -> int:
-        """How many of the voters connected to this member can fail before the quorum is lost."""
-        voters = [member.id for member in self.members if not member.is_learner]
-        return reconfiguration.spare_voters(len(voters), len(self.connected.intersection(voters)))
-
-    @property
-    def connected(self) -> set[int]:
-        """The IDs of this member and of the members that are connected to it."""
-        return {self._own_id, *(member.id for member in self.members if self.connected_since(member.id) is not None)}
+    def roster(self) -> Roster:
+        """The members, and which of them are connected to this one."""
+        members, now = self.members, trio.current_time()
+        since = {one.id: at for one in members if (at := self.connected_since(one.id)) is not None}
+        just_connected = {member_id for member_id, at in since.items() if now - at < HEALTHY_AFTER_SECONDS}
+        return Roster(members, {self._own_id, *since}, just_connected - {self._own_id})
 
     @contextmanager
     def counting_decision(self, kind: str) -> Iterator[None]:
@@ -138,8 +135,7 @@ class ClusterService:
         """
         request = decode(etcdserverpb.MemberAddRequest, message)
         urls = self._normalize_urls(request.peerURLs)
-        if self._is_strict:
-            self._check(reconfiguration.check_learner_addition if request.isLearner else reconfiguration.check_addition)
+        self._check(lambda roster: roster.check_addition(request.isLearner))
         member_id = identity.member_id(urls, "", int(self._unix_seconds()))
         member = Member(member_id, tuple(sorted(urls)), is_learner=request.isLearner)
         call.spawn(self._add, call, member)
@@ -147,25 +143,26 @@ class ClusterService:
     def _normalize_urls(self, urls: Sequence[str]) -> list[str]:
         return peer_urls.normalize(urls, self._replica.applier.membership.has_old_members)
 
-    def _check(self, check: Callable[..., None], *member_ids: int) -> None:
-        """Run a reconfiguration check. Clients get only etcd's terse error, so log the details and the remedy."""
-        members, now = self.members, trio.current_time()
+    def _check(self, check: Callable[[Roster], None]) -> None:
+        """Run a strict reconfiguration check. Clients get only etcd's terse error, so log the details and a remedy."""
+        if not self._is_strict:
+            return
+        roster = self.roster
         try:
-            check(members, *member_ids, self._own_id, self.connected_since, now)
+            check(roster)
         except RpcError as error:
-            missing = reconfiguration.not_connected(members, self._own_id, self.connected_since, now)
-            disconnected: list[str] = []
-            just_connected: list[str] = []
-            for member in missing:
-                text = f"{member.name or f'{member.id:x}'} ({', '.join(member.peer_urls)})"
-                (disconnected if self.connected_since(member.id) is None else just_connected).append(text)
+            voters = {
+                one.id: f"{one.name or f'{one.id:x}'} ({', '.join(one.peer_urls)})"
+                for one in roster.members
+                if not one.is_learner
+            }
             _log.warning(
                 "refused to add or remove a member because the cluster could lose its quorum: start the members "
                 "that are not connected, and retry once all have been connected for "
                 f"{HEALTHY_AFTER_SECONDS:g} s",
                 error=error.message,
-                not_connected=disconnected,
-                just_connected=just_connected,
+                not_connected=[text for one, text in voters.items() if one not in roster.connected],
+                just_connected=[text for one, text in voters.items() if one in roster.just_connected],
             )
             raise
 
@@ -182,8 +179,7 @@ class ClusterService:
     def member_remove(self, call: UnaryCall, message: bytes) -> None:
         """Remove a member permanently. Fails with MEMBER_NOT_FOUND, NOT_ENOUGH_STARTED or UNHEALTHY."""
         member_id = decode(etcdserverpb.MemberRemoveRequest, message).ID
-        if self._is_strict:
-            self._check(reconfiguration.check_removal, member_id)
+        self._check(lambda roster: roster.check_removal(member_id))
         call.spawn(self._remove, call, member_id)
 
     async def remove_member(self, member_id: int) -> None:
@@ -263,7 +259,7 @@ class ClusterService:
         try:
             self._check_is_ready(member_id)
             if self._is_strict:
-                reconfiguration.check_promotion(self.members, member_id)
+                self.roster.check_promotion(member_id)
             await self._change(conf_changes.promote_change(self._next_change_id(), member_id))
         except RpcError as error:
             reason = (error.message,)
@@ -284,7 +280,7 @@ class ClusterService:
             raise errors.MEMBER_NOT_FOUND
         if not member.is_learner:
             raise errors.MEMBER_NOT_LEARNER
-        if not reconfiguration.is_caught_up(progress[member_id].match, progress[node.id].match):
+        if not is_caught_up(progress[member_id].match, progress[node.id].match):
             raise errors.LEARNER_NOT_READY
 
     @property

@@ -145,8 +145,8 @@ class Supervisor:
 
     def _note_absences(self, survey: Survey) -> None:
         """Track which members and whether the leader are missing, and whether the operator has given up on them."""
-        cluster, now = self._member.cluster, trio.current_time()
-        disconnected = [member for member in cluster.members if member.id not in cluster.connected]
+        roster, now = self._member.cluster.roster, trio.current_time()
+        disconnected = [member for member in roster.members if member.id not in roster.connected]
         absent = [member for member in disconnected if not any(report.is_from(member) for report in survey.reports)]
         self._disconnected_since = {one.id: self._disconnected_since.get(one.id, now) for one in disconnected}
         self._absent_since = {one.id: self._absent_since.get(one.id, now) for one in absent}

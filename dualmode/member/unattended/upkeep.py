@@ -13,9 +13,9 @@ from typing import Final
 
 from dualmode.member.cluster.admission import name_order, rank_of
 from dualmode.member.cluster.autopilot import Removal
+from dualmode.member.cluster.reconfiguration import Roster
 from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.peer.member import Member
-from dualmode.raft.quorum import quorum_of
 
 #: How long a surplus member must be absent before it is removed.
 SURPLUS_ABSENT_SECONDS: Final = 5.0
@@ -69,6 +69,7 @@ def _removal(
     own: Report, survey: Survey, running: Collection[Report], absent_seconds: Mapping[int, float]
 ) -> Removal | None:
     smallest_size = min(report.size for report in running)
+    roster = Roster(own.members, {member.id for member in own.members} - absent_seconds.keys())
     named = [member for member in own.members if member.name]
     names = [member.name for member in named]
     working = [member.name for member in named if not member.is_learner and member.id not in absent_seconds]
@@ -81,11 +82,6 @@ def _removal(
             size = smallest_size
         # A connected member makes way only for working voters, never for one that may be gone for good.
         rank = rank_of(member.name, names if member.id in absent_seconds else working)
-        if size and rank >= size and _has_quorum_without(member, own.members, absent_seconds):
+        if size and rank >= size and roster.may_remove_surplus(member):
             return Removal(member.id)
     return None
-
-
-def _has_quorum_without(leaving: Member, members: Collection[Member], absent: Collection[int]) -> bool:
-    voters = [member.id for member in members if not member.is_learner and member.id != leaving.id]
-    return sum(voter not in absent for voter in voters) >= quorum_of(len(voters))

@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from dualmode.member.cluster.admission import Admissions, Applicant, former_identity, refusal_of
+from dualmode.member.cluster.reconfiguration import Roster
 from tests.member.unattended.reports import members
 
 THREE_VOTERS = members(3)
@@ -36,13 +37,13 @@ def test_a_member_without_data_is_admitted_and_matched_to_its_former_identity(
 ) -> None:
     """`make_applicant` takes a name, a host and --cluster-size. The members m0, m1, ... have the IDs 1, 2, ..."""
     former = former_identity(applicant, listed)
-    assert (refusal_of(applicant, listed, connected), former and former.id) == ("", former_id)
+    assert (refusal_of(applicant, Roster(listed, connected)), former and former.id) == ("", former_id)
 
 
 @pytest.mark.parametrize(
     ("applicant", "listed", "connected", "reason"),
     [
-        (make_applicant("m2", "twin"), THREE_VOTERS, {1, 2, 3}, "still connected"),
+        (make_applicant("m2", "twin"), THREE_VOTERS, {1, 2, 3}, "still running"),
         (make_applicant("m2", "m2"), THREE_VOTERS, {1}, "only 1 of 3 voters"),
         (make_applicant("m10", "m10"), THREE_VOTERS, {1, 2, 3}, "surplus"),
         (make_applicant("m2", "m1"), THREE_VOTERS, {1, 2}, "m1 has this member's peer URL"),
@@ -53,7 +54,7 @@ def test_an_unsafe_admission_is_refused_with_its_reason(
     applicant: Applicant, listed: Any, connected: set[int], reason: str
 ) -> None:
     """`make_applicant` takes the name and host of a member that asks to join. m0, m1, ... have the IDs 1, 2, ..."""
-    assert reason in refusal_of(applicant, listed, connected)
+    assert reason in refusal_of(applicant, Roster(listed, connected))
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from dualmode.config.settings import AutopilotSettings
 from dualmode.member.cluster.autopilot import Autopilot, Promotion, Removal
-from dualmode.member.cluster.reconfiguration import spare_voters
+from dualmode.member.cluster.reconfiguration import Roster
 from dualmode.peer.member import Member
 
 SETTINGS = AutopilotSettings(promote_after_seconds=10.0, remove_after_seconds=100.0)
@@ -15,7 +15,9 @@ SETTINGS = AutopilotSettings(promote_after_seconds=10.0, remove_after_seconds=10
 def members(kinds: str) -> list[Member]:
     """Return one member per letter: V is a voter, L a learner, and n a learner that has not started."""
     return [
-        Member(number, (f"http://{number}:2380",), "" if kind == "n" else "x", is_learner=kind in "Ln")
+        Member(number, (f"http://{number}:2380",), is_learner=True)
+        if kind == "n"
+        else Member(number, (f"http://{number}:2380",), "x", (f"http://{number}:2379",), is_learner=kind == "L")
         for number, kind in enumerate(kinds, 1)
     ]
 
@@ -29,9 +31,12 @@ def decisions_at(
 ) -> list[Promotion | Removal | None]:
     """Return the decision of the leader, member 1, at each time in `seconds`."""
     listed = members(kinds)
-    connected = {member.id: member.id not in dead for member in listed}
-    caught_up = {member.id: member.id not in lagging for member in listed}
-    return [autopilot.decide(1, listed, connected, caught_up, now) for now in seconds]
+    ids = {member.id for member in listed}
+    return [autopilot.decide(Roster(listed, ids - dead), ids - lagging, now) for now in seconds]
+
+
+def spare_voters(voters: int, alive: int) -> int:
+    return alive - (voters // 2 + 1)
 
 
 def test_a_learner_is_promoted_once_it_has_been_ready_for_long_enough() -> None:

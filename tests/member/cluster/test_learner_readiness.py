@@ -31,10 +31,11 @@ async def promote_by_request(leader: MemberServer) -> None:
 
 async def promote_by_autopilot(leader: MemberServer) -> None:
     settings = AutopilotSettings(promote_after_seconds=1e-9)
-    autopilot = AutopilotTask(settings, leader.replica, leader.cluster, lambda member_id: 0.0)
+    leader.cluster.connected_since = lambda member_id: 0.0
+    autopilot = AutopilotTask(settings, leader.replica, leader.cluster)
     for _ in range(2):  # The first evaluation starts the waiting time.
         await autopilot.evaluate()
-    assert autopilot.decisions.get(("promotion", "refused")) is None
+    assert leader.cluster.autopilot_decisions.get(("promotion", "refused")) is None
 
 
 @pytest.mark.slow

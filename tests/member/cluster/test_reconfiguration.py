@@ -1,113 +1,127 @@
-"""The rules for safe membership changes."""
+"""The membership policy, as a table for each kind of change.
+
+A cluster is written with one letter per member, whose IDs count from 1:
+
+    H  a healthy voter                  J  a voter that has just connected    D  a voter that is down
+    N  a voter that has never started   U  one that has connected, but has not published its name yet
+    L  a connected learner              X  a learner that is down
+    A  a learner that a repair has added under its name, and that has never started
+"""
 
 import pytest
 
-from dualmode import errors
-from dualmode.errors import RpcError
-from dualmode.member.cluster.reconfiguration import (
-    check_addition,
-    check_learner_addition,
-    check_promotion,
-    check_removal,
-)
+from dualmode.errors import NOT_ENOUGH_STARTED, UNHEALTHY, RpcError
+from dualmode.member.cluster.reconfiguration import Roster
 from dualmode.peer.member import Member
 
 
-def members(kinds: str) -> list[Member]:
-    """Return one member per letter: S is a started voter, n a voter that never started, and l a learner."""
-    return [
-        Member(number, (f"http://{number}:2380",), "x" if kind in "Sl" else "", is_learner=kind == "l")
-        for number, kind in enumerate(kinds, 1)
+def roster_of(kinds: str) -> Roster:
+    by_id = dict(enumerate(kinds, 1))
+    members = [
+        Member(
+            number,
+            (f"http://m{number}:2380",),
+            name="" if kind in "NU" else f"m{number}",
+            client_urls=() if kind in "NUA" else (f"http://m{number}:2379",),
+            is_learner=kind in "LXA",
+        )
+        for number, kind in by_id.items()
     ]
+    connected = {number for number, kind in by_id.items() if kind in "HJUL"}
+    return Roster(members, connected, {number for number, kind in by_id.items() if kind == "J"})
 
 
-def error_from(check: object, *arguments: object) -> RpcError | None:
+def error_from(check, argument) -> RpcError | None:
     try:
-        check(*arguments)  # type: ignore[operator]
+        check(argument)
     except RpcError as error:
         return error
     return None
 
 
 @pytest.mark.parametrize(
-    ("kinds", "connected", "expected"),
+    ("kinds", "as_voter", "as_learner"),
     [
-        ("S", {}, None),
-        ("SS", {2: 0.0}, None),
-        ("SSS", {2: 0.0, 3: 0.0}, None),
-        ("SSl", {2: 0.0}, None),
-        ("SSS", {2: 0.0}, errors.UNHEALTHY),
-        ("SSS", {2: 0.0, 3: 9.0}, errors.UNHEALTHY),
-        ("SSSSS", {2: 0.0, 3: 0.0, 4: 0.0}, None),  # four of six are a majority
-        ("SSSSS", {2: 0.0, 3: 0.0}, errors.UNHEALTHY),
-        ("Sn", {}, errors.NOT_ENOUGH_STARTED),
-        ("SSn", {2: 0.0}, errors.NOT_ENOUGH_STARTED),
-        ("SSSn", {2: 0.0, 3: 0.0, 4: 0.0}, None),
+        ("H", None, None),
+        ("HH", None, None),
+        ("HHH", None, None),
+        ("HHX", None, None),
+        ("HHJ", UNHEALTHY, None),
+        ("HHD", UNHEALTHY, UNHEALTHY),
+        ("HHDL", UNHEALTHY, UNHEALTHY),
+        ("HHHD", None, None),
+        ("HHHHD", None, None),  # Four of six are a majority.
+        ("HHHDD", UNHEALTHY, UNHEALTHY),
+        ("HN", NOT_ENOUGH_STARTED, UNHEALTHY),
+        ("HHU", NOT_ENOUGH_STARTED, None),
+        ("HHHU", None, None),
     ],
 )
-def test_adding_a_voter_requires_a_healthy_quorum(
-    kinds: str, connected: dict[int, float], expected: RpcError | None
-) -> None:
-    """`kinds`: S is a started voter, n an unstarted one, l a learner. `connected` maps IDs to connection times.
-
-    Member 1 checks at time 10, and a peer counts as healthy once it has been connected for 5 s.
-    """
-    assert error_from(check_addition, members(kinds), 1, connected.get, 10.0) == expected
+def test_an_operator_adds_a_member_only_if_the_larger_cluster_has_a_quorum(kinds, as_voter, as_learner) -> None:
+    check = roster_of(kinds).check_addition
+    assert (error_from(check, False), error_from(check, True)) == (as_voter, as_learner)
 
 
 @pytest.mark.parametrize(
-    ("kinds", "connected", "expected"),
+    ("kinds", "by_operator", "as_surplus"),
     [
-        ("S", {}, None),
-        ("SS", {2: 0.0}, None),  # after a lost member of three was removed
-        ("SSS", {2: 0.0, 3: 9.9}, None),
-        ("SSS", {2: 0.0}, errors.UNHEALTHY),
-        ("SSSl", {2: 0.0, 4: 0.0}, errors.UNHEALTHY),
-        ("SSSS", {2: 0.0, 3: 0.0}, None),  # after a lost member of five was removed, while another is down
-        ("SSSSS", {2: 0.0, 3: 0.0, 4: 0.0}, None),
-        ("SSSSS", {2: 0.0, 3: 0.0}, errors.UNHEALTHY),
+        ("HHH", None, True),
+        ("HHD", None, True),
+        ("HDH", UNHEALTHY, False),
+        ("HDD", None, False),
+        ("HJH", UNHEALTHY, True),
+        ("HHJ", UNHEALTHY, True),
+        ("HDX", None, False),
+        ("HHHDD", None, True),
+        ("HH", None, True),
+        ("H", NOT_ENOUGH_STARTED, False),
+        ("NH", NOT_ENOUGH_STARTED, False),
+        ("HN", None, True),
     ],
 )
-def test_adding_a_learner_requires_connected_voters(
-    kinds: str, connected: dict[int, float], expected: RpcError | None
-) -> None:
-    """`kinds`: S is a started voter and l a learner. `connected` maps IDs to connection times.
+def test_removing_the_last_member_must_leave_a_quorum(kinds, by_operator, as_surplus) -> None:
+    roster = roster_of(kinds)
+    assert error_from(roster.check_removal, len(kinds)) == by_operator
+    assert roster.may_remove_surplus(roster.members[-1]) is as_surplus
 
-    Member 1 checks at time 10. The connected voters must still be a quorum after the learner's promotion.
-    """
-    assert error_from(check_learner_addition, members(kinds), 1, connected.get, 10.0) == expected
+
+def test_the_removal_of_an_unknown_member_is_left_to_fail_when_it_is_applied() -> None:
+    assert error_from(roster_of("HDD").check_removal, 9) is None
 
 
 @pytest.mark.parametrize(
-    ("kinds", "removed", "connected", "expected"),
-    [
-        ("SSS", 3, {2: 0.0, 3: 0.0}, None),
-        ("SSS", 1, {2: 0.0, 3: 0.0}, None),
-        ("SSS", 3, {2: 0.0}, None),  # removing a member that is down is safe
-        ("SSS", 2, {2: 0.0}, errors.UNHEALTHY),  # the third is down, so only one live member would remain
-        ("SSl", 3, {}, None),
-        ("S", 1, {}, errors.NOT_ENOUGH_STARTED),
-        ("Sn", 1, {}, errors.NOT_ENOUGH_STARTED),
-        ("Sn", 2, {}, None),
-        ("SSS", 9, {}, None),  # existence is checked when the change is applied
-    ],
+    ("kinds", "is_allowed"),
+    [("HHHD", True), ("HJJD", True), ("HHD", False), ("HHLD", False), ("HHHDD", False), ("HHX", True), ("HHA", False)],
 )
-def test_removing_a_member_must_leave_a_healthy_quorum(
-    kinds: str, removed: int, connected: dict[int, float], expected: RpcError | None
-) -> None:
-    """`kinds`: S is a started voter, n an unstarted one, l a learner. `connected` maps IDs to connection times.
-
-    Member 1 checks at time 10. IDs count from 1.
-    """
-    assert error_from(check_removal, members(kinds), removed, 1, connected.get, 10.0) == expected
+def test_the_autopilot_removes_the_last_member_only_if_that_costs_no_fault_tolerance(kinds, is_allowed) -> None:
+    roster = roster_of(kinds)
+    assert roster.may_remove_unreachable(roster.members[-1]) is is_allowed
 
 
 @pytest.mark.parametrize(
-    ("kinds", "promoted", "expected"),
-    [("SSl", 3, None), ("Sl", 2, None), ("Snl", 3, None), ("Snnl", 4, errors.NOT_ENOUGH_STARTED)],
+    ("kinds", "expected"), [("HHL", None), ("HL", None), ("HNL", None), ("HDDL", None), ("HNNL", NOT_ENOUGH_STARTED)]
 )
-def test_promoting_a_learner_requires_enough_started_voters(
-    kinds: str, promoted: int, expected: RpcError | None
-) -> None:
-    """`kinds`: S is a started voter, n an unstarted one, l a learner."""
-    assert error_from(check_promotion, members(kinds), promoted) == expected
+def test_promoting_a_learner_requires_enough_started_voters(kinds, expected) -> None:
+    assert error_from(roster_of(kinds).check_promotion, len(kinds)) == expected
+
+
+@pytest.mark.parametrize(
+    ("kinds", "replaces_last", "refusal"),
+    [
+        ("H", False, ""),
+        ("HHD", False, ""),
+        ("HJD", True, ""),
+        ("HHHDD", True, ""),
+        ("HHA", True, ""),
+        ("HDD", True, "only 1 of 3 voters are connected, and 2 are needed"),
+        ("HHDDD", True, "only 2 of 5"),
+        ("HD", True, "only 1 of 2"),
+        ("D", True, "only 0 of 1"),
+        ("HHH", True, "member 3 (m3) is still running at http://m3:2380"),
+        ("HHLD", True, "members join one at a time, and m3 is still a learner"),
+    ],
+)
+def test_a_member_without_data_joins_one_at_a_time_beside_a_quorum(kinds, replaces_last, refusal) -> None:
+    roster = roster_of(kinds)
+    found = roster.refusal_to_join(roster.members[-1] if replaces_last else None)
+    assert found.startswith(refusal) if refusal else not found
