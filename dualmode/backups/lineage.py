@@ -3,6 +3,9 @@
 A cluster ID is not enough. It is derived from the configuration, so a cluster that lost its data keeps it, and it can
 change in a restore. So each backup's record has digests of a few of its writes, and the next snapshot is searched for
 them. This needs nothing from the server, and works for etcd too.
+
+A record holds 24-bit digests of up to four writes in its file name, which can then take about 200 bytes. Where the file
+system allows fewer, it holds fewer samples.
 """
 
 from __future__ import annotations
