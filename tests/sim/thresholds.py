@@ -97,16 +97,18 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
 _REQUEST_COUNTS: Final = ("LEASE_REVOKES_IN_FLIGHT", "per_batch", "bytes_per_batch")
 
 
-def shrunk(seed: int, share: float | None = None) -> AbstractContextManager[dict[str, int]]:
+def shrunk(
+    seed: int, share: float | None = None, table: dict[str, dict[str, tuple[int, ...]]] = THRESHOLDS
+) -> AbstractContextManager[dict[str, int]]:
     """Give a share of the thresholds small values during the block, and yield those. The seed selects the default."""
     rng = random.Random(f"thresholds {seed}")
     share = rng.choice((0.0, 0.2, 0.5, 1.0)) if share is None else share
-    return _replaced(lambda name, values: rng.choice(values) if rng.random() < share else None)
+    return _replaced(lambda name, values: rng.choice(values) if rng.random() < share else None, table)
 
 
 def shrunk_for_a_large_store() -> AbstractContextManager[dict[str, int]]:
     """Give all thresholds on keys and bytes the largest of their small values during the block."""
-    return _replaced(lambda name, values: None if name in _REQUEST_COUNTS else max(values))
+    return _replaced(lambda name, values: None if name in _REQUEST_COUNTS else max(values), THRESHOLDS)
 
 
 @contextmanager
@@ -120,10 +122,12 @@ def with_apply_budget(keys: int) -> Iterator[None]:
 
 
 @contextmanager
-def _replaced(choose: Callable[[str, tuple[int, ...]], int | None]) -> Iterator[dict[str, int]]:
+def _replaced(
+    choose: Callable[[str, tuple[int, ...]], int | None], table: dict[str, dict[str, tuple[int, ...]]]
+) -> Iterator[dict[str, int]]:
     chosen = {}
     with ExitStack() as stack:
-        for path, thresholds in THRESHOLDS.items():
+        for path, thresholds in table.items():
             module, _, attributes = path.partition(":")
             owner = reduce(getattr, filter(None, attributes.split(".")), import_module(f"dualmode.{module}"))
             for name, values in thresholds.items():
