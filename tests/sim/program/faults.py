@@ -15,11 +15,13 @@ from itertools import product
 from typing import Final
 
 from tests.sim.program.system.kernel import KERNEL
+from tests.sim.program.system.network import Endpoint
 from tests.sim.program.world import Machine, World
 
 _AIMED: Final = ("kill", "power_cut", "crash_at_file_operation", "crash_at_file_operation", "isolate", "pause", "stop")
 #: A message counts as new this many times.
 _NEW_TIMES: Final = 2
+_CLIENT_PORT: Final = 2379
 _VARIABLE_PARTS: Final = re.compile(r"\w*\d\w*")
 
 
@@ -65,11 +67,17 @@ class Faults:
         """Cut a member off until it is repaired."""
         self._isolate(victim, math.inf)
 
+    def separate(self, one: Machine, other: Machine) -> None:
+        """Block the path between two machines until they are repaired."""
+        self._separate([one.name], [other.name], math.inf)
+
     def _schedule(self) -> None:
         def strike() -> None:
             self._schedule()
+            world = self._world
             if self._is_active:
-                self._inject(self._rng.choice(self._world.plan.faults), self._rng.choice(self._world.servers))
+                victims = world.members if world.plan.spares_proxy else world.servers
+                self._inject(self._rng.choice(world.plan.faults), self._rng.choice(victims))
 
         KERNEL.after(self._rng.expovariate(1 / self._world.plan.seconds_between_faults), strike)
 
@@ -85,7 +93,7 @@ class Faults:
         KERNEL.after(rng.choice((0, 0, 0.002, 0.02)), lambda: self._is_active and self._inject(fault, victim))
 
     def _inject(self, fault: str, victim: Machine) -> None:
-        seconds = self._rng.choice((0.3, 1.0, 2.5, 5.0, 10.0))
+        seconds = self._rng.choice(self._world.plan.fault_durations_seconds)
         self._world.trace.note("fault", f"{fault} {victim.name} for {seconds:g} s")
         self._world.disturb(seconds)
         getattr(self, f"_{fault}")(victim, KERNEL.now + seconds)
@@ -125,14 +133,15 @@ class Faults:
             victim.host.change_address()
 
     def _pause(self, victim: Machine, until: float) -> None:
-        applications = self._world.applications
-        if applications and self._rng.random() < 0.3:
-            process = self._rng.choice(applications)
-            process.stop()
-            KERNEL.after(until - KERNEL.now, process.resume)
-        elif victim.process is not None:
+        if victim.process is not None:
             victim.process.stop()
             victim.paused_until = until
+
+    def _pause_application(self, _: Machine, until: float) -> None:
+        if self._world.applications:
+            process = self._rng.choice(self._world.applications)
+            process.stop()
+            KERNEL.after(until - KERNEL.now, process.resume)
 
     def _set_date(self, victim: Machine, _: float) -> None:
         victim.host.date_offset_seconds = self._rng.uniform(-3600, 3600)
@@ -155,16 +164,26 @@ class Faults:
             if source != target:
                 self._world.network.blocked_until[source, target] = until
 
+    def _separate(self, side: list[str], other: list[str], until: float) -> None:
+        self._block(side, other, until)
+        self._block(other, side, until)
+
     def _isolate(self, victim: Machine, until: float) -> None:
         others = self._hosts() if self._rng.random() < 0.5 else [one.name for one in self._world.members]
-        self._block([victim.name], others, until)
-        self._block(others, [victim.name], until)
+        self._separate([victim.name], others, until)
+
+    def _cut_from_peers(self, victim: Machine, until: float) -> None:
+        self._separate([victim.name], [one.name for one in self._world.members], until)
+
+    def _isolate_application(self, _: Machine, until: float) -> None:
+        self._separate([self._rng.choice(self._world.applications).host.name], self._hosts(), until)
+
+    def _block_upstream(self, victim: Machine, until: float) -> None:
+        self._block(*self._rng.sample(([victim.name], ["proxy"]), 2), until)
 
     def _partition(self, _: Machine, until: float) -> None:
         side = [name for name in self._hosts() if self._rng.random() < 0.5]
-        other = [name for name in self._hosts() if name not in side]
-        self._block(side, other, until)
-        self._block(other, side, until)
+        self._separate(side, [name for name in self._hosts() if name not in side], until)
 
     def _block_link(self, victim: Machine, until: float) -> None:
         ends = [victim.name], [self._rng.choice(self._hosts())]
@@ -174,6 +193,24 @@ class Faults:
         for endpoint in list(victim.host.endpoints):
             if self._rng.random() < 0.5:
                 endpoint.reset()
+
+    def _reset_in_flight(self, _: Machine, __: float) -> None:
+        """Reset the connection of one of the next requests of the proxy or an application, before its response."""
+        world, rng = self._world, self._rng
+        if not (callers := [world.proxy] if world.plan.spares_proxy else world.applications):
+            return
+        host, remaining = rng.choice(callers).host, rng.randrange(4)
+
+        def count_down(endpoint: Endpoint) -> None:
+            nonlocal remaining
+            if not self._is_active or endpoint.remote[1] != _CLIENT_PORT or (remaining := remaining - 1) >= 0:
+                return
+            host.on_send = lambda _: None
+            delay_seconds = rng.uniform(0, 2 * world.plan.latency_seconds)
+            world.disturb(delay_seconds)
+            KERNEL.after(delay_seconds, endpoint.reset)
+
+        host.on_send = count_down
 
     def _lose_dns(self, victim: Machine, until: float) -> None:
         victim.host.no_dns_until = until

@@ -56,6 +56,8 @@ class History:
         for store, prefix in ((self.store, b""), (self.checker.store, CHECKED)):
             store.revision, store.oldest = revision - 1, revision
             store.append(tuple((kv.key, False, kv.SerializeToString()) for kv in keys if kv.key.startswith(prefix)))
+        #: When each revision was first reported.
+        self.reported_at: dict[int, float] = {}
         #: The ID in the responses so far, or 0 if any may come next.
         self.cluster_id = 0
 
@@ -132,6 +134,7 @@ class History:
         self.checker.record_revision(revision, tuple(one for one in changes if one[0].startswith(CHECKED)))
         if revision > self.store.revision:
             self.store.append(changes)
+            self.reported_at[revision] = KERNEL.now
         elif changes != (known := self.store.changes_at(revision)):
             raise Violation(f"revision {revision} is {brief(changes)} here, elsewhere {brief(known)}")
 

@@ -28,9 +28,20 @@ class Pairs:
         self.excused: set[str] = set()
         #: By machine, its latest report if that vouches for a partner.
         self._vouching: dict[str, Report] = {}
+        #: By member ID, when its partner last vouched for it.
+        self.vouched_at: dict[int, float] = {}
         #: By member ID, the end of its log and the highest index that it has committed.
         self._last_index: dict[int, int] = {}
         self._committed: dict[int, int] = {}
+
+    @property
+    def is_overruled(self) -> bool:
+        """Whether `excuse_all` is in effect."""
+        return self.excused >= self._names
+
+    def are_paired(self, names: Iterable[str]) -> bool:
+        """Return whether each of these machines vouches for its partner."""
+        return self._vouching.keys() >= set(names)
 
     def excuse_all(self) -> None:
         """Suspend the check, because the operator overrules the members or changes their number."""
@@ -60,6 +71,7 @@ class Pairs:
         former, pair = self._vouching.pop(name, None), report.pair
         if pair is None or pair.phase is not Phase.CONFIRMED:
             return
+        self.vouched_at[pair.partner_id] = KERNEL.now
         if {member.id for member in report.members} == {report.member_id, pair.partner_id, pair.absent_id}:
             self._vouching[name] = report
             if former is None:

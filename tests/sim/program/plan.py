@@ -1,38 +1,56 @@
-"""The choices of a seed. Each seed enables only some of the applications and faults, so that those go deep."""
+"""The choices of a seed.
+
+Each seed has a focus, and leaves out whatever costs CPU time without serving it. A single member is idle almost for
+free, and the fast mode checks Raft and the store far more cheaply.
+"""
 
 from __future__ import annotations
 
 import random
+from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
 FAULTS: Final = (
     *("kill", "power_cut", "stop", "crash_at_file_operation", "crash_all", "pause", "reschedule"),
     *("isolate", "partition", "block_link", "reset_connections", "lose_dns", "lose_name"),
-    *("stall_disk", "fail_sync", "set_date"),
+    *("reset_in_flight", "pause_application", "stall_disk", "fail_sync", "set_date"),
 )
-APPLICATIONS: Final = ("json", "watches", "readers", "locks", "counters", "monitoring", "maintenance")
+#: Faults that the other end of a connection notices immediately. A repeated name is chosen more often.
+_PROMPT_FAULTS: Final = (*["reset_in_flight"] * 6, "kill", "stop")
+_UPSTREAM_FAULTS: Final = (*_PROMPT_FAULTS, "power_cut", "pause", "block_upstream", "block_upstream", "cut_from_peers")
+APPLICATIONS: Final = (
+    *("json", "watches", "readers", "cached", "keep_alives", "permissions"),
+    *("locks", "observers", "counters", "monitoring", "maintenance"),
+)
+_LOCKS: Final = ("lock", "election", "semaphore", "shared")
+_SLOW_HEARTBEATS: Final = "--heartbeat-interval=200"
+_GATEWAY: Final = ("gateway", "start", "--retry-delay=2s")
+_UNSHARED: Final = "--share-watches=false"
+_REGISTERED: Final = "--advertise-client-url=proxy:2379 --resolver-prefix=proxies --resolver-ttl=5"
 _MANUAL_PROCEDURES: Final = ("replace", "resize", "force", "restart_all", "restart_degraded", "restore")
 _UNATTENDED_PROCEDURES: Final = (
     *_MANUAL_PROCEDURES,
-    *("roll_back", "damage", "copy_volumes", "start_afresh", "alternate_outages"),
+    *("roll_back", "forget_last_writes", "damage", "copy_volumes", "start_afresh", "alternate_outages"),
 )
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Plan:
     """The deployment, load and faults of one run."""
 
     seed: int
-    size: int
-    is_unattended: bool
+    focus: str
+    size: int = 1
+    is_unattended: bool = False
     has_auth: bool
     member_flags: tuple[str, ...]
     #: The proxy's command and flags, or nothing if there is no proxy.
-    proxy_command: tuple[str, ...]
-    namespace: bytes
+    proxy_command: tuple[str, ...] = ()
+    namespace: bytes = b""
     #: How long the load balancer before the members keeps an idle connection, or 0 if there is none.
-    balancer_idle_seconds: float
+    balancer_idle_seconds: float = 0
 
     latency_seconds: float
     window_bytes: int
@@ -41,24 +59,40 @@ class Plan:
     tick_seconds: float
     #: The keys that one apply batch may touch. With a low value, ordinary entries are executed in steps.
     apply_budget_keys: int
+    #: The share of the members' size thresholds that get small values.
+    shrunk_in_members: float = 0.2
 
-    applications: tuple[str, ...]
-    #: The mean pause between the requests of one client.
-    pause_seconds: float
-    #: The share of values that are large enough for flow control and for the proxy's additional connections.
-    large_values: float
-
-    fault_seconds: float
-    faults: tuple[str, ...]
-    seconds_between_faults: float
-    #: The probability of a fault when a process logs something for the first time.
-    aimed_faults: float
-    procedures: tuple[str, ...]
-    forms_under_faults: bool
-    #: Whether the run continues until no fault can excuse a failed request any more.
-    settles: bool
+    applications: tuple[str, ...] = ()
     #: Whether `whole_api` runs instead of the applications and procedures.
     uses_whole_api: bool = False
+    lock_names: tuple[str, ...] = ("lock", "election")
+    #: The mean pause between the requests of one client.
+    pause_seconds: float = 0.3
+    #: The share of values that are large enough for a few to fill the window of a client that has stopped reading.
+    padded_values: float = 0.0
+    #: The share of values that are large enough for the real thresholds and for the proxy's additional connections.
+    large_values: float = 0.0
+
+    #: How long the applications run before the faults begin. No request may fail in that time.
+    calm_seconds: float = 0.0
+    fault_seconds: float = 6.0
+    faults: tuple[str, ...] = ()
+    #: Whether faults strike only the members and their connections, so that the proxy must hide them from streams.
+    spares_proxy: bool = False
+    seconds_between_faults: float = 2.0
+    fault_durations_seconds: tuple[float, ...] = (0.3, 1.0, 2.5, 5.0, 10.0)
+    #: The probability of a fault when a process logs something for the first time.
+    aimed_faults: float = 0.0
+    #: The operator runs each of these once, in this order.
+    procedures: tuple[str, ...] = ()
+    forms_under_faults: bool = False
+    #: Whether the run continues until no fault can excuse a failed request any more.
+    settles: bool = False
+
+    @property
+    def has_prompt_faults(self) -> bool:
+        """Whether no member can lag, and the loss of a connection is always noticed immediately."""
+        return self.size == 1 and set(self.faults) <= set(_PROMPT_FAULTS)
 
     @property
     def keeps_connections(self) -> bool:
@@ -72,72 +106,180 @@ class Plan:
 
 def make_plan(seed: int) -> Plan:
     """Return the plan for `seed`."""
+    focus, narrow = _ROTATION[seed % len(_ROTATION)]
     rng = random.Random(f"plan {seed}")
+    return narrow(_draw(seed, focus, rng), rng)
 
-    def some(choices: tuple[str, ...], probability: float) -> tuple[str, ...]:
-        return tuple(one for one in choices if rng.random() < probability)
 
-    is_unattended, has_auth = rng.random() < 0.55, rng.random() < 0.25
-    proxy = rng.choice(
-        (
-            (),
-            (),
-            ("proxy",),
-            ("proxy",),
-            ("grpc-proxy", "start"),
-            ("grpc-proxy", "start"),
-            ("gateway", "start", "--retry-delay=2s"),
-        )
-    )
-    namespace = b""
-    if proxy and proxy[0] != "gateway":
-        namespace = rng.choice((b"", b"", b"team/"))
-        policy = rng.choice(("round-robin", "least-in-flight", "leader-first"))
-        proxy += some(
-            (f"--endpoint-policy={policy}", "--access-log", *(() if namespace else ("--cache-bytes=100000",))), 0.5
-        )
-        proxy += some(
-            ("--share-watches=false", "--advertise-client-url=proxy:2379 --resolver-prefix=proxies --resolver-ttl=5"),
-            0.2,
-        )
-        proxy += some(("--proxy-read-timeout=20000",), 0.3)
-        if "--cache-bytes=100000" in proxy:  # The cache needs shared watches.
-            proxy = tuple(flag for flag in proxy if "share-watches" not in flag)
-    plan = Plan(
+def _some(rng: random.Random, choices: tuple[str, ...], probability: float) -> tuple[str, ...]:
+    return tuple(one for one in choices if rng.random() < probability)
+
+
+def _draw(seed: int, focus: str, rng: random.Random) -> Plan:
+    """Return the choices that every focus starts from: one member, without a proxy, applications or faults."""
+    return Plan(
         seed=seed,
-        size=rng.choice((3, 3, 3, 3, 3, 5) if is_unattended else (1, 3, 3, 3, 3, 3, 5)),
-        is_unattended=is_unattended,
-        has_auth=has_auth,
+        focus=focus,
+        has_auth=rng.random() < 0.25,
         member_flags=(
-            *some(("--snapshot-count=30 --snapshot-catchup-entries=5", "--watch-progress-notify-interval=2s"), 0.6),
-            *some(("--heartbeat-interval=200",), 0.6),
-            *some(("--corrupt-check-time=7s --compact-hash-check-time=3s", "--auth-token-ttl=10"), 0.4),
-            *some(("--max-connection-age=8s", "--pre-vote=false", "--enable-lease-checkpoint"), 0.12),
+            *_some(rng, ("--snapshot-count=30 --snapshot-catchup-entries=5",), 0.6),
+            *_some(rng, ("--watch-progress-notify-interval=2s", "--auth-token-ttl=10"), 0.5),
         ),
-        proxy_command=proxy,
-        namespace=namespace,
-        balancer_idle_seconds=rng.choice((0, 0, 0, 6.0, 1000.0)) if proxy[:1] != ("gateway",) else 0,
         latency_seconds=rng.choice((0.0002, 0.001, 0.005)),
         window_bytes=rng.choice((16 << 10, 256 << 10, 4 << 20)),
         splits=rng.choice((0.0, 0.02, 0.3)),
         sync_seconds=rng.choice((0.0002, 0.002, 0.015)),
         tick_seconds=rng.choice((1e-6, 1e-6, 1e-5)),
         apply_budget_keys=rng.choice((1, 1, 4, 1024)),
-        applications=some(APPLICATIONS, 0.45),
-        pause_seconds=rng.choice((0.1, 0.3, 1.0)),
-        large_values=rng.choice((0.0, 0.0, 0.0, 0.1)),
-        fault_seconds=rng.choice((6.0, 12.0, 20.0)),
-        faults=some(FAULTS, rng.choice((0.0, 0.2, 0.2, 0.5, 0.5, 1.0))),
+    )
+
+
+def _proxy_command(rng: random.Random, has_cache: bool = False) -> tuple[str, ...]:
+    policy = rng.choice(("round-robin", "least-in-flight", "leader-first"))
+    return (
+        *rng.choice((("proxy",), ("grpc-proxy", "start"))),
+        *_some(rng, (f"--endpoint-policy={policy}", "--access-log", "--proxy-read-timeout=20000"), 0.4),
+        # The cache needs shared watches.
+        *((f"--cache-bytes={rng.choice((10_000, 100_000))}",) if has_cache else _some(rng, (_UNSHARED,), 0.1)),
+    )
+
+
+def _behind_proxy(plan: Plan, rng: random.Random, size: int, has_cache: bool = False, **changes: Any) -> Plan:
+    """Add a proxy that often loses its member for a moment."""
+    faults = _PROMPT_FAULTS if size == 1 and (has_cache or rng.random() < 0.5) else _UPSTREAM_FAULTS
+    plan = replace(
+        plan,
+        size=size,
+        member_flags=(*plan.member_flags, _SLOW_HEARTBEATS, *_some(rng, ("--max-connection-age=3s",), 0.25)),
+        proxy_command=_proxy_command(rng, has_cache),
+        namespace=b"" if has_cache else rng.choice((b"", b"", b"team/")),
+        balancer_idle_seconds=rng.choice((0, 0, 1000.0)) if size > 1 else 0,
+        pause_seconds=0.04,
+        calm_seconds=rng.choice((0.0, 2.0)) if size == 1 else 0.0,
+        faults=faults,
+        spares_proxy=True,
+        seconds_between_faults=rng.choice((0.4, 0.8)),
+        fault_durations_seconds=(0.1, 0.3, 1.0) if size == 1 else (0.3, 1.0, 4.0),
+    )
+    return replace(plan, **changes)
+
+
+def _watches(plan: Plan, rng: random.Random, size: int, has_auth: bool = False) -> Plan:
+    """Focus on the watches that a proxy shares, pauses and resumes."""
+    applications = ("writer", "writer", "watches", *_some(rng, ("readers",), 0.4), "permissions")
+    return _behind_proxy(plan, rng, size, has_auth=has_auth, applications=applications, padded_values=0.3)
+
+
+def _forwarding(plan: Plan, rng: random.Random, size: int, has_cache: bool = False, has_auth: bool = False) -> Plan:
+    """Focus on the proxy's calls, keep-alives and cache."""
+    others = ("cached", "cached") if has_cache else _some(rng, ("json", "locks observers", "monitoring"), 0.6)
+    applications = ("writer", "keep_alives", "permissions", *" ".join(others).split())
+    plan = _behind_proxy(plan, rng, size, has_cache, has_auth=has_auth, applications=applications, padded_values=0.1)
+    if rng.random() < 0.3:
+        plan = replace(plan, proxy_command=(*plan.proxy_command, _REGISTERED))
+    return plan
+
+
+def _whole_api(plan: Plan, rng: random.Random, has_namespace: bool = False, is_read_only: bool = False) -> Plan:
+    """Focus on the proxy's treatment of every kind of request. The workload has keys in and around each namespace."""
+    namespace = rng.choice((b"a", b"ab", b"n/", b"team/")) if has_namespace else b""
+    plan = _behind_proxy(plan, rng, 1, not namespace, namespace=namespace, has_auth=False, uses_whole_api=True)
+    command = ("proxy", "--proxy=readonly") if is_read_only else plan.proxy_command
+    return replace(plan, proxy_command=command, fault_seconds=4.0, seconds_between_faults=1.5, calm_seconds=0.0)
+
+
+def _recipes(plan: Plan, rng: random.Random, applications: tuple[str, ...], lock_names: tuple[str, ...]) -> Plan:
+    """Focus on the client's recipes, whose connections fail."""
+    return replace(
+        plan,
+        applications=applications,
+        lock_names=lock_names,
+        pause_seconds=0.05,
+        calm_seconds=3.0,
+        faults=(*_PROMPT_FAULTS, "pause_application", "isolate_application"),
+        seconds_between_faults=0.7,
+        fault_durations_seconds=(0.3, 1.0, 4.0),
+    )
+
+
+def _life_cycle(plan: Plan, rng: random.Random, procedures: tuple[str, ...], is_unattended: bool = True) -> Plan:
+    """Focus on the decisions of members that start, by running each of these procedures under a light load."""
+    return replace(
+        plan,
+        size=3,
+        is_unattended=is_unattended,
+        has_auth=plan.has_auth and not is_unattended,
+        member_flags=(*plan.member_flags, _SLOW_HEARTBEATS, *_some(rng, ("--pre-vote=false",), 0.2)),
+        splits=0.0,
+        applications=("writer",),
+        pause_seconds=1.0,
+        fault_seconds=10.0,
+        aimed_faults=rng.choice((0.0, 0.03)),
+        fault_durations_seconds=(0.3, 1.0, 2.5),
+        procedures=tuple(rng.sample(procedures, len(procedures))),
+        forms_under_faults=rng.random() < 0.2,
+    )
+
+
+def _mixed(plan: Plan, rng: random.Random) -> Plan:
+    """Combine any deployment with any applications, faults and procedures."""
+    is_unattended, has_cache = rng.random() < 0.55, rng.random() < 0.3
+    proxy = rng.choice(((), _GATEWAY, *[_proxy_command(rng, has_cache) + _some(rng, (_REGISTERED,), 0.2)] * 3))
+    large_values = rng.choice((0.0, 0.0, 0.1))
+    procedures = _UNATTENDED_PROCEDURES if is_unattended else _MANUAL_PROCEDURES
+    return replace(
+        plan,
+        size=rng.choice((3, 3, 3, 5)),
+        is_unattended=is_unattended,
+        member_flags=(
+            *plan.member_flags,
+            *_some(rng, ("--heartbeat-interval=200", "--corrupt-check-time=7s --compact-hash-check-time=3s"), 0.6),
+            *_some(rng, ("--max-connection-age=8s", "--pre-vote=false", "--enable-lease-checkpoint"), 0.12),
+        ),
+        proxy_command=proxy,
+        namespace=b"" if has_cache or proxy in ((), _GATEWAY) else rng.choice((b"", b"team/")),
+        balancer_idle_seconds=0 if proxy == _GATEWAY else rng.choice((0, 0, 6.0, 1000.0)),
+        # Megabytes take long through a small window.
+        window_bytes=max(plan.window_bytes, 256 << 10) if large_values else plan.window_bytes,
+        shrunk_in_members=rng.choice((0.0, 0.2, 0.5, 1.0)),
+        applications=("writer", "writer", *_some(rng, APPLICATIONS, 0.35)),
+        lock_names=tuple(rng.sample(_LOCKS, 2)),
+        pause_seconds=rng.choice((0.3, 1.0)),
+        large_values=large_values,
+        fault_seconds=rng.choice((6.0, 12.0)),
+        faults=_some(rng, FAULTS, rng.choice((0.2, 0.5, 1.0))),
         seconds_between_faults=rng.choice((1.0, 2.0, 5.0)),
         aimed_faults=rng.choice((0.0, 0.03, 0.1)),
-        procedures=some(_UNATTENDED_PROCEDURES if is_unattended else _MANUAL_PROCEDURES, rng.choice((0.0, 0.2, 0.4))),
+        procedures=tuple(rng.sample(procedures, rng.choice((0, 1, 1, 2)))),
         forms_under_faults=rng.random() < 0.3,
         settles=rng.random() < 0.25,
     )
-    if plan.large_values:  # Megabytes take long through a small window.
-        plan = replace(plan, window_bytes=max(plan.window_bytes, 256 << 10))
-    if rng.random() < 0.2:  # The model knows nothing of a namespace or of the keys that a proxy registers.
-        proxy = tuple(flag for flag in proxy if "resolver" not in flag)
-        changes = {"has_auth": False, "namespace": b"", "large_values": 0.0, "fault_seconds": 6.0}
-        return replace(plan, uses_whole_api=True, proxy_command=proxy, **changes)
-    return plan
+
+
+def _focus(narrow: Callable[..., Plan], **options: Any) -> tuple[str, Callable[[Plan, random.Random], Plan]]:
+    return narrow.__name__.removeprefix("_"), partial(narrow, **options)
+
+
+#: Consecutive seeds take these in turn, so that a short campaign reaches every part.
+_ROTATION: Final = (
+    _focus(_watches, size=1),
+    _focus(_whole_api, has_namespace=True),
+    _focus(_recipes, applications=("locks", "locks"), lock_names=("shared", "semaphore")),
+    _focus(_forwarding, size=1, has_cache=True, has_auth=True),
+    _focus(_life_cycle, procedures=("forget_last_writes", "restart_degraded", "replace")),
+    _focus(_watches, size=3),
+    _focus(_whole_api, is_read_only=True),
+    _focus(_recipes, applications=("locks", "observers", "counters"), lock_names=("election", "lock")),
+    _focus(_forwarding, size=3),
+    _focus(_life_cycle, procedures=("damage", "force", "restore")),
+    _focus(_watches, size=1, has_auth=True),
+    _focus(_recipes, applications=("writer", "readers", "counters", "keep_alives"), lock_names=()),
+    _focus(_life_cycle, procedures=("interrupt_replacement", "replace", "resize"), is_unattended=False),
+    _focus(_whole_api, has_namespace=True),
+    _focus(_forwarding, size=1, has_cache=True),
+    _focus(_life_cycle, procedures=("alternate_outages", "roll_back", "start_afresh")),
+    _focus(_watches, size=1),
+    _focus(_whole_api),
+    _focus(_life_cycle, procedures=("resize", "copy_volumes")),
+    _focus(_mixed),
+)

@@ -23,8 +23,8 @@ from tests.sim.files import Directory, File
 from tests.sim.program.faults import Faults
 from tests.sim.program.history import CHECKED, History
 from tests.sim.program.liveness import (
+    QUORUM_SECONDS,
     RECOVERY_SECONDS,
-    NotYetError,
     check_quorum_serves,
     keep_trying,
     read_whole_cluster,
@@ -40,6 +40,8 @@ _REPLACE: Final = "--replace-lost-member"
 _FIRST_DIGIT: Final = re.compile(rb'(?<=": )\d|(?<=":)\d')
 #: How long the operator watches a state in which a second cluster could appear.
 _OBSERVATION_SECONDS: Final = 10.0
+#: Usually long enough for two members to elect a leader.
+_ELECTION_SECONDS: Final = 3.0
 #: Long enough for two members to pair up without one that is cut off.
 _ISOLATION_SECONDS: Final = 40.0
 
@@ -51,8 +53,10 @@ class Operator:
         self._world = world
         self._plan = world.plan
         self._rng = world.plan.fork("operator")
-        #: Whether to begin no further procedure.
-        self.is_done = False
+        #: Whether the time of the random faults is over.
+        self.is_calm = False
+        #: Whether the current procedure causes and repairs all faults itself.
+        self.has_suspended_faults = False
         self._is_busy = False
         #: The IDs of the members that have no reason to be replaced.
         self._ids: dict[str, int] = {}
@@ -90,18 +94,14 @@ class Operator:
         world.disturb()
 
     async def work(self) -> None:
-        """Run procedures, one at a time, until `is_done`. The last one is completed."""
-        procedures = [one for one in self._plan.procedures if one != "start_afresh"]
-        while procedures:
-            await trio.sleep(self._rng.uniform(0.2, 2))
-            if self.is_done:
-                return
-            try:
-                await read_whole_cluster(self._world)
-            except (CallError, NotYetError):
-                continue
-            if not self.is_done:
-                await self._run(self._rng.choice(procedures))
+        """Run the plan's procedures, one after the other."""
+        self._is_busy = True
+        for procedure in self._plan.procedures:
+            if procedure != "start_afresh":
+                await trio.sleep(self._rng.uniform(0, 1))
+                await self._wait_until_whole()
+                await self._run(procedure)
+        self._is_busy = False
 
     def choose_quorum(self) -> list[Machine]:
         """Return a random majority of the members, or nothing while a procedure makes it uncertain who they are."""
@@ -155,12 +155,10 @@ class Operator:
 
     async def _run(self, procedure: str) -> None:
         self._world.trace.note("procedure", procedure)
-        self._is_busy = True
         with self._world.disturbed():
             await getattr(self, f"_{procedure}")()
             await self._wait_until_whole()
         self._world.pairs.excused.clear()
-        self._is_busy = False
 
     async def _wait_until_whole(self) -> list[Any]:
         """Return each member's list of all keys. Raises Violation if a member was replaced without a cause."""
@@ -174,13 +172,19 @@ class Operator:
         return lists
 
     async def _suspend_faults(self) -> None:
+        self.has_suspended_faults = True
         self._faults.end()
         self._faults.repair_all()
         await self._wait_until_whole()
 
     def _resume_faults(self) -> None:
-        if not self.is_done:
+        self.has_suspended_faults = False
+        if not self.is_calm:
             self._faults.begin()
+
+    async def _wait_for_pair(self, absent: Machine, limit_seconds: float) -> None:
+        others = [one.name for one in self._world.members if one is not absent]
+        await until(lambda: self._world.pairs.are_paired(others), limit_seconds)
 
     def _start(self, machines: list[Machine], *flags: str) -> None:
         for machine in machines:
@@ -250,7 +254,7 @@ class Operator:
         absent, *others = self._rng.sample(self._world.members, self._world.size)
         absent.is_wanted = False
         absent.crash(is_power_cut=self._rng.random() < 0.5)
-        await trio.sleep(_OBSERVATION_SECONDS)
+        await self._wait_for_pair(absent, _OBSERVATION_SECONDS)
         await self._restart(others[0])
         await check_quorum_serves(self._world, others)
         absent.is_wanted = True
@@ -260,17 +264,24 @@ class Operator:
         """Lose one member for long enough that the others pair up, and then another just as the first returns."""
         if self._world.size < 3:
             return
-        machines = self._rng.sample(self._world.members, 2)
+        await self._suspend_faults()
+        first, second = self._rng.sample(self._world.members, 2)
         if self._rng.random() < 0.5:  # A member that was only cut off takes part in Raft as soon as it returns.
-            await until(lambda: self.is_done)  # The end of the faults would end its isolation.
-            self._faults.isolate(machines.pop())
-            await trio.sleep(_ISOLATION_SECONDS)
-            self._faults.repair_all()
-        for machine in machines:
-            machine.is_wanted = False
-            machine.crash(is_power_cut=False)
-            await trio.sleep(_OBSERVATION_SECONDS)
-            machine.is_wanted = True
+            self._faults.isolate(first)
+        else:
+            first.is_wanted = False
+            first.crash(is_power_cut=False)
+        await self._wait_for_pair(first, _ISOLATION_SECONDS if first.is_wanted else _OBSERVATION_SECONDS)
+        self._faults.repair_all()
+        first.is_wanted = True
+        await self._keep_down(second, _OBSERVATION_SECONDS)
+        self._resume_faults()
+
+    async def _keep_down(self, machine: Machine, seconds: float) -> None:
+        machine.is_wanted = False
+        machine.crash(is_power_cut=False)
+        await trio.sleep(seconds)
+        machine.is_wanted = True
 
     async def _resize(self) -> None:
         world = self._world
@@ -342,6 +353,37 @@ class Operator:
                 machine.crash(is_power_cut=True)
         victim.crash(is_power_cut=True)
         victim.volume.mount(copy)
+
+    async def _forget_last_writes(self) -> None:
+        """Roll a volume back by writes that only one other member has, and keep that member out of Raft for a while.
+
+        The remaining two are a quorum without those writes. The holder is first down, then reachable only as a witness,
+        and then down again.
+        """
+        world = self._world
+        if world.size != 3:
+            return
+        await self._suspend_faults()
+        victim = self._victim()
+        holder, lagging = self._rng.sample([one for one in world.members if one is not victim], 2)
+
+        async def write() -> None:
+            async with world.client(holder.url, timeout=1) as client:
+                await client.put("probe", "last")
+
+        self._faults.isolate(lagging)
+        await keep_trying("two members do not serve", QUORUM_SECONDS, write)
+        copy = victim.volume.files.after_kill().after_power_cut()
+        await keep_trying("two members do not serve", QUORUM_SECONDS, write)
+        victim.crash(is_power_cut=False)
+        victim.volume.mount(copy)
+        self._faults.repair_all()
+        self._faults.separate(holder, lagging)
+        await self._keep_down(holder, _ELECTION_SECONDS)
+        await trio.sleep(2 * _ELECTION_SECONDS)
+        await self._keep_down(holder, 2 * _ELECTION_SECONDS)
+        self._faults.repair_all()
+        self._resume_faults()
 
     async def _damage(self) -> None:
         """Flip one bit in one file of a stopped member."""

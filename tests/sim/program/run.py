@@ -11,16 +11,17 @@ from typing import Any, Final
 
 import trio
 
-from tests.sim.program.applications import Applications
+from tests.sim.program.applications import Applications, prepare
 from tests.sim.program.faults import Faults
 from tests.sim.program.history import SETTLING_SECONDS, History
 from tests.sim.program.plan import make_plan
 from tests.sim.program.procedures import Operator
 from tests.sim.program.system.install import seed_system
 from tests.sim.program.system.kernel import KERNEL
+from tests.sim.program.thresholds import shrunk_for
 from tests.sim.program.whole_api import observed, use_whole_api
+from tests.sim.program.witnesses import Witnesses
 from tests.sim.program.world import World, spawn, until
-from tests.sim.thresholds import shrunk
 from tests.sim.trace import Trace, Violation
 
 _LONGEST_RUN_SECONDS: Final = 900.0
@@ -35,9 +36,13 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
     KERNEL.tick_seconds = plan.tick_seconds
     try:
         world = World(plan, trace)
-        # Megabytes would take too long through thresholds of a few bytes.
-        thresholds = shrunk(seed, 0.0 if plan.large_values else None)
-        with thresholds, world.pausing_entries(), world.pairs.observed(), redirect_stderr(io.StringIO()):
+        with (
+            shrunk_for(plan),
+            world.pausing_entries(),
+            world.pairs.observed(),
+            Witnesses(world).observed(),
+            redirect_stderr(io.StringIO()),
+        ):
             KERNEL.run(spawn("operator", world.operator_host, lambda: _run(world)))
     except (Exception, BaseExceptionGroup) as error:
         violation = "\n".join(_describe(error))
@@ -59,22 +64,25 @@ async def _run(world: World) -> None:
                 await use_whole_api(world, oracle, faults)
             return
         await operator.form_cluster(faults)
-        history = History(world, *await operator.read_everything())
-        await _use(world, history, operator, faults)
-        if await operator.replace_cluster(history):
-            await _use(world, History(world, *await operator.read_everything()), operator, None)
+        if await operator.replace_cluster(await _use(world, operator, faults)):
+            await _use(world, operator, None)
 
 
-async def _use(world: World, history: History, operator: Operator, faults: Faults | None) -> None:
-    """Run the applications on one cluster, and check its history."""
+async def _use(world: World, operator: Operator, faults: Faults | None) -> History:
+    """Run the applications on one cluster, and return its checked history."""
+    await prepare(world)
+    if world.plan.calm_seconds:
+        await trio.sleep(SETTLING_SECONDS)
+    history = History(world, *await operator.read_everything())
     async with trio.open_nursery() as followers:
         for machine in world.all_members:
             followers.start_soon(history.follow, machine)
         applications = Applications(world, history)
         if faults is not None:
+            await trio.sleep(world.plan.calm_seconds)
             await _disturb(world, operator, faults)
         else:
-            await trio.sleep(_CALM_SECONDS)
+            await trio.sleep(_CALM_SECONDS / 2)
         await operator.check_cluster(history)
         if world.plan.settles:
             await until(lambda: history.is_settled(KERNEL.now - _CALM_SECONDS), 2 * SETTLING_SECONDS)
@@ -82,6 +90,7 @@ async def _use(world: World, history: History, operator: Operator, faults: Fault
         await operator.check_cluster(history)
         history.checker.finish()
         followers.cancel_scope.cancel()
+    return history
 
 
 async def _disturb(world: World, operator: Operator, faults: Faults) -> None:
@@ -90,8 +99,10 @@ async def _disturb(world: World, operator: Operator, faults: Faults) -> None:
         faults.begin()
         nursery.start_soon(operator.work)
         await trio.sleep(world.plan.fault_seconds)
+        operator.is_calm = True
+        if operator.has_suspended_faults:
+            return
         faults.end()
-        operator.is_done = True
         if (world.plan.faults or world.plan.aimed_faults) and (quorum := operator.choose_quorum()):
             with world.disturbed():
                 faults.repair(quorum)

@@ -17,10 +17,12 @@ SHORT = {
     "has_auth": False,
     "member_flags": (),
     "namespace": b"",
+    "spares_proxy": False,
     "balancer_idle_seconds": 0,
     "pause_seconds": 0.3,
     "large_values": 0.0,
     "fault_seconds": 4.0,
+    "calm_seconds": 0.0,
     "faults": (),
     "seconds_between_faults": 2.0,
     "aimed_faults": 0.0,
@@ -35,7 +37,7 @@ def test_a_run_with_crashes_and_a_proxy_replays_identically_in_another_process()
     changes = SHORT | {
         "is_unattended": False,
         "proxy_command": ("proxy",),
-        "applications": ("locks", "readers"),
+        "applications": ("writer", "locks", "readers"),
         "faults": ("kill",),
     }
     with ProcessPoolExecutor(1, get_context("spawn")) as pool:
@@ -48,7 +50,7 @@ def test_a_run_with_crashes_and_a_proxy_replays_identically_in_another_process()
 
 
 def test_an_unattended_cluster_replaces_a_lost_volume_under_load() -> None:
-    changes = {"is_unattended": True, "proxy_command": (), "applications": (), "fault_seconds": 6.0}
+    changes = {"is_unattended": True, "proxy_command": (), "applications": ("writer",), "fault_seconds": 2.0}
     outcome = run_seed(2, **SHORT | changes | {"procedures": ("replace",)})
     assert outcome.violation is None
     assert outcome.counts["volume deleted"] > 0

@@ -1,4 +1,4 @@
-"""Clients that call the whole unary API over gRPC, checked against the fast mode's reference model.
+"""Clients that call the whole unary API through a proxy, checked against the fast mode's reference model.
 
 They enable and disable authentication and raise alarms, so they run instead of the other applications. The model needs
 the committed log, which it gets by observing two public methods of the members.
@@ -7,11 +7,15 @@ the committed log, which it gets by observing two public methods of the members.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, Final
 from unittest.mock import patch
 
+import httpx
 import trio
+from google.protobuf import json_format
+from google.protobuf.message import Message
 
 from dualmode import AsyncClient
 from dualmode.api import etcdserverpb as pb
@@ -22,15 +26,23 @@ from dualmode.storage.mvcc.store import Store
 from tests.differential.methods import METHODS
 from tests.sim.program.faults import Faults
 from tests.sim.program.liveness import RECOVERY_SECONDS, NotYetError, keep_trying
+from tests.sim.program.namespace import Namespace
 from tests.sim.program.system.kernel import KERNEL
 from tests.sim.program.world import World, spawn, until
 from tests.sim.reference.accounts import Identity
+from tests.sim.reference.calls import brief, without_header
 from tests.sim.reference.oracle import Oracle
 from tests.sim.trace import Violation
-from tests.sim.workload import Workload
+from tests.sim.workload import Send, Workload
 
 _CLIENTS: Final = 2
 _TIMEOUT_SECONDS: Final = 2.0
+_STREAMS: Final = ("RangeStream", "LeaseKeepAlive")
+#: The methods that a read-only proxy serves whatever the request.
+_READS: Final = (
+    *("Range", "RangeStream", "LeaseTimeToLive", "LeaseLeases", "MemberList", "Status", "Hash", "HashKV"),
+    *("Authenticate", "AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList"),
+)
 
 
 @contextmanager
@@ -59,19 +71,19 @@ def observed(world: World) -> Iterator[Oracle]:
 async def use_whole_api(world: World, oracle: Oracle, faults: Faults) -> None:
     """Run the workload under faults. Then check that every member serves again."""
     workload = Workload(oracle, world.plan.seed, has_certificates=False)
-    rng, end_at = world.plan.fork("whole API"), KERNEL.now + world.plan.fault_seconds
-    clients = [AsyncClient(one.url) for one in world.members + [world.proxy] * 2 * world.size if one is not None]
-
-    async def send(method: str, request: Any, identity: Identity) -> Any:
-        call = oracle.begin(method, request, identity)
-        return await oracle.check(lambda: _call(rng.choice(clients), method, request, identity), call)
+    await until(lambda: world.servers[-1].is_ready)
+    end_at = KERNEL.now + world.plan.fault_seconds
 
     async def run_clients() -> None:
-        async with AsyncExitStack() as stack, trio.open_nursery() as nursery:
-            for client in clients:
-                await stack.enter_async_context(client)
+        async with (
+            AsyncClient(world.members[0].url) as member,
+            AsyncClient(world.servers[-1].url) as proxy,
+            httpx.AsyncClient(base_url=world.servers[-1].url, verify=False, trust_env=False) as http,
+            trio.open_nursery() as nursery,
+        ):
+            router = _Router(world, oracle, partial(_call, member), partial(_call, proxy), partial(_post, http))
             for _ in range(_CLIENTS):
-                nursery.start_soon(workload.run_client, send, lambda: KERNEL.now > end_at)
+                nursery.start_soon(workload.run_client, router.send, lambda: KERNEL.now > end_at)
 
     async def check_all_serve() -> None:
         for machine in world.servers:
@@ -91,6 +103,90 @@ async def use_whole_api(world: World, oracle: Oracle, faults: Faults) -> None:
     faults.repair_all()
     await until(lambda: not process.is_alive)
     await keep_trying("the cluster does not serve", RECOVERY_SECONDS, check_all_serve)
+
+
+class _Router:
+    """Sends most requests through the proxy, and tells the oracle what the member must see of them."""
+
+    def __init__(self, world: World, oracle: Oracle, to_member: Send, to_proxy: Send, to_proxy_as_json: Send) -> None:
+        self._oracle = oracle
+        self._rng = world.plan.fork("whole API")
+        self._namespace = Namespace(world.plan.namespace)
+        self._is_read_only = "--proxy=readonly" in world.plan.proxy_command
+        self._to_member, self._to_proxy, self._to_proxy_as_json = to_member, to_proxy, to_proxy_as_json
+
+    async def send(self, method: str, request: Any, identity: Identity) -> Any:
+        """See `workload.Send`."""
+        namespace = self._namespace
+        if self._rng.random() < 0.15 or not namespace.accepts(request):  # This also writes outside the namespace.
+            return await self._check(self._to_member, method, request, identity)
+        is_json = self._rng.random() < 0.15 and method not in _STREAMS
+        to_proxy = self._to_proxy_as_json if is_json else self._to_proxy
+        if self._is_read_only and not _only_reads(method, request):
+            await _check_refused(to_proxy, method, request, identity)
+            return await self._check(self._to_member, method, request, identity)
+        if namespace.filters(request):
+            return await self._compare(to_proxy, method, request, identity)
+
+        async def through_namespace(*_: Any) -> Any:
+            return namespace.response_at_member(await to_proxy(method, request, identity))
+
+        result = await self._check(through_namespace, method, namespace.request_at_member(request), identity)
+        return namespace.response_for_client(result) if isinstance(result, Message) else result
+
+    async def _check(self, send: Send, method: str, request: Any, identity: Identity) -> Any:
+        call = self._oracle.begin(method, request, identity)
+        return await self._oracle.check(lambda: send(method, request, identity), call)
+
+    async def _compare(self, to_proxy: Send, method: str, request: Any, identity: Identity) -> Any:
+        """Check a response from which the proxy omits keys against the member's, if nothing changes meanwhile."""
+        state, direct = self._oracle.state, await self._check(self._to_member, method, request, identity)
+        with suppress(RpcError, ConnectionError):
+            found = await to_proxy(method, request, identity)
+            again = await self._check(self._to_member, method, request, identity)
+            is_steady = isinstance(direct, Message) and direct == again and state is self._oracle.state
+            if is_steady and without_header(found) != without_header(self._namespace.response_for_client(direct)):
+                raise Violation(f"{method} returns {brief(found)} in the namespace, and {brief(direct)} outside")
+        return direct
+
+
+def _only_reads(method: str, request: Any) -> bool:
+    if method == "Txn":
+        operations = (*request.success, *request.failure)
+        return all(
+            one.HasField("request_range") or (one.HasField("request_txn") and _only_reads(method, one.request_txn))
+            for one in operations
+        )
+    return method in _READS or (method == "Alarm" and request.action == request.GET)
+
+
+async def _check_refused(to_proxy: Send, method: str, request: Any, identity: Identity) -> None:
+    try:
+        await to_proxy(method, request, identity)
+    except RpcError as error:
+        if "read-only" in error.message or error.code is Code.UNIMPLEMENTED:
+            return
+    except ConnectionError:
+        pass
+    raise Violation(f"the read-only proxy has not refused {method} {brief(request)}")
+
+
+async def _post(http: httpx.AsyncClient, method: str, request: Any, identity: Identity) -> Any:
+    """Make one attempt at a call as JSON. Raises the same as `_call`."""
+    headers = {"Authorization": identity.token} if identity.token else {}
+    body = json_format.MessageToJson(request)
+    try:
+        response = await http.post(METHODS[method].json_path, content=body, headers=headers, timeout=_TIMEOUT_SECONDS)
+    except httpx.TransportError:
+        raise ConnectionError from None
+    if response.status_code == httpx.codes.OK:
+        return json_format.Parse(response.text, METHODS[method].response())
+    if not response.text.startswith("{"):
+        is_refused = response.status_code == httpx.codes.NOT_IMPLEMENTED
+        raise RpcError(Code.UNIMPLEMENTED if is_refused else Code.UNAVAILABLE, response.text)
+    if (code := Code(response.json()["code"])) is Code.INTERNAL:
+        raise Violation(f"{method} failed with {response.text}")
+    raise RpcError(code, response.json()["message"])
 
 
 async def _call(client: AsyncClient, method: str, request: Any, identity: Identity) -> Any:

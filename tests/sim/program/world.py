@@ -55,7 +55,7 @@ class Machine:
         self.is_wanted = False
         self.process: Process | None = None
         self.is_ready = False
-        self.started_at = self.down_until = self.paused_until = 0.0
+        self.started_at = self.stopped_at = self.down_until = self.paused_until = 0.0
         self._stopping_since = math.inf
         self._refused_starts = 0
         self._supervise()
@@ -109,6 +109,7 @@ class Machine:
 
     def _end(self, files: FileSystem) -> None:
         self.volume.mount(files)
+        self.stopped_at = KERNEL.now
         self.process, self.is_ready, self.paused_until, self._stopping_since = None, False, 0.0, math.inf
         self.down_until = max(self.down_until, KERNEL.now + _RESTART_SECONDS * KERNEL.rng.random())
 

@@ -10,24 +10,52 @@ from typing import Final
 
 import trio
 
-from tests.sim.program.applications import keys, locks, operations, watches
+from tests.sim.program.applications import (
+    cached,
+    keys,
+    leases,
+    locks,
+    observers,
+    operations,
+    permissions,
+    readers,
+    transactions,
+    watches,
+)
 from tests.sim.program.applications.application import Application, Shared
 from tests.sim.program.history import History
-from tests.sim.program.liveness import RECOVERY_SECONDS
+from tests.sim.program.liveness import RECOVERY_SECONDS, keep_trying
 from tests.sim.program.world import World, spawn, until
 from tests.sim.trace import Violation
 
 _PROCESSES: Final = 2
 _TASKS: Final = {
-    "writers": (keys.write, keys.write),
+    "writer": (keys.write,),
     "json": (keys.write_json,),
     "watches": (watches.watch_on_one_stream, watches.watch_on_one_stream),
-    "readers": (watches.list_then_watch, watches.mirror),
-    "locks": (locks.hold_locks, locks.hold_locks, locks.observe_election),
-    "counters": (keys.count,),
+    "readers": (readers.list_then_watch, readers.mirror),
+    "cached": (cached.read_serializably,),
+    "keep_alives": (leases.keep_alive,),
+    "permissions": (permissions.trespass,),
+    "locks": (locks.hold_locks, locks.hold_locks),
+    "observers": (observers.observe_election,),
+    "counters": (transactions.count, transactions.transfer),
     "monitoring": (operations.monitor,),
     "maintenance": (operations.maintain,),
 }
+
+
+async def prepare(world: World) -> None:
+    """Create the users and leases that the plan's applications expect."""
+
+    async def attempt() -> None:
+        async with world.client(world.members[0].url) as client:
+            if world.has_auth:
+                await permissions.add_limited_user(client)
+            if "keep_alives" in world.plan.applications:
+                await leases.grant_leases(client)
+
+    await keep_trying("cannot prepare the applications", RECOVERY_SECONDS, attempt)
 
 
 class Applications:
@@ -47,7 +75,7 @@ class Applications:
                 await task(application)
             self._unfinished.remove(label)
 
-        tasks = [task for kind in ("writers", *self._shared.world.plan.applications) for task in _TASKS[kind]]
+        tasks = [task for kind in self._shared.world.plan.applications for task in _TASKS[kind]]
         async with trio.open_nursery() as nursery:
             for number, task in enumerate(tasks):
                 nursery.start_soon(run_task, task, f"{name}.{number} {task.__name__}")
@@ -57,4 +85,4 @@ class Applications:
         self._shared.is_over = True
         if not await until(lambda: not self._unfinished, RECOVERY_SECONDS):
             raise Violation(f"no recovery: {self._unfinished} have not finished within {RECOVERY_SECONDS:g} s")
-        locks.check_holders(self._shared.holdings)
+        locks.check_holders(self._shared)

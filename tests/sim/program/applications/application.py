@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -13,6 +14,7 @@ from dualmode.client.status import CallError
 from tests.sim.program.history import History
 from tests.sim.program.system.kernel import KERNEL
 from tests.sim.program.world import World
+from tests.sim.trace import Violation
 
 _BRISK_PAUSES: Final = 100
 
@@ -27,6 +29,11 @@ class Shared:
     pauses: int = 0
     #: The periods in which clients believed that they held a lock.
     holdings: list[Any] = field(default_factory=list)
+    #: The leases of contenders that another client has revoked. Their holders learn of that only later.
+    revoked_leases: set[int] = field(default_factory=set)
+    #: By lock name, the number of attempts to take it that have begun, and that have ended.
+    begun_attempts: Counter[str] = field(default_factory=Counter)
+    ended_attempts: Counter[str] = field(default_factory=Counter)
 
 
 class Application:
@@ -36,7 +43,8 @@ class Application:
         self.shared, self.world, self.history, self.name = shared, shared.world, shared.history, name
         world = self.world
         self.rng = world.plan.fork(name)
-        self.uses_proxy = world.proxy is not None and bool(world.plan.namespace or self.rng.random() < 0.8)
+        needs_proxy = bool(world.plan.namespace) or world.plan.spares_proxy
+        self.uses_proxy = world.proxy is not None and (needs_proxy or self.rng.random() < 0.8)
         if self.uses_proxy:
             self.urls = [world.proxy.url]
         else:
@@ -59,3 +67,8 @@ class Application:
         except CallError as error:
             self.world.trace.note("failure", f"{self.name}: {what}: {error.message}")
             self.history.check_error(error, began_at, f"{self.name}: {what}")
+
+    def check_break(self, what: str, error: CallError) -> None:
+        """Raise Violation if a stream that has had a response failed, although the proxy had to resume it."""
+        if self.world.plan.spares_proxy and not self.world.has_auth:  # A restarted member rejects simple tokens.
+            raise Violation(f"{self.name}: the proxy did not resume {what}: {error.message}")

@@ -18,12 +18,12 @@ from tests.judge.traffic import Keys, Traffic
 from tests.sim.program.applications.application import Application
 from tests.sim.program.history import CHECKED
 from tests.sim.program.world import PASSWORD
-from tests.sim.trace import Violation
 
 FEW: Final = Keys(tuple(CHECKED + b"a%d" % number for number in range(5)), CHECKED + b"a", CHECKED + b"b")
 MANY: Final = Keys(tuple(CHECKED + b"b%02d" % number for number in range(40)), CHECKED, CHECKED + b"c")
 _LARGE_KEY: Final = CHECKED + b"large"
 _LARGE_BYTES: Final = (70_000, 300_000, 1_100_000)
+_PADDING: Final = b"x" * 20_000
 _BURST_REQUESTS: Final = 150
 _METHODS: Final = {
     pb.PutRequest: ("Put", "put", pb.PutResponse),
@@ -90,6 +90,8 @@ async def _send_requests(app: Application, send: Callable[[Any], Awaitable[Any]]
         request = traffic.draw(number)
         if 0 < getattr(request, "revision", 0) < history.first_revision:  # A restore has compacted it.
             request.revision = history.first_revision
+        if isinstance(request, pb.PutRequest) and rng.random() < app.world.plan.padded_values:
+            request.value += _PADDING
         return request
 
     def put_large(number: int) -> Any:
@@ -115,23 +117,3 @@ async def _send_requests(app: Application, send: Callable[[Any], Awaitable[Any]]
         async with trio.open_nursery() as burst:
             for _ in range(_BURST_REQUESTS):
                 burst.start_soon(history.call, send, get_large)
-
-
-async def count(app: Application) -> None:
-    """Increment a counter that all applications share, in optimistic transactions. Its value must equal its version."""
-
-    async def increment(stm: Any) -> None:
-        found = await stm.get("counter")
-        if found is not None and int(found.value) != found.version:
-            raise Violation(f"an update was lost or repeated: {found}")
-        stm.put("counter", str(1 if found is None else int(found.value) + 1))
-
-    while True:
-        with app.may_fail("an increment"):
-            try:
-                await app.client.run_transaction(increment)
-            except TimeoutError:
-                continue
-            if app.shared.is_over:
-                return
-        await app.pause()

@@ -1,4 +1,4 @@
-"""Clients that list and watch. Whatever fails in between, they must see every change exactly once, or a compaction."""
+"""Clients that create and cancel watches on a raw stream. They must see every change exactly once, or a compaction."""
 
 from __future__ import annotations
 
@@ -7,9 +7,8 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import CompactedError
 from dualmode.api import etcdserverpb as pb
-from dualmode.api import mvccpb
+from dualmode.client.status import CallError
 from tests.judge.operations import brief
 from tests.sim.program.applications.application import Application
 from tests.sim.program.applications.keys import FEW, MANY
@@ -19,20 +18,92 @@ from tests.sim.trace import Violation
 from tests.sim.watch_check import WatchCheck
 
 _QUIET_KEY: Final = CHECKED + b"quiet"
-#: Few ranges, so that a proxy shares them. The last key is too long for that.
-_RANGES: Final = (FEW.bounds, FEW.bounds, MANY.bounds, (FEW.keys[0], b""), (_QUIET_KEY, b""), (_QUIET_KEY * 3000, b""))
+_RANGES: Final = (FEW.bounds, FEW.bounds, MANY.bounds, MANY.bounds, (FEW.keys[0], b""), (_QUIET_KEY, b""))
+#: A proxy does not share a watch with so long a key.
+_UNSHARED_RANGE: Final = (_QUIET_KEY * 3000, b"")
+_FILTERS: Final = ((), (), (), (pb.WatchCreateRequest.NOPUT,), (pb.WatchCreateRequest.NODELETE,))
+_FLAGS: Final = ("prev_kv", "fragment", "progress_notify")
 _MOST_WATCHES: Final = 4
-_END: Final = CHECKED + b"\xff"
+_ALL: Final = -1
 
 
 async def watch_on_one_stream(app: Application) -> None:
-    """Create and cancel watches on one stream, request their progress, and resume them when the stream fails."""
+    """Create and cancel watches, request their progress, stop reading now and then, and resume after a failure."""
     watches = _Watches(app)
     while True:
         with app.may_fail("a watch"):
             if await watches.follow(await app.client.cluster.stream(WATCH)):
                 return
-        await trio.sleep(0.3)
+        await trio.sleep(0.1)
+
+
+class _Watch:
+    """One watch across its streams."""
+
+    def __init__(self, app: Application) -> None:
+        self._app = app
+        rng, history = app.rng, app.history
+        # A proxy shares equal watches and must tell nearly equal ones apart, so most vary the run's favourite a little.
+        usual = app.world.plan.fork("watches")
+
+        def choose(choices: Any) -> Any:
+            favourite = usual.choice(choices)
+            return favourite if rng.random() < 0.75 else rng.choice(choices)
+
+        bounds, filters = choose(_RANGES), choose(_FILTERS)
+        self._flags = {name: choose((False, True)) for name in _FLAGS}
+        start = max(history.first_revision, history.store.revision + rng.choice((0, 0, 0, -2, -5, -15, -40, 3))) + 1
+        bounds = _UNSHARED_RANGE if rng.random() < 0.03 else bounds
+        self._check_from = lambda revision: WatchCheck(history.store, *bounds, revision, filters)
+        self.check = self._check_from(start)
+        #: Whether the server chooses the first revision, and has not done so yet.
+        self.starts_now = rng.random() < 0.4
+        #: When the watch was confirmed on the current stream.
+        self.created_at: float | None = None
+        self.is_cancelled = False
+        self._fragments: list[Any] = []
+
+    def request(self, watch_id: int) -> Any:
+        """Return the request that creates the watch on a stream."""
+        self.created_at, self._fragments = None, []
+        request = self.check.request(watch_id)
+        for name, value in self._flags.items():
+            setattr(request.create_request, name, value)
+        if self.starts_now:
+            request.create_request.start_revision = 0
+        return request
+
+    def confirm(self, response: Any) -> None:
+        """Check the response to the creation."""
+        if self.created_at is not None:
+            raise Violation(f"{self._app.name}: {self.check} was confirmed twice")
+        self.created_at = KERNEL.now
+        if self.starts_now:
+            self.starts_now, self.check = False, self._check_from(response.header.revision + 1)
+
+    def take(self, response: Any) -> None:
+        """Check events, a progress notification or a compaction."""
+        app = self._app
+        if self.created_at is None or (response.fragment and not self._flags["fragment"]):
+            raise Violation(f"{app.name}: {self.check} did not expect {brief(response)}")
+        if response.fragment:
+            self._fragments += response.events
+            return
+        if self._fragments and not response.events and not response.canceled:
+            return  # The rest follows.
+        if response.events:
+            response = pb.WatchResponse(header=response.header, events=[*self._fragments, *response.events])
+            self._fragments = []
+        self.check.take(response, is_proxied=app.uses_proxy)
+        for event in response.events:
+            self._check_previous(event)
+
+    def _check_previous(self, event: Any) -> None:
+        history, before = self._app.history, event.kv.mod_revision - 1
+        found = event.prev_kv if event.HasField("prev_kv") else None
+        expected = history.store.get(event.kv.key, before) if self._flags["prev_kv"] else None
+        if found != expected and not (found is None and history.checker.may_be_compacted(before)):
+            raise Violation(f"{self.check}: received {brief(event)}, expected the previous key {brief(expected)}")
 
 
 class _Watches:
@@ -40,28 +111,30 @@ class _Watches:
 
     def __init__(self, app: Application) -> None:
         self._app = app
-        self._checks: dict[int, WatchCheck] = {}
+        self._watches: dict[int, _Watch] = {}
         self._ids = count(1)
-        #: When each watch on the current stream was confirmed.
-        self._created_at: dict[int, float] = {}
+        #: The watches that a compaction has ended on the current stream. A cancellation may still be confirmed.
+        self._compacted: set[int] = set()
+        self._is_slow = app.rng.random() < 0.6
 
     async def follow(self, stream: Any) -> bool:
-        """Return True once the run is over and every watch has caught up, or False to reconnect."""
-        app, self._created_at = self._app, {}
-        self._stream, goal, next_change_at = stream, None, 0.0
+        """Return True once the run is over and every watch has caught up and ended, or False to reconnect."""
+        app, self._stream, goal, next_change_at = self._app, stream, 0, 0.0
+        self._watches = {watch_id: one for watch_id, one in self._watches.items() if not one.is_cancelled}
         try:
-            for watch_id, check in self._checks.items():
-                self._send(check.request(watch_id))
-            while goal is None or any(check.next_revision <= goal for check in self._checks.values()):
+            for watch_id, watch in self._watches.items():
+                self._send(watch.request(watch_id))
+            while not goal or self._watches:
                 if KERNEL.now >= next_change_at:
-                    next_change_at = KERNEL.now + app.rng.expovariate(1)
                     if app.shared.is_over:
-                        goal = goal or app.history.store.revision
-                        self._send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
-                    elif app.rng.random() < 0.03:
+                        self._wind_up(goal := goal or app.history.store.revision)
+                    elif app.rng.random() < 0.02:
                         return False
+                    elif self._is_slow and app.rng.random() < 0.15:
+                        await trio.sleep(app.rng.choice((0.5, 1.5)))
                     else:
                         self._change()
+                    next_change_at = KERNEL.now + app.rng.expovariate(1 / min(1.0, 5 * app.world.plan.pause_seconds))
                 try:
                     message = await stream.receive(max(0.001, next_change_at - KERNEL.now))
                 except TimeoutError:
@@ -69,112 +142,77 @@ class _Watches:
                 if message is None or not await self._take(pb.WatchResponse.FromString(message)):
                     return False
             return True
+        except CallError as error:
+            if any(watch.created_at for watch in self._watches.values()):
+                app.check_break("a watch", error)
+            raise
         finally:
             stream.cancel()
 
     def _send(self, request: Any) -> None:
+        self._app.world.trace.note("watch request", f"{self._app.name} {brief(request)[:200]}")
         self._stream.send(request.SerializeToString())
 
+    def _add(self, watch: _Watch) -> None:
+        self._watches[watch_id := next(self._ids)] = watch
+        self._send(watch.request(watch_id))
+
+    def _cancel(self, watch_id: int) -> None:
+        if not self._watches[watch_id].is_cancelled:
+            self._watches[watch_id].is_cancelled = True
+            self._send(pb.WatchRequest(cancel_request={"watch_id": watch_id}))
+
     def _change(self) -> None:
-        rng, history = self._app.rng, self._app.history
-        if rng.random() < 0.2 and self._checks:
-            self._send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
-        elif len(self._checks) < _MOST_WATCHES:
-            start = max(history.first_revision, history.store.revision - rng.choice((0, 0, 0, 5, 15))) + 1
-            filters = rng.choice(((), (), (), (pb.WatchCreateRequest.NOPUT,)))
-            watch_id = next(self._ids)
-            self._checks[watch_id] = WatchCheck(history.store, *rng.choice(_RANGES), start, filters)
-            self._send(self._checks[watch_id].request(watch_id))
-        elif (watch_id := rng.choice(list(self._checks))) in self._created_at:
-            del self._checks[watch_id]
-            self._send(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch_id)))
+        rng = self._app.rng
+        if rng.random() < 0.25 and self._watches:
+            self._send(pb.WatchRequest(progress_request={}))
+        elif len(self._watches) >= _MOST_WATCHES:
+            self._cancel(rng.choice(list(self._watches)))
+        else:
+            self._add(_Watch(self._app))
+            if rng.random() < 0.1:  # The cancellation overtakes the confirmation.
+                self._cancel(max(self._watches))
+
+    def _wind_up(self, goal: int) -> None:
+        for watch_id, watch in self._watches.items():
+            if watch.check.next_revision > goal:
+                self._cancel(watch_id)
+        self._send(pb.WatchRequest(progress_request={}))
 
     async def _take(self, response: Any) -> bool:
         """Check a response. Return False if the stream has become useless."""
         app, watch_id = self._app, response.watch_id
+        kind = "created" if response.created else "canceled" if response.canceled else f"{len(response.events)} events"
+        app.world.trace.note("watch response", f"{app.name} {watch_id} at {response.header.revision}: {kind}")
         if response.canceled and "invalid auth token" in response.cancel_reason:
             app.client.cluster.forget_token(self._stream.metadata)
             return False
-        if response.created and not response.canceled:
-            self._created_at[watch_id] = KERNEL.now
-            return True
-        await app.history.reach(response.header.revision)
-        if watch_id == -1 and not response.canceled:  # The progress of all watches that were confirmed before it.
-            for check in (self._checks[one] for one in self._created_at if one in self._checks):
-                check.take(response)
-        elif watch_id in self._checks:
-            check = self._checks[watch_id]
-            check.take(response, is_proxied=app.uses_proxy)
-            app.world.trace.note("watch response", f"{app.name} {watch_id} {check.next_revision}")
+        if not response.created:
+            await app.history.reach(response.header.revision)
+        if watch_id == _ALL and not response.canceled:  # The progress of all watches that were confirmed before it.
+            for watch in self._watches.values():
+                if watch.created_at is not None and not watch.is_cancelled:
+                    watch.take(response)
+        elif (watch := self._watches.get(watch_id)) is None:
+            if not (response.canceled and watch_id in self._compacted):
+                raise Violation(f"{app.name} has no such watch: {brief(response)}")
+        elif response.created and not response.canceled:
+            watch.confirm(response)
+        elif response.canceled and watch.is_cancelled and not response.compact_revision:
+            del self._watches[watch_id]
+        else:
+            watch.take(response)
             if response.canceled:
-                # A watch from an old revision has caught up after a second.
-                created_at = self._created_at.pop(watch_id, KERNEL.now)
-                keeps_connections = app.world.plan.keeps_connections
-                if KERNEL.now > created_at + 1 and keeps_connections and app.history.is_settled(KERNEL.now):
-                    raise Violation(
-                        f"{app.name}: an established watch was cancelled in a healthy cluster: {brief(response)}"
-                    )
-                watch_id = next(self._ids)
-                self._checks[watch_id] = self._checks.pop(response.watch_id)
-                self._send(check.request(watch_id))
+                self._recreate(watch_id, response)
         return True
 
-
-async def list_then_watch(app: Application) -> None:
-    """List the keys in pages and watch from there, as Kubernetes does, with the client's own resumption."""
-    while True:
-        with app.may_fail("a list or its watch"):
-            try:
-                if await _list_then_watch(app):
-                    return
-            except CompactedError:
-                app.world.trace.note("compacted", app.name)
-        await trio.sleep(0.3)
-
-
-async def _list_then_watch(app: Application) -> bool:
-    client, history = app.client, app.history
-    revision = (await client.get_prefix(CHECKED, limit=1, keys_only=True)).revision
-    found = [kv async for kv in client.scan(CHECKED, page_size=app.rng.choice((3, 10)), revision=revision)]
-    await history.reach(revision)
-    history.check_list(f"the list of {app.name}", found, CHECKED, _END, revision)
-    async with client.watch(CHECKED, prefix=True, from_revision=revision + 1, previous=True) as watch:
-        for _ in range(app.rng.choice((10, 100))):
-            while history.store.revision <= revision:
-                if app.shared.is_over:
-                    return True
-                await trio.sleep(0.1)
-            revision += 1
-            for key, is_delete, kv in history.store.changes_of(revision, CHECKED, _END):
-                event, expected = await watch.next(), mvccpb.KeyValue.FromString(kv)
-                got = (event.key, event.is_delete, event.kv.mod_revision, event.kv.value)
-                if got != (key, is_delete, revision, expected.value):
-                    raise Violation(f"{app.name} got {brief(event)}, expected {brief(expected)}")
-                before = history.store.get(key, revision - 1)
-                if not history.checker.may_be_compacted(revision - 1) and (
-                    (event.previous and event.previous.value) != (before and before.value)
-                ):
-                    raise Violation(f"{app.name} got {brief(event)}, but the previous key is {brief(before)}")
-    return False
-
-
-async def mirror(app: Application) -> None:
-    """Keep a mirror, which must equal the cluster's keys at the revision that it states."""
-    history = app.history
-    while True:
-        with app.may_fail("a mirror"):
-            async with app.client.mirror(CHECKED) as keys:
-                goal = None
-                while goal is None or keys.revision < goal:
-                    if app.shared.is_over and goal is None:
-                        goal = max(
-                            (kv.mod_revision for kv in history.store.between(CHECKED, _END, history.store.revision)),
-                            default=0,
-                        )
-                    await keys.wait_for(keys.revision + 1, 1)
-                    revision, copy = keys.revision, keys.copy()
-                    await history.reach(revision)
-                    history.check_list(f"the mirror of {app.name}", sorted(copy.values()), CHECKED, _END, revision)
-                    await app.pause()
-                return
-        await trio.sleep(0.3)
+    def _recreate(self, watch_id: int, response: Any) -> None:
+        """Continue a watch after a compaction, which can overtake only one that lags."""
+        app, watch = self._app, self._watches.pop(watch_id)
+        self._compacted.add(watch_id)
+        # A watch from an old revision has caught up after a second.
+        is_established = KERNEL.now > watch.created_at + 1 and not self._is_slow
+        if is_established and app.world.plan.keeps_connections and app.history.is_settled(KERNEL.now):
+            raise Violation(f"{app.name}: an established watch was cancelled in a healthy cluster: {brief(response)}")
+        if not watch.is_cancelled:
+            self._add(watch)

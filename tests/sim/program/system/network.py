@@ -69,6 +69,8 @@ class Host:
         self.listeners: dict[int, Endpoint] = {}
         self.endpoints: dict[Endpoint, None] = {}
         self.ports = count(32768)
+        #: Called with each connection on which this host has just sent data to another.
+        self.on_send: Callable[[Endpoint], None] = lambda _: None
         self.change_address()
 
     def change_address(self) -> None:
@@ -233,6 +235,8 @@ class Endpoint(Pollable):
             self._transmit(accepted[at:])
         elif accepted:
             self._transmit(accepted)
+        if not self._is_local:
+            self.host.on_send(self)
         return len(accepted)
 
     def receive(self, size: int) -> bytes:

@@ -1,0 +1,77 @@
+"""A user with few permissions, who must gain nothing from the watches and cached reads of the others."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from dualmode import AsyncClient, errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.client.status import CallError
+from tests.judge.operations import brief
+from tests.sim.program.applications.application import Application
+from tests.sim.program.applications.cached import READS
+from tests.sim.program.applications.keys import FEW, MANY
+from tests.sim.program.history import WATCH
+from tests.sim.program.world import PASSWORD
+from tests.sim.trace import Violation
+
+#: This user has access only to the keys in `FEW`.
+LIMITED: Final = "limited"
+_REFUSALS: Final = (errors.PERMISSION_DENIED.message, errors.USER_EMPTY.message)
+
+
+async def add_limited_user(client: AsyncClient) -> None:
+    """Add the user `LIMITED`, or finish adding it."""
+    if LIMITED not in await client.users.names():
+        await client.users.add(LIMITED, PASSWORD)
+    if LIMITED not in await client.users.roles():
+        await client.users.add_role(LIMITED)
+    await client.users.grant_permission(LIMITED, FEW.low, prefix=True)
+    await client.users.grant_role(LIMITED, LIMITED)
+
+
+async def trespass(app: Application) -> None:
+    """Read and watch as the limited user and without a token. Exactly the permitted requests must succeed."""
+    if not app.world.has_auth:
+        return
+    async with app.world.client(*app.urls, user=LIMITED) as limited, AsyncClient(*app.urls) as anonymous:
+        while not app.shared.is_over:
+            client = app.rng.choice((limited, limited, anonymous))
+            if app.rng.random() < 0.5:
+                request, attempt = app.rng.choice(READS), _is_read_served
+            else:
+                low, high = app.rng.choice((FEW.bounds, MANY.bounds))
+                flags = {name: app.rng.random() < 0.5 for name in ("prev_kv", "fragment", "progress_notify")}
+                request, attempt = pb.WatchCreateRequest(key=low, range_end=high, **flags), _is_watch_served
+            with app.may_fail("a request with few permissions"):
+                is_served = await attempt(client, request)
+                if is_served not in (None, client is limited and request.key.startswith(FEW.low)):
+                    outcome = "served" if is_served else "refused"
+                    raise Violation(f"{app.name}: {brief(request)} was {outcome}; with a token: {client is limited}")
+            await app.pause(3)
+
+
+async def _is_read_served(client: AsyncClient, request: Any) -> bool:
+    try:
+        await client.call("/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True)
+    except CallError as error:
+        if error.message not in _REFUSALS:
+            raise
+        return False
+    return True
+
+
+async def _is_watch_served(client: AsyncClient, request: Any) -> bool | None:
+    """Return whether a watch is created, or None if that remains open."""
+    stream = await client.cluster.stream(WATCH)
+    try:
+        stream.send(pb.WatchRequest(create_request=request).SerializeToString())
+        response = pb.WatchResponse.FromString(await stream.receive(5))
+    except TimeoutError:
+        return None
+    finally:
+        stream.cancel()
+    if "invalid auth token" in response.cancel_reason:
+        client.cluster.forget_token(stream.metadata)
+        return None
+    return not response.canceled
