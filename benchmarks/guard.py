@@ -228,7 +228,6 @@ def _range_reader(has_undo_log: bool = True) -> Iterator[Callable[..., None]]:
     with _store() as store:
         rng = Random(1)
         kv = ReadCaches(store)
-        store.on_change = kv.on_change
 
         def read(make_request: Callable[[Random, int], Any]) -> None:
             for number in range(RANGES):
@@ -282,7 +281,7 @@ def transactions_of_puts() -> Iterator[Callable[[], None]]:
     """Apply transactions of 50 random Puts, one per batch, while the read caches are maintained."""
     rng = Random(1)
     with _store() as store:
-        store.on_change = ReadCaches(store).on_change
+        ReadCaches(store)
         put(store, range(KEYS))
 
         def run() -> None:

@@ -60,7 +60,6 @@ class Reader:
             self.caches.past.start, self.caches.past.on_change = 1 << 62, lambda commits, is_idle: None
         if "views" in disabled:
             self.caches.views.begin = lambda limit: None
-        store.on_change = self.caches.on_change
 
     def read(self, page: int, revision: int) -> bytes:
         """Return the serialized response for one page."""

@@ -20,7 +20,7 @@ KEYS_ONLY_SEGMENTS_BYTES: Final = 8 * 1024 * 1024
 
 
 class ReadCaches:
-    """All read caches of one store. `Store.on_change` must be set to this object's `on_change`."""
+    """All read caches of one store, which follow its changes from their creation on."""
 
     def __init__(self, store: Store, range_limit: RangeLimit = NO_LIMIT) -> None:
         self._store = store
@@ -29,6 +29,7 @@ class ReadCaches:
         self.views = PinnedViews(store)
         self.records = RangeCache(store, self.past, self.views, False, SEGMENTS_BYTES, range_limit=range_limit)
         self.keys = RangeCache(store, self.past, self.views, True, KEYS_ONLY_SEGMENTS_BYTES, range_limit=range_limit)
+        store.on_change = self.on_change
 
     def on_change(self, commits: list[Commit] | None) -> None:
         """Update the caches after an apply batch. None means that the changes are unknown, and clears them."""

@@ -81,7 +81,6 @@ class KvService:
         self._range_limit = range_limit
         self.counts = self._caches.counts
         self.key_count = KeyCount(replica.store, self.counts)
-        self._store.on_change = self._caches.on_change
         self._scheduler = scheduler
         self._queue = ReadQueue(flusher, scheduler, access.party_of)
         self.large_responses = LargeResponses(

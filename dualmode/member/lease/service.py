@@ -48,6 +48,8 @@ _SERVICE: Final = "etcdserverpb.Lease"
 class AttachedKeys(Protocol):
     """The keys attached to each lease (`storage.leases.Leases`)."""
 
+    on_attach: Callable[[int], None]
+
     def keys_of(self, lease_id: int) -> Iterable[bytes]:
         """Return the lease's keys in ascending order."""
 
@@ -78,6 +80,7 @@ class LeaseService:
     ) -> None:
         self._lessor = lessor
         self._attached = attached
+        attached.on_attach = lessor.note_attachment  # `_authorize_renewal` caches permissions for the attached keys.
         self._leader = leader
         self._leader_streams = leader_streams
         self._propose = propose

@@ -14,9 +14,7 @@ FULL_CHANGES = UNDO_LOG_BYTES // VALUE_BYTES
 
 @pytest.fixture
 def caches(store):
-    caches = ReadCaches(store)
-    store.on_change = caches.on_change
-    return caches
+    return ReadCaches(store)
 
 
 def put(store, key, value):
