@@ -111,12 +111,19 @@ def lookup(view: View, key: bytes, revision: int, overlay: Overlay) -> bytes:
     return _at(view, version[0], version[1])
 
 
-def _newest(view: View, key: bytes, range_end: bytes, bounds: StepBounds) -> Iterator[list[bytes]]:
+def _head_steps(view: View, key: bytes, range_end: bytes, bounds: StepBounds) -> Iterator[list[tuple[bytes, bytes]]]:
+    """Yield an interval's head rows in key order, one list per step."""
     position, end = head_rows(key, range_end)
     while True:
         heads = view.rows(position, end, bounds.keys, bounds.size_bytes)
         if not heads:
             return
+        yield heads
+        position = heads[-1][0] + b"\0"
+
+
+def _newest(view: View, key: bytes, range_end: bytes, bounds: StepBounds) -> Iterator[list[bytes]]:
+    for heads in _head_steps(view, key, range_end, bounds):
         found: list[bytes] = []
         size_bytes = 0
         for _, head in heads:
@@ -128,7 +135,6 @@ def _newest(view: View, key: bytes, range_end: bytes, bounds: StepBounds) -> Ite
                 found, size_bytes = [], 0
         if found:
             yield found
-        position = heads[-1][0] + b"\0"
 
 
 class _Heads:
@@ -307,9 +313,15 @@ class IncrementalRange:
     def _counted(self) -> Iterator[bytes]:
         """Count the interval's keys in the view, yielding an empty chunk for each step."""
         self._count = 0
-        for kvs in self._scan():
-            self._count += len(kvs)
-            yield b""
+        if self._revision or self._overlay:
+            for kvs in self._scan():
+                self._count += len(kvs)
+                yield b""
+            return
+        for key, range_end in self._parts:  # Head rows suffice, so large values are not loaded.
+            for heads in _head_steps(self._view, key, range_end, self._bounds):
+                self._count += len(heads)
+                yield b""
 
     def _fetched(self) -> Iterator[list[bytes]]:
         """Yield the records that pass the request's filters, in key order."""
@@ -324,7 +336,10 @@ class IncrementalRange:
             self._found += len(kvs)
             self._check(min(self._found, self._limit or self._found), 0)  # fail before reading everything to sort it
             yield kvs
-            if taken == self._most and self._total != UNKNOWN_TOTAL:
+            if taken == self._most:
+                if self._total == UNKNOWN_TOTAL:
+                    for _ in self._counted():
+                        yield []
                 return
 
     def _sorted(self, order: SortOrder) -> Iterator[list[bytes]]:

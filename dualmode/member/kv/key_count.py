@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from typing import Final
 
 import trio
 
 from dualmode.member.state.kv.counts import CountedView, CountIncompleteError, Counts
+from dualmode.member.state.kv.ranges import ReadTooLargeError
 from dualmode.rpc.calls import Turn
 from dualmode.status.prometheus_text import Value
 
@@ -37,7 +39,7 @@ class KeyCount:
             self._of_store = counts.stores
         if self._base is not None:
             return
-        with trio.move_on_after(KEY_COUNT_SECONDS):
+        with trio.move_on_after(KEY_COUNT_SECONDS), suppress(ReadTooLargeError):
             if self._counting is not None:
                 await finish_count(counts, self._counting, trio.lowlevel.checkpoint)
         try:
@@ -58,9 +60,14 @@ async def finish_count(counts: Counts, pending: CountIncompleteError, turn: Turn
     """Finish an incomplete count, awaiting `turn` between steps.
 
     The caller then repeats its query. Keys written in the meantime may require another count.
+
+    Raises `ReadTooLargeError` if the counts are reset meanwhile. The caller must then count in a view of the store,
+    because a series of large revisions would restart this count indefinitely.
     """
-    began = time.perf_counter()
+    began, stores = time.perf_counter(), counts.stores
     while not counts.advance(pending):
         if time.perf_counter() - began > counts.bounds.step_seconds:
             await turn()
+            if counts.stores != stores and pending.past is None:  # A count of an older revision has its own view.
+                raise ReadTooLargeError
             began = time.perf_counter()

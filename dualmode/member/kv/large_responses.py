@@ -12,6 +12,7 @@ from dualmode.member.auth.call_access import Access
 from dualmode.member.kv.incremental import (
     DEFAULT_BOUNDS,
     JSON_BOUNDS,
+    UNKNOWN_TOTAL,
     IncrementalDeletion,
     IncrementalRange,
     IncrementalReadTxn,
@@ -24,7 +25,7 @@ from dualmode.member.kv.key_count import finish_count
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.state.kv.counts import CountIncompleteError, Counts
 from dualmode.member.state.kv.deferred_ranges import DeferredRanges
-from dualmode.member.state.kv.ranges import count_field
+from dualmode.member.state.kv.ranges import ReadTooLargeError, count_field
 from dualmode.member.state.kv.transaction import Transaction
 from dualmode.rpc.calls import ClientCall, ServerStream, UnaryCall
 from dualmode.rpc.fair_queue import Party
@@ -87,7 +88,17 @@ class LargeResponses:
                 total = self._counts.total(self._store, request.key, request.range_end, request.revision)
                 return self._header_field(self._store.revision) + count_field(total)
             except CountIncompleteError as incomplete:
-                await finish_count(self._counts, incomplete, lambda: self._scheduler.step(party))
+                if not await self._finish_count(incomplete, party):
+                    break
+        async with self._scheduler.place(party):
+            response = await self._begin_range(call, request, party)
+            try:
+                while not response.measure():
+                    await self._scheduler.step(party)
+                message = b"".join(response.chunks())
+            finally:
+                response.close()
+        return message
 
     async def txn(self, call: UnaryCall, transaction: Transaction) -> None:
         """Respond to a read-only transaction."""
@@ -146,16 +157,16 @@ class LargeResponses:
         self, call: ClientCall, request: etcdserverpb.RangeRequest, party: Party
     ) -> IncrementalRange:
         """Count the keys if necessary, then check permissions and open the view within one event-loop iteration."""
-        store = self._store
+        store, needs_total = self._store, is_limited(request) and not request.count_only
         while True:
             self._access.check_read(call, request.key, request.range_end)
             revision = request.revision if 0 < request.revision != store.revision else 0
-            total = 0
+            total = UNKNOWN_TOTAL
             try:
-                if is_limited(request):
+                if needs_total:
                     total = self._counts.total(store, request.key, request.range_end, revision)
             except CountIncompleteError as incomplete:
-                await finish_count(self._counts, incomplete, lambda: self._scheduler.step(party))
+                needs_total = await self._finish_count(incomplete, party)
                 continue
             return IncrementalRange(
                 store.view_at(revision),
@@ -166,6 +177,14 @@ class LargeResponses:
                 self._range_limit.check,
                 _bounds_for(call),
             )
+
+    async def _finish_count(self, incomplete: CountIncompleteError, party: Party) -> bool:
+        """Finish an incomplete count. Return False if the keys have to be counted in a view instead."""
+        try:
+            await finish_count(self._counts, incomplete, lambda: self._scheduler.step(party))
+        except ReadTooLargeError:
+            return False
+        return True
 
 
 def _bounds_for(call: ClientCall) -> StepBounds:

@@ -11,9 +11,11 @@ import pytest
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import LimitReached
+from dualmode.member.kv.incremental import UNKNOWN_TOTAL, IncrementalRange
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.state.kv import ranges
 from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 from tests.member.kv.incremental_reads import HEADER, RANGE_OPTIONS, SMALL_STEPS, incremental_range, read_response
 
@@ -67,6 +69,33 @@ def test_an_incremental_read_equals_an_immediate_read_despite_writes_and_a_compa
         pass
     assert pb.RangeResponse.FromString(expected).count
     assert read_response(read) == expected
+
+
+@pytest.mark.parametrize("options", [one for one in RANGE_OPTIONS if "limit" in one], ids=str)
+@pytest.mark.parametrize("age", [0, 2])
+def test_a_read_without_a_total_counts_its_keys_itself(store: Store, options: dict[str, Any], age: int) -> None:
+    write_random_batch(store, Random(age))  # Earlier tests may have compacted all older revisions.
+    revision = store.revision - age if age else 0
+    request = pb.RangeRequest(key=b"k0", range_end=b"l", revision=revision, **options)
+    view = store.view_at(revision)
+    read = IncrementalRange(view, request, revision, HEADER, UNKNOWN_TOTAL, RangeLimit(0, 0).check, SMALL_STEPS, 0)
+    assert read_response(read) == ranges.execute(store, request, HEADER)
+
+
+@pytest.mark.parametrize("options", [{"limit": 1}, {"count_only": True}], ids=str)
+def test_counting_in_a_view_does_not_load_large_values(tmp_path: Path, options: dict[str, Any]) -> None:
+    """The records after the first two are removed, so loading one would raise `CorruptionError`."""
+    store = Store(Backend.open(tmp_path / "store"))
+    store.begin_batch()
+    store.put_all([(b"k%02d" % number, bytes(5000)) for number in range(20)])
+    store.end_batch(1, 1)
+    batch = store.backend.new_batch()
+    batch.delete_range(rows.revision_row(store.revision, 2), rows.REVISION_END)
+    store.backend.write(batch)
+    request = pb.RangeRequest(key=b"k", range_end=b"l", **options)
+    read = IncrementalRange(store.view_at(0), request, 0, HEADER, UNKNOWN_TOTAL, RangeLimit(0, 0).check, SMALL_STEPS)
+    assert pb.RangeResponse.FromString(read_response(read)).count == 20
+    store.backend.close()
 
 
 def test_a_sparse_historical_revision_is_read_incrementally(store: Store) -> None:

@@ -1,0 +1,57 @@
+"""A range that needs a count completes although large revisions keep discarding the counted blocks."""
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.member.state.kv.counts import CountBounds, KeyBlocks
+from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.storage.mvcc.budget import ApplyBudget
+from tests.member.harness import QUICK_DISK, running_member, submit
+from tests.member.kv.test_range_stream import merged, read_chunks
+from tests.rpc.calling import call_unary
+
+LEASES, LEASE_KEYS, OTHER_KEYS = 20, 3, 200
+
+
+def fill(store):
+    for number in range(OTHER_KEYS):
+        store.put(b"k%03d" % number, b"v")
+    for lease in range(1, LEASES + 1):
+        for number in range(LEASE_KEYS):
+            store.put(b"k%03d/%d" % (90 * number, lease), b"v", lease)
+
+
+async def read_unary(member, request):
+    return pb.RangeResponse.FromString(await call_unary(member.kv.range, request.SerializeToString()))
+
+
+async def read_streamed(member, request):
+    return merged(await read_chunks(member, request))
+
+
+@pytest.mark.parametrize("read", [read_unary, read_streamed])
+@pytest.mark.parametrize("fields", [{"limit": 2}, {"count_only": True}], ids=str)
+@pytest.mark.plain  # It replaces an attribute of a compiled class.
+async def test_a_count_does_not_wait_until_large_revisions_stop(tmp_path: Path, read, fields) -> None:
+    """Each revocation exceeds the budget, and takes fewer event-loop iterations than counting the blocks does."""
+    async with running_member(tmp_path, environment=QUICK_DISK, apply_budget=ApplyBudget(keys=2)) as member:
+        for lease in range(1, LEASES + 1):
+            await submit(member, pb.LeaseGrantRequest(ID=lease, TTL=1000))
+        member.replica.applying.in_batch(fill)
+        member.kv.counts.bounds = CountBounds(step_seconds=-1)
+        member.kv.counts._blocks = KeyBlocks(member.store, 1)
+        before = member.store.revision
+        for lease in range(1, LEASES + 1):
+            revocation = pb.LeaseRevokeRequest(ID=lease)
+            member.replica.pending.propose(revocation.SerializeToString(), revocation, AwaitableReply())
+        with trio.fail_after(20):
+            response = await read(member, pb.RangeRequest(key=b"k", range_end=b"l", serializable=True, **fields))
+        revoked = response.header.revision - before
+        assert 0 < revoked <= 2
+        assert response.count == OTHER_KEYS + (LEASES - revoked) * LEASE_KEYS
+        first = member.store.select(b"k", b"l", before + revoked)[: fields.get("limit", 0)]
+        assert [kv.SerializeToString() for kv in response.kvs] == first
+        assert response.more == ("limit" in fields)
