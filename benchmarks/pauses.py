@@ -1,8 +1,9 @@
 """How long other clients wait while three members with mutual TLS and authentication apply very large entries.
 
-At each member, a client alternates between a serializable read and the keep-alive of a 3 s session. On a busy machine
-the waits include time without a processor, so the table also has the most CPU time that a member's event loop used
-during one call. That is an upper bound for its longest iteration.
+At each member, a client alternates between a serializable read and the keep-alive of a 3 s session. A larger event
+takes more calls, so its longest is more likely to include a stall of the machine. The table therefore also has the 99th
+percentile, and the time that a hypervisor took from the processors during the longest call. A thread's CPU time cannot
+tell the two apart, because Linux may charge that time to the running thread.
 """
 
 from __future__ import annotations
@@ -14,17 +15,17 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import click
 import grpc
 
-from benchmarks.costs import forget_peak, peak_mib, resident_mib
+from benchmarks.costs import forget_peak, peak_mib, resident_mib, stolen_seconds
 from benchmarks.load.session import after
 from benchmarks.options import ONLY_OPTION, programs_options, selected
-from benchmarks.programs import is_etcd, label
+from benchmarks.programs import label
 from benchmarks.reference.deployment import PREFIX, Deployment, deployed
 from benchmarks.tables import table
 from dualmode.api import etcdserverpb as pb
@@ -40,8 +41,8 @@ _PROBE_INTERVAL_SECONDS: Final = 0.01
 _TIMEOUT_SECONDS: Final = 600.0
 _ELECTIONS: Final = "etcd_server_leader_changes_seen_total"
 _HEAD: Final = (
-    *("Event", "Scale", "Program", "Longest read, ms", "Longest keep-alive, ms", "Loop CPU during a call, ms"),
-    *("Memory growth, MiB", "Lost sessions", "Elections"),
+    *("Event", "Scale", "Program", "Calls", "p99, ms", "Longest read, ms", "Longest keep-alive, ms"),
+    *("Stolen during the longest, ms", "Memory growth, MiB", "Lost sessions", "Elections"),
 )
 
 #: Starts the event that its maker has prepared.
@@ -98,29 +99,34 @@ EVENTS: Final = {
 }
 
 
+class _Call(NamedTuple):
+    """The duration of a call, and the time that was stolen from the machine during it."""
+
+    seconds: float
+    stolen_seconds: float
+
+
 @dataclass
 class _Waits:
     """What the client of one member saw."""
 
-    read_seconds: float = 0.0
-    keep_alive_seconds: float = 0.0
-    loop_cpu_seconds: float = 0.0
+    reads: list[_Call] = field(default_factory=list)
+    keep_alives: list[_Call] = field(default_factory=list)
     has_lost_session: bool = False
 
 
-def _main_thread_seconds(member: Server) -> float:
-    return int(Path(f"/proc/{member.process.pid}/schedstat").read_text().split()[0]) / 1e9
+def _time(call: Callable[[], object], calls: list[_Call]) -> None:
+    """Run `call` and append it to `calls`, even if it fails."""
+    stolen, began = stolen_seconds(), time.monotonic()
+    try:
+        call()
+    finally:
+        calls.append(_Call(time.monotonic() - began, stolen_seconds() - stolen))
 
 
 def _probe(member: Server, is_ready: threading.Barrier, is_over: threading.Event) -> _Waits:
     """Read and renew a session at `member` until `is_over` is set."""
     waits, feed = _Waits(), RequestFeed()
-
-    def timed(call: Callable[[], Any]) -> float:
-        began, used = time.monotonic(), _main_thread_seconds(member)
-        call()
-        waits.loop_cpu_seconds = max(waits.loop_cpu_seconds, _main_thread_seconds(member) - used)
-        return time.monotonic() - began
 
     def renew() -> None:
         feed.send(pb.LeaseKeepAliveRequest(ID=session))
@@ -131,9 +137,9 @@ def _probe(member: Server, is_ready: threading.Barrier, is_over: threading.Event
         renew()
         is_ready.wait(_TIMEOUT_SECONDS)
         try:
-            while not is_over.wait(_PROBE_INTERVAL_SECONDS):
-                waits.read_seconds = max(waits.read_seconds, timed(lambda: client.Range(key=PREFIX, serializable=True)))
-                waits.keep_alive_seconds = max(waits.keep_alive_seconds, timed(renew))
+            while not (waits.reads and is_over.wait(_PROBE_INTERVAL_SECONDS)):
+                _time(lambda: client.Range(key=PREFIX, serializable=True), waits.reads)
+                _time(renew, waits.keep_alives)
         except grpc.RpcError:
             waits.has_lost_session = True
         feed.close()
@@ -149,9 +155,7 @@ def _wait_until_empty(member: Server) -> None:
             time.sleep(0.5)
 
 
-def _measure(
-    cluster: Deployment, prepare: Callable[[Server, Client, float], Trigger], scale: float, has_loop: bool
-) -> list[Any]:
+def _measure(cluster: Deployment, prepare: Callable[[Server, Client, float], Trigger], scale: float) -> list[Any]:
     """Run one event, and return its figures."""
     leader, members = cluster.leader(), cluster.members
     is_ready, is_over = threading.Barrier(len(members) + 1), threading.Event()
@@ -171,10 +175,13 @@ def _measure(
         finally:
             is_over.set()
     waits = [probe.result() for probe in probes]
+    calls = sorted(call for one in waits for call in one.reads + one.keep_alives)
     return [
-        1e3 * max(one.read_seconds for one in waits),
-        1e3 * max(one.keep_alive_seconds for one in waits),
-        1e3 * max(one.loop_cpu_seconds for one in waits) if has_loop else "",
+        len(calls),
+        1e3 * calls[int(0.99 * len(calls))].seconds,
+        1e3 * max(call.seconds for one in waits for call in one.reads),
+        1e3 * max((call.seconds for one in waits for call in one.keep_alives), default=0.0),
+        1e3 * calls[-1].stolen_seconds,
         max(peak_mib(pid) - mib for pid, mib in before_mib.items()),
         sum(one.has_lost_session for one in waits),
         int(cluster.metric(leader, _ELECTIONS) - elections),
@@ -197,7 +204,7 @@ def main(programs: list[str], only: str, scales: tuple[float, ...]) -> None:
                     tempfile.TemporaryDirectory(prefix="bench-") as root,
                     deployed([program] * 3, Path(root), (f"--max-txn-ops={_TXN_KEYS}",)) as cluster,
                 ):
-                    figures = _measure(cluster, EVENTS[name], scale, has_loop=not is_etcd(program))
+                    figures = _measure(cluster, EVENTS[name], scale)
                 rows.append([name, f"{scale:g}", label(program), *figures])
                 click.echo(rows[-1], err=True)
     click.echo(table(_HEAD, rows))
