@@ -21,11 +21,12 @@ FAULTS: Final = (
 _PROMPT_FAULTS: Final = (*["reset_in_flight"] * 6, "kill", "stop")
 _UPSTREAM_FAULTS: Final = (*_PROMPT_FAULTS, "power_cut", "pause", "block_upstream", "block_upstream", "cut_from_peers")
 APPLICATIONS: Final = (
-    *("json", "watches", "readers", "cached", "keep_alives", "permissions"),
+    *("json", "watches", "readers", "cached", "keep_alives", "leases", "permissions"),
     *("locks", "observers", "counters", "monitoring", "maintenance"),
 )
 _LOCKS: Final = ("lock", "election", "semaphore", "shared")
 _SLOW_HEARTBEATS: Final = "--heartbeat-interval=200"
+_CERTIFICATES: Final = {"has_auth": True, "has_certificates": True}
 _GATEWAY: Final = ("gateway", "start", "--retry-delay=2s")
 _UNSHARED: Final = "--share-watches=false"
 _REGISTERED: Final = "--advertise-client-url=proxy:2379 --resolver-prefix=proxies --resolver-ttl=5"
@@ -45,6 +46,8 @@ class Plan:
     size: int = 1
     is_unattended: bool = False
     has_auth: bool
+    #: Whether clients of the proxy have certificates that name users.
+    has_certificates: bool = False
     member_flags: tuple[str, ...]
     #: The proxy's command and flags, or nothing if there is no proxy.
     proxy_command: tuple[str, ...] = ()
@@ -121,9 +124,8 @@ def _draw(seed: int, focus: str, rng: random.Random) -> Plan:
         seed=seed,
         focus=focus,
         has_auth=rng.random() < 0.25,
-        member_flags=(
-            *_some(rng, ("--snapshot-count=30 --snapshot-catchup-entries=5",), 0.6),
-            *_some(rng, ("--watch-progress-notify-interval=2s", "--auth-token-ttl=10"), 0.5),
+        member_flags=_some(
+            rng, ("--snapshot-count=30 --snapshot-catchup-entries=5", "--watch-progress-notify-interval=2s"), 0.6
         ),
         latency_seconds=rng.choice((0.0002, 0.001, 0.005)),
         window_bytes=rng.choice((16 << 10, 256 << 10, 4 << 20)),
@@ -161,31 +163,31 @@ def _behind_proxy(plan: Plan, rng: random.Random, size: int, has_cache: bool = F
         seconds_between_faults=rng.choice((0.4, 0.8)),
         fault_durations_seconds=(0.1, 0.3, 1.0) if size == 1 else (0.3, 1.0, 4.0),
     )
-    return replace(plan, **changes)
+    plan = replace(plan, **changes)
+    # Tokens then expire under the streams that were opened with them.
+    return replace(plan, member_flags=(*plan.member_flags, *_some(rng, ("--auth-token-ttl=2",), 0.5 * plan.has_auth)))
 
 
-def _watches(plan: Plan, rng: random.Random, size: int, has_auth: bool = False) -> Plan:
+def _watches(plan: Plan, rng: random.Random, size: int = 1, **changes: Any) -> Plan:
     """Focus on the watches that a proxy shares, pauses and resumes."""
-    applications = ("writer", "writer", "watches", *_some(rng, ("readers",), 0.4), "permissions")
-    return _behind_proxy(plan, rng, size, has_auth=has_auth, applications=applications, padded_values=0.3)
+    applications = ("writer", "writer", "watches", "permissions", *_some(rng, ("readers", "compactions"), 0.4))
+    plan = replace(plan, has_auth=False, applications=applications, padded_values=0.3)
+    return _behind_proxy(plan, rng, size, **changes)
 
 
-def _forwarding(plan: Plan, rng: random.Random, size: int, has_cache: bool = False, has_auth: bool = False) -> Plan:
+def _forwarding(plan: Plan, rng: random.Random, applications: tuple[str, ...], size: int = 1, **changes: Any) -> Plan:
     """Focus on the proxy's calls, keep-alives and cache."""
-    others = ("cached", "cached") if has_cache else _some(rng, ("json", "locks observers", "monitoring"), 0.6)
-    applications = ("writer", "keep_alives", "permissions", *" ".join(others).split())
-    plan = _behind_proxy(plan, rng, size, has_cache, has_auth=has_auth, applications=applications, padded_values=0.1)
-    if rng.random() < 0.3:
-        plan = replace(plan, proxy_command=(*plan.proxy_command, _REGISTERED))
-    return plan
+    plan = replace(plan, applications=("writer", "permissions", *applications), padded_values=0.1)
+    plan = _behind_proxy(plan, rng, size, "cached" in applications, **changes)
+    return replace(plan, proxy_command=plan.proxy_command + (_REGISTERED,) * ("registration" in applications))
 
 
 def _whole_api(plan: Plan, rng: random.Random, has_namespace: bool = False, is_read_only: bool = False) -> Plan:
     """Focus on the proxy's treatment of every kind of request. The workload has keys in and around each namespace."""
     namespace = rng.choice((b"a", b"ab", b"n/", b"team/")) if has_namespace else b""
     plan = _behind_proxy(plan, rng, 1, not namespace, namespace=namespace, has_auth=False, uses_whole_api=True)
-    command = ("proxy", "--proxy=readonly") if is_read_only else plan.proxy_command
-    return replace(plan, proxy_command=command, fault_seconds=4.0, seconds_between_faults=1.5, calm_seconds=0.0)
+    command = ("proxy", "--proxy=readonly", "--cache-bytes=100000") if is_read_only else plan.proxy_command
+    return replace(plan, proxy_command=command, fault_seconds=4.0, seconds_between_faults=0.8, calm_seconds=0.0)
 
 
 def _recipes(plan: Plan, rng: random.Random, applications: tuple[str, ...], lock_names: tuple[str, ...]) -> Plan:
@@ -210,6 +212,7 @@ def _life_cycle(plan: Plan, rng: random.Random, procedures: tuple[str, ...], is_
         is_unattended=is_unattended,
         has_auth=plan.has_auth and not is_unattended,
         member_flags=(*plan.member_flags, _SLOW_HEARTBEATS, *_some(rng, ("--pre-vote=false",), 0.2)),
+        proxy_command=("grpc-proxy", "start") if "restore" in procedures else (),
         splits=0.0,
         applications=("writer",),
         pause_seconds=1.0,
@@ -235,6 +238,7 @@ def _mixed(plan: Plan, rng: random.Random) -> Plan:
             *plan.member_flags,
             *_some(rng, ("--heartbeat-interval=200", "--corrupt-check-time=7s --compact-hash-check-time=3s"), 0.6),
             *_some(rng, ("--max-connection-age=8s", "--pre-vote=false", "--enable-lease-checkpoint"), 0.12),
+            *_some(rng, ("--auth-token-ttl=10",), 0.4),
         ),
         proxy_command=proxy,
         namespace=b"" if has_cache or proxy in ((), _GATEWAY) else rng.choice((b"", b"team/")),
@@ -262,24 +266,24 @@ def _focus(narrow: Callable[..., Plan], **options: Any) -> tuple[str, Callable[[
 
 #: Consecutive seeds take these in turn, so that a short campaign reaches every part.
 _ROTATION: Final = (
-    _focus(_watches, size=1),
+    _focus(_watches),
     _focus(_whole_api, has_namespace=True),
     _focus(_recipes, applications=("locks", "locks"), lock_names=("shared", "semaphore")),
-    _focus(_forwarding, size=1, has_cache=True, has_auth=True),
+    _focus(_forwarding, applications=("cached", "cached", "keep_alives"), has_auth=True),
     _focus(_life_cycle, procedures=("forget_last_writes", "restart_degraded", "replace")),
     _focus(_watches, size=3),
     _focus(_whole_api, is_read_only=True),
-    _focus(_recipes, applications=("locks", "observers", "counters"), lock_names=("election", "lock")),
-    _focus(_forwarding, size=3),
+    _focus(_recipes, applications=("locks", "observers", "compactions"), lock_names=("election", "lock")),
+    _focus(_forwarding, applications=("locks", "observers", "registration"), namespace=b"team/"),
+    _focus(_watches, has_auth=True, namespace=b"team/"),
+    _focus(_recipes, applications=("writer", "readers", "counters", "leases", "compactions"), lock_names=()),
+    _focus(_forwarding, applications=("watches", "cached", "keep_alives", "json"), **_CERTIFICATES),
     _focus(_life_cycle, procedures=("damage", "force", "restore")),
-    _focus(_watches, size=1, has_auth=True),
-    _focus(_recipes, applications=("writer", "readers", "counters", "keep_alives"), lock_names=()),
-    _focus(_life_cycle, procedures=("interrupt_replacement", "replace", "resize"), is_unattended=False),
+    _focus(_forwarding, applications=("json", "keep_alives", "observers", "locks", "monitoring"), size=3),
     _focus(_whole_api, has_namespace=True),
-    _focus(_forwarding, size=1, has_cache=True),
+    _focus(_life_cycle, procedures=("interrupt_replacement", "replace", "resize"), is_unattended=False),
+    _focus(_watches),
     _focus(_life_cycle, procedures=("alternate_outages", "roll_back", "start_afresh")),
-    _focus(_watches, size=1),
-    _focus(_whole_api),
     _focus(_life_cycle, procedures=("resize", "copy_volumes")),
     _focus(_mixed),
 )

@@ -12,6 +12,7 @@ from typing import Any, Final
 import trio
 
 from tests.sim.program.applications import Applications, prepare
+from tests.sim.program.certificates import with_certificates
 from tests.sim.program.faults import Faults
 from tests.sim.program.history import SETTLING_SECONDS, History
 from tests.sim.program.plan import make_plan
@@ -56,7 +57,7 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
 
 
 async def _run(world: World) -> None:
-    with trio.fail_after(_LONGEST_RUN_SECONDS):
+    with trio.fail_after(_LONGEST_RUN_SECONDS), with_certificates(world):
         operator, faults = Operator(world), Faults(world)
         if world.plan.uses_whole_api:
             with observed(world) as oracle:

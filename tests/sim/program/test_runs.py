@@ -15,6 +15,7 @@ pytestmark = pytest.mark.slow
 SHORT = {
     "size": 3,
     "has_auth": False,
+    "has_certificates": False,
     "member_flags": (),
     "namespace": b"",
     "spares_proxy": False,

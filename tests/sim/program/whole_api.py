@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import count, islice
 from typing import Any, Final
 from unittest.mock import patch
 
@@ -35,7 +36,8 @@ from tests.sim.reference.oracle import Oracle
 from tests.sim.trace import Violation
 from tests.sim.workload import Send, Workload
 
-_CLIENTS: Final = 2
+_CLIENTS: Final = 5
+_MOST_REQUESTS: Final = 600
 _TIMEOUT_SECONDS: Final = 2.0
 _STREAMS: Final = ("RangeStream", "LeaseKeepAlive")
 #: The methods that a read-only proxy serves whatever the request.
@@ -70,9 +72,14 @@ def observed(world: World) -> Iterator[Oracle]:
 
 async def use_whole_api(world: World, oracle: Oracle, faults: Faults) -> None:
     """Run the workload under faults. Then check that every member serves again."""
-    workload = Workload(oracle, world.plan.seed, has_certificates=False)
+    # Each has its own mix of requests. The proxy treats each kind separately, so variety counts for more than depth.
+    drawn = (Workload(oracle, seed, has_certificates=False) for seed in count(100 * world.plan.seed))
+    workloads = [next(drawn), *islice((one for one in drawn if not one.generator.uses_auth), _CLIENTS - 1)]
     await until(lambda: world.servers[-1].is_ready)
     end_at = KERNEL.now + world.plan.fault_seconds
+
+    def is_over() -> bool:
+        return KERNEL.now > end_at or world.trace.counts["operations"] > _MOST_REQUESTS
 
     async def run_clients() -> None:
         async with (
@@ -82,8 +89,8 @@ async def use_whole_api(world: World, oracle: Oracle, faults: Faults) -> None:
             trio.open_nursery() as nursery,
         ):
             router = _Router(world, oracle, partial(_call, member), partial(_call, proxy), partial(_post, http))
-            for _ in range(_CLIENTS):
-                nursery.start_soon(workload.run_client, router.send, lambda: KERNEL.now > end_at)
+            for workload in workloads:
+                nursery.start_soon(workload.run_client, router.send, is_over)
 
     async def check_all_serve() -> None:
         for machine in world.servers:
@@ -98,7 +105,7 @@ async def use_whole_api(world: World, oracle: Oracle, faults: Faults) -> None:
 
     world.applications = [process := spawn("app1", world.add_host("app1"), run_clients)]
     faults.begin()
-    await until(lambda: KERNEL.now > end_at)
+    await until(is_over)
     faults.end()
     faults.repair_all()
     await until(lambda: not process.is_alive)

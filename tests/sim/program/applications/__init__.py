@@ -12,6 +12,7 @@ import trio
 
 from tests.sim.program.applications import (
     cached,
+    keep_alives,
     keys,
     leases,
     locks,
@@ -35,7 +36,10 @@ _TASKS: Final = {
     "watches": (watches.watch_on_one_stream, watches.watch_on_one_stream),
     "readers": (readers.list_then_watch, readers.mirror),
     "cached": (cached.read_serializably,),
-    "keep_alives": (leases.keep_alive,),
+    "keep_alives": (keep_alives.keep_alive,),
+    "leases": (leases.hold_leases,),
+    "compactions": (keys.compact,),
+    "registration": (operations.unregister_proxy,),
     "permissions": (permissions.trespass,),
     "locks": (locks.hold_locks, locks.hold_locks),
     "observers": (observers.observe_election,),
@@ -51,9 +55,9 @@ async def prepare(world: World) -> None:
     async def attempt() -> None:
         async with world.client(world.members[0].url) as client:
             if world.has_auth:
-                await permissions.add_limited_user(client)
+                await permissions.add_limited_user(client, world.plan.namespace)
             if "keep_alives" in world.plan.applications:
-                await leases.grant_leases(client)
+                await keep_alives.grant_leases(client)
 
     await keep_trying("cannot prepare the applications", RECOVERY_SECONDS, attempt)
 

@@ -10,7 +10,9 @@ from typing import Any, Final
 
 import trio
 
+from dualmode import AsyncClient
 from dualmode.client.status import CallError
+from tests.sim.program.certificates import common_name
 from tests.sim.program.history import History
 from tests.sim.program.system.kernel import KERNEL
 from tests.sim.program.world import World
@@ -49,8 +51,13 @@ class Application:
             self.urls = [world.proxy.url]
         else:
             self.urls = self.rng.sample(world.endpoints, len(world.endpoints))
-        self.user = self.rng.choice(("app", "root"))
-        self.client = world.client(*self.urls, user=self.user, auto_sync_interval=self.rng.choice((None, None, 5.0)))
+        #: Whether the proxy logs in for this client.
+        self.uses_certificate = common_name(world) == "app"
+        if self.uses_certificate:
+            self.user, self.client = "app", AsyncClient(*self.urls)
+        else:
+            self.user, sync_seconds = self.rng.choice(("app", "root")), self.rng.choice((None, None, 5.0))
+            self.client = world.client(*self.urls, user=self.user, auto_sync_interval=sync_seconds)
 
     async def pause(self, factor: float = 1.0) -> None:
         """Sleep for a random time, which grows with the number of pauses so far to bound the cost of a run."""
@@ -70,5 +77,6 @@ class Application:
 
     def check_break(self, what: str, error: CallError) -> None:
         """Raise Violation if a stream that has had a response failed, although the proxy had to resume it."""
-        if self.world.plan.spares_proxy and not self.world.has_auth:  # A restarted member rejects simple tokens.
+        has_own_token = self.world.has_auth and not self.uses_certificate  # A restarted member rejects it.
+        if self.world.plan.spares_proxy and not has_own_token:
             raise Violation(f"{self.name}: the proxy did not resume {what}: {error.message}")

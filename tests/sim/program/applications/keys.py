@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
 import httpx
@@ -17,6 +18,7 @@ from tests.judge.operations import Outcome
 from tests.judge.traffic import Keys, Traffic
 from tests.sim.program.applications.application import Application
 from tests.sim.program.history import CHECKED
+from tests.sim.program.system.kernel import KERNEL
 from tests.sim.program.world import PASSWORD
 
 FEW: Final = Keys(tuple(CHECKED + b"a%d" % number for number in range(5)), CHECKED + b"a", CHECKED + b"b")
@@ -71,7 +73,7 @@ async def write_json(app: Application) -> None:
         async def send(request: Any) -> Any:
             _, path, response_class = _METHODS[type(request)]
             token = ""
-            if app.world.has_auth:
+            if app.world.has_auth and not app.uses_certificate:
                 login = await post("/v3/auth/authenticate", json.dumps({"name": app.user, "password": PASSWORD}))
                 token = json.loads(login)["token"]
             return json_format.Parse(
@@ -117,3 +119,18 @@ async def _send_requests(app: Application, send: Callable[[Any], Awaitable[Any]]
         async with trio.open_nursery() as burst:
             for _ in range(_BURST_REQUESTS):
                 burst.start_soon(history.call, send, get_large)
+
+
+async def compact(app: Application) -> None:
+    """Compact almost the whole history, so that it overtakes any reader that a fault holds up."""
+    history = app.history
+
+    def draw(_: int) -> Any:
+        return pb.CompactionRequest(revision=max(1, history.store.revision - app.rng.choice((1, 1, 5))))
+
+    async with app.world.client(*app.urls) as root:
+        send = partial(root.cluster.call, "/etcdserverpb.KV/Compact")
+        while not app.shared.is_over:
+            if not history.is_settled(KERNEL.now):
+                await history.call(lambda request: send(request, pb.CompactionResponse, repeatable=False), draw)
+            await trio.sleep(app.rng.expovariate(1))

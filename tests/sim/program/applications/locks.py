@@ -128,21 +128,33 @@ async def _attempt(app: Application, name: str, hold: Callable[[], Awaitable[boo
 
 
 async def _hold_by_recipe(app: Application, name: str, lock: Any, share: float) -> bool:
-    # Both ways to take a lock yield a handle in a block.
-    if (block := lock if app.rng.random() < 0.5 else await lock.hold()) is None:
+    """Take the lock in one of the three ways, and use it."""
+    if (way := app.rng.randrange(3)) == 0:
+        if not await lock.acquire(timeout=app.rng.choice((0, _WAIT_SECONDS, _WAIT_SECONDS))):
+            return False
+        try:
+            await _use(app, name, lock, share)
+        finally:
+            await lock.release()
+        return True
+    if (block := lock if way == 1 else await lock.hold()) is None:
         return False
     async with block as held:
-        await _check_queue(app, name, held)
-        if name == "election":
-            await held.proclaim(f"{app.name} at {KERNEL.now}")
-        await _hold(app, name, share, held.lease.id, lambda: held.is_held)
-        if share == 1:
-            await _write_fenced(app, name, held)
-        if app.rng.random() < 0.05:
-            await _lose_key(app, held)
+        await _use(app, name, held, share)
     if held.is_held:
         raise Violation(f"{app.name} holds the {name} after its block")
     return True
+
+
+async def _use(app: Application, name: str, held: Any, share: float) -> None:
+    await _check_queue(app, name, held)
+    if name == "election":
+        await held.proclaim(f"{app.name} at {KERNEL.now}")
+    await _hold(app, name, share, held.lease.id, lambda: held.is_held)
+    if share == 1:
+        await _write_fenced(app, name, held)
+    if app.rng.random() < 0.08:
+        await _lose_key(app, held)
 
 
 def _queue_at(app: Application, name: str, revision: int) -> list[Any]:
@@ -175,6 +187,8 @@ async def _lose_key(app: Application, held: Any) -> None:
     await app.client.delete(held.key)
     if not await held.wait_lost(_TTL_SECONDS + 0.1) and held.is_held:
         raise Violation(f"{app.name} has not noticed that its key was deleted")
+    if (await app.client.transact(held.condition, then=[])).succeeded:
+        raise Violation(f"the condition of {held} holds without its key")
 
 
 async def _write_fenced(app: Application, name: str, held: Any) -> None:

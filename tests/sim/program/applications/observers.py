@@ -16,7 +16,7 @@ from tests.sim.trace import Violation
 
 async def observe_election(app: Application) -> None:
     """Observe the election. Each reported leader must have been the oldest candidate at some revision, in order."""
-    by_recipe = app.name.startswith("app1") if app.world.proxy is None else app.rng.random() < 0.3
+    by_recipe = app.name.startswith("app1")
     while not app.shared.is_over:
         with app.may_fail("an observer"), suppress(CompactedError):
             await (_observe_by_recipe if by_recipe else _observe_by_service)(app)

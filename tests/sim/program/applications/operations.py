@@ -12,6 +12,7 @@ from dualmode import AsyncClient
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
 from tests.sim.program.applications.application import Application
+from tests.sim.program.liveness import RECOVERY_SECONDS, NotYetError, keep_trying
 from tests.sim.program.system.kernel import KERNEL
 from tests.sim.trace import Violation
 
@@ -90,3 +91,22 @@ async def _add_or_remove_user(client: AsyncClient, name: str) -> None:
         await client.users.permissions_of(name)
         await client.users.revoke_permission(name, name)
         await client.users.revoke_role(name, name)
+
+
+async def unregister_proxy(app: Application) -> None:
+    """Revoke the lease of the proxy's registration. The proxy must register again, and list only itself."""
+
+    async def registered_lease(other_than: int) -> int:
+        found = [kv.lease async for kv in app.client.scan("proxies/")]
+        urls = [url for member in await app.client.members() for url in member.client_urls]
+        if len(found) > 1 or any("proxy" not in url for url in urls):
+            raise Violation(f"the proxy has registered with the leases {found}, and lists {urls}")
+        if found in ([], [other_than]) or len(urls) != 1:
+            raise NotYetError(f"the leases are {found}, and the URLs {urls}")
+        return found[0]
+
+    lease_id = await keep_trying("the proxy does not register", RECOVERY_SECONDS, lambda: registered_lease(0))
+    await trio.sleep(app.rng.uniform(0, app.world.plan.fault_seconds))
+    with suppress(CallError):
+        await app.client.revoke_lease(lease_id)
+        await keep_trying("the proxy does not register again", RECOVERY_SECONDS, lambda: registered_lease(lease_id))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+import trio
+
 from dualmode import AsyncClient, errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
@@ -11,22 +13,24 @@ from tests.judge.operations import brief
 from tests.sim.program.applications.application import Application
 from tests.sim.program.applications.cached import READS
 from tests.sim.program.applications.keys import FEW, MANY
+from tests.sim.program.certificates import common_name
 from tests.sim.program.history import WATCH
 from tests.sim.program.world import PASSWORD
 from tests.sim.trace import Violation
 
 #: This user has access only to the keys in `FEW`.
 LIMITED: Final = "limited"
+_CACHE_SECONDS: Final = 5
 _REFUSALS: Final = (errors.PERMISSION_DENIED.message, errors.USER_EMPTY.message)
 
 
-async def add_limited_user(client: AsyncClient) -> None:
+async def add_limited_user(client: AsyncClient, namespace: bytes) -> None:
     """Add the user `LIMITED`, or finish adding it."""
     if LIMITED not in await client.users.names():
         await client.users.add(LIMITED, PASSWORD)
     if LIMITED not in await client.users.roles():
         await client.users.add_role(LIMITED)
-    await client.users.grant_permission(LIMITED, FEW.low, prefix=True)
+    await client.users.grant_permission(LIMITED, namespace + FEW.low, prefix=True)
     await client.users.grant_role(LIMITED, LIMITED)
 
 
@@ -34,9 +38,9 @@ async def trespass(app: Application) -> None:
     """Read and watch as the limited user and without a token. Exactly the permitted requests must succeed."""
     if not app.world.has_auth:
         return
-    async with app.world.client(*app.urls, user=LIMITED) as limited, AsyncClient(*app.urls) as anonymous:
+    async with app.world.client(*app.urls, user=LIMITED) as limited, AsyncClient(*app.urls) as tokenless:
         while not app.shared.is_over:
-            client = app.rng.choice((limited, limited, anonymous))
+            client, user = app.rng.choice(((limited, LIMITED), (tokenless, common_name(app.world))))
             if app.rng.random() < 0.5:
                 request, attempt = app.rng.choice(READS), _is_read_served
             else:
@@ -45,10 +49,29 @@ async def trespass(app: Application) -> None:
                 request, attempt = pb.WatchCreateRequest(key=low, range_end=high, **flags), _is_watch_served
             with app.may_fail("a request with few permissions"):
                 is_served = await attempt(client, request)
-                if is_served not in (None, client is limited and request.key.startswith(FEW.low)):
+                if is_served not in (None, user == "app" or (user == LIMITED and request.key.startswith(FEW.low))):
                     outcome = "served" if is_served else "refused"
-                    raise Violation(f"{app.name}: {brief(request)} was {outcome}; with a token: {client is limited}")
+                    raise Violation(f"{app.name}: {brief(request)} was {outcome} for the user {user}")
             await app.pause(3)
+        if "cached" in app.world.plan.applications:
+            with app.may_fail("a change of permissions"):
+                await _lose_permission(app, limited)
+
+
+async def _lose_permission(app: Application, limited: AsyncClient) -> None:
+    """Read a key, and lose the permission for it. The cache must not serve it for long."""
+    world, key = app.world, app.name.encode()
+    request = pb.RangeRequest(key=key, serializable=True)
+    with world.disturbed():
+        async with world.client(world.members[0].url) as root:
+            await root.users.grant_permission(LIMITED, world.plan.namespace + key)
+            await _is_read_served(limited, request)
+            await root.users.revoke_permission(LIMITED, world.plan.namespace + key)
+    for _ in range(_CACHE_SECONDS + 1):
+        await trio.sleep(1)
+        if not await _is_read_served(limited, request):
+            return
+    raise Violation(f"{app.name} can still read a key {_CACHE_SECONDS + 1} s after losing the permission")
 
 
 async def _is_read_served(client: AsyncClient, request: Any) -> bool:

@@ -53,7 +53,7 @@ class _Watch:
         bounds, filters = choose(_RANGES), choose(_FILTERS)
         self._flags = {name: choose((False, True)) for name in _FLAGS}
         start = max(history.first_revision, history.store.revision + rng.choice((0, 0, 0, -2, -5, -15, -40, 3))) + 1
-        bounds = _UNSHARED_RANGE if rng.random() < 0.03 else bounds
+        bounds = _UNSHARED_RANGE if rng.random() < 0.06 else bounds
         self._check_from = lambda revision: WatchCheck(history.store, *bounds, revision, filters)
         self.check = self._check_from(start)
         #: Whether the server chooses the first revision, and has not done so yet.
@@ -166,6 +166,8 @@ class _Watches:
         rng = self._app.rng
         if rng.random() < 0.25 and self._watches:
             self._send(pb.WatchRequest(progress_request={}))
+        elif rng.random() < 0.1 and (taken := [one for one, watch in self._watches.items() if not watch.is_cancelled]):
+            self._send(pb.WatchRequest(create_request={"key": _QUIET_KEY, "watch_id": rng.choice(taken)}))
         elif len(self._watches) >= _MOST_WATCHES:
             self._cancel(rng.choice(list(self._watches)))
         else:
@@ -187,6 +189,8 @@ class _Watches:
         if response.canceled and "invalid auth token" in response.cancel_reason:
             app.client.cluster.forget_token(self._stream.metadata)
             return False
+        if "duplicate watch ID" in response.cancel_reason:
+            return True
         if not response.created:
             await app.history.reach(response.header.revision)
         if watch_id == _ALL and not response.canceled:  # The progress of all watches that were confirmed before it.
