@@ -29,7 +29,7 @@ from dualmode.config.settings import MemberSettings, ProxySettings
 from dualmode.errors import IncompleteDataError, StartError
 from dualmode.runtime import platform
 from dualmode.runtime.garbage_collection import collector_paused, freeze_memory
-from dualmode.runtime.lazy_imports import skip_httpx_command_line
+from dualmode.runtime.lazy_imports import import_structlog_alone, skip_httpx_command_line
 
 if TYPE_CHECKING:
     from dualmode.proxy.workers.worker import Worker
@@ -59,7 +59,8 @@ def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], ru
     platform.require_posix("run a member or a proxy")
     choice = choose(loaded)
     with collector_paused():
-        from dualmode.runtime import log, python_reports  # structlog takes longer to import than all of the above.
+        import_structlog_alone()
+        from dualmode.runtime import log, python_reports
 
     log.configure(choice.settings.log.level, choice.settings.log.form, choice.settings.log.outputs)
     for notice in choice.notices:

@@ -23,6 +23,7 @@ def test_a_member_starts_without_importing_rarely_needed_libraries():
     loaded = set(result.stdout.split())
     assert "dualmode.member.start" in loaded
     assert loaded.isdisjoint({"httpx", "h11", "h2", "wsproto", "prometheus_client", "bcrypt", "jwt", "yaml"})
+    assert "dualmode.member.unattended.starter" not in loaded
 
 
 @pytest.mark.slow
@@ -33,3 +34,16 @@ def test_a_server_does_not_load_the_command_line_of_httpx():
     )
     result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
     assert set(result.stdout.split()).isdisjoint({"click", "pygments"})
+
+
+@pytest.mark.slow
+def test_structlog_is_imported_without_asyncio_and_rich_and_all_three_still_work():
+    program = (
+        "import sys; from dualmode.runtime.lazy_imports import import_structlog_alone; import_structlog_alone(); "
+        "print({'structlog', 'asyncio', 'rich'} & sys.modules.keys()); "
+        "import asyncio, rich.console, structlog; asyncio.run(structlog.get_logger().ainfo('logged'))"
+    )
+    result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
+    loaded, line = result.stdout.splitlines()
+    assert loaded == "{'structlog'}"
+    assert "logged" in line

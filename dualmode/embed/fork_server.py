@@ -32,6 +32,7 @@ from importlib import import_module
 from typing import Final, NoReturn, TypedDict
 
 from dualmode.runtime.garbage_collection import collector_paused
+from dualmode.runtime.lazy_imports import import_structlog_alone
 
 #: The parent's own children may keep the control socket open, so its exit is detected by polling.
 _PARENT_CHECK_SECONDS: Final = 0.1
@@ -65,6 +66,7 @@ class ForkServer:
         """Import what the given modes need. A failure is reported in response to each request."""
         try:
             with collector_paused():
+                import_structlog_alone()
                 for module in ("main", "start", "lifecycle", *(f"{mode}.start" for mode in modes)):
                     import_module(f"dualmode.{module}")
         except Exception as error:  # A dependency is missing, or was built for another Python.

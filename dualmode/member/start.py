@@ -31,7 +31,6 @@ from dualmode.member.server import MemberServer
 from dualmode.member.starting import Addresses, Starter, Supervision
 from dualmode.member.unattended.reporter import report_route
 from dualmode.member.unattended.reports import REPORT_PATH
-from dualmode.member.unattended.starter import UnattendedStarter
 from dualmode.member.watch.revocation import WatchRevoker
 from dualmode.peer.client import PeerClient
 from dualmode.peer.dial import Dialer, local_address, peer_client_tls
@@ -62,9 +61,16 @@ async def run(settings: MemberSettings, *, ready: Callable[[], None]) -> None:
     A failed start raises `StartError` or `StorageError` and leaves nothing running. Later, the first fatal error is
     raised. An unattended member instead runs again after it was removed or its data became unusable.
     """
-    unattended = settings.cluster.unattended
-    starter: Starter = ManualStarter(settings) if unattended is None else UnattendedStarter(settings, unattended)
+    starter = _starter(settings)
     await starter.conduct(partial(_run_once, settings, starter, ready))
+
+
+def _starter(settings: MemberSettings) -> Starter:
+    if settings.cluster.unattended is None:
+        return ManualStarter(settings)
+    from dualmode.member.unattended.starter import UnattendedStarter  # deferred: a manual member never needs it
+
+    return UnattendedStarter(settings, settings.cluster.unattended)
 
 
 async def _run_once(settings: MemberSettings, starter: Starter, ready: Callable[[], None]) -> None:

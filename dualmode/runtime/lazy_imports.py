@@ -21,9 +21,11 @@ from typing import Any
 
 
 class _LazyModule(ModuleType):
-    """A stand-in that imports the real module on first attribute access. It is never put in `sys.modules`."""
+    """A stand-in that imports the real module on first attribute access."""
 
     def __getattr__(self, name: str) -> Any:
+        if sys.modules.get(self.__name__) is self:
+            del sys.modules[self.__name__]
         found = getattr(import_module(self.__name__), name)
         setattr(self, name, found)
         return found
@@ -46,3 +48,21 @@ def skip_httpx_command_line() -> None:
     """Keep httpx from loading its command line, which takes 2 MB wherever click, rich and Pygments are installed."""
     modules: dict[str, Any] = sys.modules
     modules.setdefault("httpx._main", None)  # This makes the import fail, which httpx expects without those packages.
+
+
+def import_structlog_alone() -> None:
+    """Import structlog without asyncio, rich and Twisted, which take three times as long as structlog itself.
+
+    It needs asyncio only in its `async` methods, and the others for optional features. Only for a process that does
+    nothing but run a server.
+    """
+    modules: dict[str, Any] = sys.modules
+    stand_ins = {"asyncio": lazily("asyncio"), "rich": None, "twisted": None}
+    added = stand_ins.keys() - modules.keys()
+    modules.update({name: stand_ins[name] for name in added})
+    try:
+        import_module("structlog")
+    finally:
+        for name in added:
+            if modules[name] is stand_ins[name]:
+                del modules[name]
