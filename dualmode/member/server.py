@@ -366,7 +366,7 @@ class MemberServer:
         self.range_stream = RangeStream(replica, self.kv.large_responses)
         passwords = Passwords(settings.auth.bcrypt_cost, VerifiedPasswords(secrets.token_bytes(32)))
         self.announcer = Announcer(replica, self.request_ids.next, self.peers.server_version)
-        self.etcd_members = EtcdMembers(replica, self.peer_client, self.peers.server_version, self.request_ids.next)
+        self.etcd_members = EtcdMembers(replica, self.peer_client, self.peers, self.request_ids.next)
         self.auth = AuthService(
             replica, accounts, self.access, self.management.tokens, passwords, self.announcer.has_old_members
         )

@@ -12,6 +12,7 @@ from typing import Final
 import trio
 
 from dualmode.errors import PeerError, RpcError
+from dualmode.member.replica.peers import Peers
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import missing_checks
 from dualmode.member.state.missing_checks import (
@@ -90,13 +91,12 @@ class EtcdMembers:
         self,
         replica: Replica,
         client: PeerClient,
-        server_version: Callable[[int], str | None],
+        peers: Peers,
         next_request_id: Callable[[], int],
     ) -> None:
-        """Create the tracker. `server_version` returns the version that a peer reported when it last connected."""
         self._replica = replica
         self._client = client
-        self._server_version = server_version
+        self._peers = peers
         self._next_request_id = next_request_id
         #: By member ID: the version that the peer reported, and its etcd release (None for dualmode).
         self._known: dict[int, tuple[str, str | None]] = {}
@@ -142,9 +142,11 @@ class EtcdMembers:
         return missing == recorded.checks
 
     async def _is_known(self, member: Member) -> bool:
-        reported = self._server_version(member.id)
+        reported = self._peers.server_version(member.id)
         if reported is None:
             return False
+        if self._peers.runs_dualmode(member.id):
+            self._known[member.id] = reported, None
         if member.id in self._known and self._known[member.id][0] == reported:
             return True
         for url in member.peer_urls:

@@ -10,7 +10,7 @@ it reports the one it is configured for (`--highest-cluster-version`), or the cl
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 import trio
@@ -47,6 +47,11 @@ def cluster_version_of(versions: Mapping[int, str | None]) -> str | None:
         return None
     major, minor = min(known)
     return f"{major}.{minor}.0"
+
+
+def can_rise(current: str | None, highest: str) -> bool:
+    """Return whether the cluster version is below `highest`, beyond which this member never raises it."""
+    return current is None or release_of(current) < release_of(highest)
 
 
 def next_version(current: str | None, decided: str | None, downgrade_target: str) -> str | None:
@@ -89,9 +94,6 @@ class VersionMonitor:
         self._announcer = announcer
         self._highest = highest
         self._wake = WakeUp()
-        #: By member ID; None if the member did not respond to the last check.
-        self.versions: dict[int, str | None] = {}
-        self.on_version: Callable[[], None] = lambda: None
         replica.leadership.on_change.append(self._on_leadership)
 
     def _on_leadership(self, is_leading: bool) -> None:
@@ -108,23 +110,26 @@ class VersionMonitor:
                 await self._check()
 
     async def _check(self) -> None:
-        await self._query_all()
         applier = self._replica.applier
-        decided, target = cluster_version_of(self.versions), applier.downgrade.target_version
+        if not applier.downgrade.target_version and not can_rise(applier.membership.cluster_version, self._highest):
+            return
+        versions = await self._query_all()
+        decided, target = cluster_version_of(versions), applier.downgrade.target_version
         proposed = next_version(applier.membership.cluster_version, decided, target)
         if not self._replica.is_leader:
             return
         try:
             if proposed is not None:
                 await self._announcer.announce_version(proposed)
-            elif target and is_downgrade_complete(self.versions, target):
+            elif target and is_downgrade_complete(versions, target):
                 await self._announcer.end_downgrade()
         except RpcError as error:
             _log.warning(
                 "failed to update the cluster version; retrying", cluster_version=proposed, error=error.message
             )
 
-    async def _query_all(self) -> None:
+    async def _query_all(self) -> dict[int, str | None]:
+        """Return each member's version by its ID, or None if it did not respond."""
         own = reported_release(self._highest, self._replica.applier.membership.cluster_version)
         versions: dict[int, str | None] = {self._replica.node.id: own}
         async with trio.open_nursery() as nursery:
@@ -132,7 +137,7 @@ class VersionMonitor:
                 if member.id not in versions:
                     versions[member.id] = None
                     nursery.start_soon(self._query, member, versions)
-        self.versions = versions
+        return versions
 
     async def _query(self, member: Member, versions: dict[int, str | None]) -> None:
         for url in member.peer_urls:

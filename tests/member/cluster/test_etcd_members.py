@@ -91,7 +91,9 @@ class FakeCluster:
             ),
             pending=SimpleNamespace(propose_encoded=self.propose),
         )
-        self.monitor = EtcdMembers(replica, SimpleNamespace(version=self.version), self.versions.get, lambda: 9)  # type: ignore[arg-type]
+        self.identified: set[int] = set()
+        peers: Any = SimpleNamespace(server_version=self.versions.get, runs_dualmode=self.identified.__contains__)
+        self.monitor = EtcdMembers(replica, SimpleNamespace(version=self.version), peers, lambda: 9)  # type: ignore[arg-type]
 
     def propose(self, data: bytes, request_id: int, checks: int, reply: Any) -> None:
         assert read(data) == (checks, request_id) == (checks, 9)
@@ -107,6 +109,16 @@ class FakeCluster:
     def set_release(self, member: int, release: str, is_dualmode: bool = False) -> None:
         self.versions[member] = release
         self.version_responses[member] = {"etcdserver": release} | ({"dualmode": "1.0"} if is_dualmode else {})
+
+
+async def test_a_peer_that_has_identified_its_data_directory_is_not_queried() -> None:
+    cluster = FakeCluster()
+    cluster.missing_checks.set(RANGES)  # It stays recorded while any peer is unknown.
+    cluster.versions |= {2: "3.6.0", 3: "3.6.0"}
+    cluster.identified |= {2, 3}
+    await cluster.monitor.check()
+    await cluster.monitor.check()
+    assert cluster.proposed == [0]
 
 
 async def test_no_validation_check_is_disabled_for_dualmode_peers() -> None:
