@@ -125,12 +125,13 @@ class Segment:
         count, start = end - at, sum(lengths[:at])
         chunks: list[bytes] = []
         for key, kv in changes.items():
-            place = bisect_left(keys, key, at, end)
-            stop = start + sum(lengths[at:place])
-            chunks.append(elements[start:stop])
-            at, start = place, stop
-            if place < end and keys[place] == key:
-                at, start = place + 1, stop + lengths[place]
+            if at < end and keys[at] < key:  # unchanged records come first
+                place = bisect_left(keys, key, at, end)
+                stop = start + sum(lengths[at:place])
+                chunks.append(elements[start:stop])
+                at, start = place, stop
+            if at < end and keys[at] == key:
+                at, start = at + 1, start + lengths[at]
                 count -= 1
             if kv:
                 chunks.append(element_of(kv))

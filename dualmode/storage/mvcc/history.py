@@ -21,6 +21,8 @@ PAUSE: Final[Version] = (0, 0, b"", False)
 _FETCH_RECORDS: Final = 512
 #: The length of the revision at the end of a history row's key.
 _REVISION_BYTES: Final = 16
+#: The suffix that, after a history prefix, sorts after all versions of the key.
+_AFTER_VERSIONS: Final = b"\xff" * (_REVISION_BYTES + 1)
 #: The number of history rows read at a time, enough for a page of 500 keys.
 _CHUNK_ROWS: Final = 512
 #: The number of records fetched between two checks of a byte limit.
@@ -135,29 +137,27 @@ def changed_since(
     end = rows.HISTORY_END if high is None else rows.history_prefix(high)
     was: dict[bytes, bytes] = {}
     found: list[tuple[bytes, bytes]] = []
-    newer = settled = b""  # the last keys seen with a version above, and at or below, `revision`
+    newer = key = b""  # the history prefix and the key that were last seen with a version above `revision`
     looked_at = 0
     while position < end:
         chunk = backend.rows(position, end, _CHUNK_ROWS)
         for row, mark in chunk:
+            if row < position:
+                continue
             prefix = row[:-_REVISION_BYTES]
-            if prefix == settled:
+            position = prefix + tail  # skips the key's other versions above `revision`
+            if row < position:
+                newer, key = prefix, rows.key_of_history(prefix)
+                was[key] = b""
                 continue
-            if row[-_REVISION_BYTES:] < tail:
-                if prefix != newer:
-                    newer = prefix
-                    was[rows.key_of_history(prefix)] = b""
-                continue
-            settled = prefix
+            position = prefix + _AFTER_VERSIONS
             if prefix == newer and not mark:
-                found.append((rows.key_of_history(prefix), rows.revision_row(*rows.history_of(row)[1:])))
+                found.append((key, rows.revision_row_of(row)))
         looked_at += len(chunk)
         if looked_at + len(found) * _RECORD_ROWS > max_rows:
             return None
         if len(chunk) < _CHUNK_ROWS:
             break
-        # Skip the last key's older versions if it is settled, or else its remaining newer ones.
-        position = prefix_end(settled) if prefix == settled else prefix + tail
     for first in range(0, len(found), _MEASURED_RECORDS):
         some = found[first : first + _MEASURED_RECORDS]
         for (key, _), record in zip(some, _fetch(backend, [row for _, row in some]), strict=True):

@@ -114,6 +114,12 @@ def history_row_of(key: bytes, record_name: bytes) -> bytes:
     return history_prefix(key) + inverted[:8] + inverted[9:17]
 
 
+def revision_row_of(row: bytes) -> bytes:
+    """Return the key of a put's revision row from the key of its history row."""
+    revision = row[-16:].translate(_INVERTED)
+    return b"R" + revision[:8] + b"_" + revision[8:]
+
+
 def deletion_rows(keys: list[bytes], main: int, first_sub: int) -> tuple[list[bytes], list[bytes]]:
     """Return the revision row keys and history row keys for deleting `keys` at one revision."""
     lead, tail = b"R%b_" % main.to_bytes(8, "big"), _KEY_END + (_UINT64 - main).to_bytes(8, "big")
