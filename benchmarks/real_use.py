@@ -26,6 +26,8 @@ WATCHED_KEYS: Final = 500
 _LARGE_KEYS, _LARGE_BYTES = 200, 100_000
 #: Historical reads lag by this many revisions. The minimum allows for Puts that are still in flight.
 _MIN_LAG, _MAX_LAG = 200, 2000
+#: Overwriting these keys displaces 16 MB of previous values.
+_FAR_KEYS, _FAR_VALUE_BYTES = 2000, 8000
 _PAGE_KEYS, _TXN_KEYS, _QUEUE_JOBS = 500, 50, 10
 #: The maximum size of a response without records, and of a record without its value.
 _HEADER_BYTES, _RECORD_BYTES = 80, 60
@@ -74,6 +76,12 @@ class Requests:
         self._list_revision = client.Range(key=PREFIX, range_end=END, limit=_PAGE_KEYS).header.revision
         put_all(client, [prefix + b"%06d" % number for number in range(KEYS)] * 2, self._value())
 
+    def fall_behind(self, client: Client) -> None:
+        """Overwrite every key, and then make more changes elsewhere than dualmode's undo log holds."""
+        self._list_revision = client.Range(key=PREFIX).header.revision
+        put_all(client, [key(number) for number in range(KEYS)], self._value())
+        put_all(client, [b"far/%06d" % number for number in range(_FAR_KEYS)] * 2, bytes(_FAR_VALUE_BYTES))
+
     def _key(self, limit: int = KEYS) -> bytes:
         return key(self._rng.randrange(limit))
 
@@ -105,6 +113,9 @@ class Requests:
 
     def get_later_page(self) -> Script:
         return self._page(self._list_revision)
+
+    def get_adjacent_far_behind(self) -> Script:
+        return _read(self._interval(_PAGE_KEYS, revision=self._list_revision), _PAGE_KEYS)
 
     def get_old_version(self) -> Script:
         return _read(pb.RangeRequest(key=self._key(), revision=self._recent_revision()), 1)

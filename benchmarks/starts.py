@@ -1,4 +1,4 @@
-"""Measure the time from starting a member to its first Put, and the time of a graceful shutdown.
+"""Measure the time to the first Put after starting one member, and after starting three that were killed together.
 
 The rows alternate, so that other load on the machine affects all equally. CPU time covers the server's whole life.
 Bytecode is compiled before the first round, as it would be by an installation.
@@ -6,6 +6,7 @@ Bytecode is compiled before the first round, as it would be by an installation.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import signal
@@ -16,15 +17,18 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
+from pathlib import Path
 from typing import Final
 
 import click
 
-from benchmarks.programs import member_command
-from benchmarks.tables import table
+from benchmarks.programs import label, member_command
+from benchmarks.tables import comparison, table
+from tests.interop.clusters.cluster import Cluster
 from tests.interop.processes import free_port
 
 _POLL_SECONDS: Final = 0.002
+_TIMEOUT_SECONDS: Final = 60.0
 _BODY: Final = b'{"key":"YQ==","value":"YQ=="}'
 _REQUEST: Final = b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"
 #: Prints (start, stop) seconds for two embedded members. It needs a new process, as only the first member imports.
@@ -43,6 +47,15 @@ def start_and_stop(began):
     return served - began, stopped - served
 print(json.dumps([start_and_stop(began), start_and_stop(time.perf_counter())]))
 """
+#: The libraries that every member needs. The time includes the interpreter's start, but not its exit.
+_DEPENDENCIES: Final = """
+import gc, os
+gc.disable()
+import google.protobuf.message_factory, google_crc32c, hpack, rocksdict, structlog, trio
+os._exit(0)
+"""
+_MEMBER: Final = "`dualmode member`"
+_IMPORT: Final = "Importing its dependencies alone"
 
 
 def environment(directory: str) -> dict[str, str]:
@@ -71,9 +84,7 @@ def run_server(command: tuple[str, ...], environ: dict[str, str]) -> tuple[float
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )
-        port = int(client.rpartition(":")[2])
-        while not _is_put_accepted(port):
-            time.sleep(_POLL_SECONDS)
+        _wait_for_put(int(client.rpartition(":")[2]))
         served = time.perf_counter()
         server.send_signal(signal.SIGTERM)
         _, status, usage = os.wait4(server.pid, 0)
@@ -81,9 +92,43 @@ def run_server(command: tuple[str, ...], environ: dict[str, str]) -> tuple[float
         return served - began, time.perf_counter() - served, usage.ru_utime + usage.ru_stime
 
 
+def restart_seconds(cluster: Cluster) -> float:
+    """Kill all members, start them together, and return the seconds until one chosen member accepts a Put."""
+    for name in cluster.members:
+        cluster.kill(name)
+    began = time.perf_counter()
+    for member in cluster.members.values():
+        cluster.launch(member)
+    _wait_for_put(next(iter(cluster.members.values())).client_port)
+    seconds = time.perf_counter() - began
+    for member in cluster.members.values():
+        member.running.wait_ready()
+    return seconds
+
+
+def measure_restarts(etcd: str, directory: Path, rounds: int) -> dict[str, float]:
+    """Return the median milliseconds of `restart_seconds` for three members of each program."""
+    with contextlib.ExitStack() as stack:
+        clusters = {}
+        for number, program in enumerate((etcd, "plain")):
+            (directory / str(number)).mkdir()
+            cluster = clusters[label(program)] = Cluster(directory / str(number), has_relays=False)
+            stack.enter_context(cluster).start_new(dict.fromkeys("abc", member_command(program)))
+        runs = [{name: restart_seconds(cluster) for name, cluster in clusters.items()} for _ in range(rounds)]
+    return {name: statistics.median(run[name] for run in runs) * 1000 for name in clusters}
+
+
+def _wait_for_put(port: int) -> None:
+    deadline = time.monotonic() + _TIMEOUT_SECONDS
+    while not _is_put_accepted(port):
+        if time.monotonic() > deadline:
+            raise click.ClickException(f"no Put succeeded within {_TIMEOUT_SECONDS:g} s of the start")
+        time.sleep(_POLL_SECONDS)
+
+
 def _is_put_accepted(port: int) -> bool:
     try:
-        with socket.create_connection(("127.0.0.1", port)) as connection:
+        with socket.create_connection(("127.0.0.1", port), _TIMEOUT_SECONDS) as connection:
             connection.sendall(_REQUEST % (len(_BODY), _BODY))
             return b" 200 " in connection.recv(4096)
     except ConnectionError:
@@ -94,9 +139,13 @@ def measure(etcd: str, environ: dict[str, str]) -> dict[str, tuple[float, ...]]:
     """Measure each way of starting a member once."""
     script = subprocess.run([sys.executable, "-c", _PROGRAM], env=environ, capture_output=True, check=True)
     first, later = json.loads(script.stdout)
+    began = time.perf_counter()
+    subprocess.run([sys.executable, "-c", _DEPENDENCIES], env=environ, check=True)
+    import_seconds = time.perf_counter() - began
     return {
         "`etcd`": run_server(member_command(etcd), environ),
-        "`dualmode member`": run_server(member_command("plain"), environ),
+        _MEMBER: run_server(member_command("plain"), environ),
+        _IMPORT: (import_seconds,),
         "`dualmode.Member()`, the first in a process": first,
         "`dualmode.Member()`, a later one": later,
     }
@@ -106,16 +155,19 @@ def measure(etcd: str, environ: dict[str, str]) -> dict[str, tuple[float, ...]]:
 @click.option("--etcd", metavar="PATH", default="etcd", help="The etcd to compare with; etcd is 3.5.1 from PyPI.")
 @click.option("--rounds", default=20, help="Starts of each kind.")
 def main(etcd: str, rounds: int) -> None:
-    """Measure the time from starting a member to its first Put, and the time of a graceful shutdown."""
+    """Measure the time to start and stop one member, and to restart three."""
     samples: dict[str, list[tuple[float, ...]]] = defaultdict(list)
     with tempfile.TemporaryDirectory() as directory:
-        environ = environment(directory)
+        environ = environment(f"{directory}/bytecode")
         measure(etcd, environ)
         for _ in range(rounds):
             for name, times in measure(etcd, environ).items():
                 samples[name].append(times)
-    rows = [
-        [name, *(statistics.median(column) * 1000 for column in zip(*runs, strict=True))]
-        for name, runs in samples.items()
-    ]
+        restarts = measure_restarts(etcd, Path(directory), rounds)
+    medians = {
+        name: [statistics.median(column) * 1000 for column in zip(*runs, strict=True)] for name, runs in samples.items()
+    }
+    rows = [[name, *figures] for name, figures in medians.items()]
     click.echo(table(["Started", "First Put, ms", "Stop, ms", "CPU, ms"], rows))
+    click.echo(f"\nFirst Put / import of the dependencies alone: {medians[_MEMBER][0] / medians[_IMPORT][0]:.2f}\n")
+    click.echo(comparison("First Put, ms", {"Three members killed and started together": restarts}))

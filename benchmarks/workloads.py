@@ -7,6 +7,7 @@ import re
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,7 +24,7 @@ from benchmarks.real_use import Requests
 from benchmarks.reference.deployment import Deployment, started
 from benchmarks.tables import Rows, ratio, table
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import connect
+from tests.interop.grpc_client import Client, connect
 from tests.interop.servers import Server
 
 
@@ -34,8 +35,8 @@ class Workload:
     operation: Callable[[Requests], Script]
     #: Whether Puts are mixed into the operations.
     has_puts: bool = False
-    #: If set, the first page of a list is read and the keys under this prefix are written before the measurement.
-    written_during_list: bytes = b""
+    #: Runs before the measurement, to create the history that the operations read.
+    prepare: Callable[[Requests, Client], None] = lambda requests, client: None
     #: The watches of each additional connection, and the number of events that each operation causes.
     watches: Sequence[Sequence[Any]] = ()
     events: int = 0
@@ -47,8 +48,7 @@ class Workload:
         """Connect to a filled member. `shape` is the number of connections and of calls in flight on each."""
         with connect(member) as client:
             requests = Requests(client.Range(key=b"-").header.revision)
-            if self.written_during_list:
-                requests.begin_list(client, self.written_during_list)
+            self.prepare(requests, client)
         connections, streams = map(int, shape.split("x"))
         if self.is_json:  # HTTP/1.1 has one request in flight on a connection.
             connections, streams = connections * streams, 1
@@ -72,8 +72,15 @@ WORKLOADS: Final = {
     "Get 500 adjacent keys": Workload(Requests.get_adjacent, has_puts=True),
     "Get 500 keys at a recent revision": Workload(Requests.get_recent_page, has_puts=True),
     "Get one key at an older revision": Workload(Requests.get_old_version, has_puts=True),
-    "Get a later page of 500 keys, other keys written": Workload(Requests.get_later_page, True, b"other/"),
-    "Get a later page of 500 keys, all overwritten twice": Workload(Requests.get_later_page, True, real_use.PREFIX),
+    "Get a later page of 500 keys, other keys written": Workload(
+        Requests.get_later_page, True, partial(Requests.begin_list, prefix=b"other/")
+    ),
+    "Get a later page of 500 keys, all overwritten twice": Workload(
+        Requests.get_later_page, True, partial(Requests.begin_list, prefix=real_use.PREFIX)
+    ),
+    "Get 500 adjacent keys at a revision far behind": Workload(
+        Requests.get_adjacent_far_behind, True, Requests.fall_behind
+    ),
     "Get the first key after a random key": Workload(Requests.get_next, has_puts=True),
     "Get the newest of 1,000 keys": Workload(Requests.get_newest, has_puts=True),
     "Get the oldest key after a random key": Workload(Requests.get_oldest, has_puts=True),
