@@ -311,7 +311,7 @@ class MemberServer:
         applier.alarms.load()
         applier.downgrade.load()
         applier.missing_checks.load()
-        self.management.accounts.load()
+        self.management.reload()
         self.lessor.load(self.store.leases.all())
         if self.prefix_quotas is not None:
             self.prefix_quotas.start_over()

@@ -97,7 +97,7 @@ class SimpleTokens:
         self._tokens = {text: token for text, token in self._tokens.items() if token.caller.username != username}
 
     def clear(self) -> None:
-        """Invalidate all tokens, because authentication was disabled."""
+        """Invalidate all tokens."""
         self._tokens = {}
 
     def _drop_expired(self, now: float) -> None:

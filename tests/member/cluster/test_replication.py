@@ -278,6 +278,24 @@ async def test_a_follower_installs_a_snapshot_while_serving_a_watch(tmp_path: Pa
         await group.assert_converged()
 
 
+@pytest.mark.parametrize("is_changed", [True, False])
+async def test_a_password_change_inside_a_snapshot_invalidates_simple_tokens(tmp_path: Path, is_changed: bool) -> None:
+    async with running_group(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
+        leader, follower = await group.leader(), await group.follower()
+        await submit(leader, pb.AuthUserAddRequest(name="app", hashedPassword="b2xk"))
+        await group.assert_converged()
+        tokens, accounts = follower.management.tokens, follower.management.accounts
+        token = tokens.assign("app", accounts.revision, "a" * 16, follower.store.applied_index)
+        group.isolate(follower)
+        if is_changed:
+            await submit(leader, pb.AuthUserChangePasswordRequest(name="app", hashedPassword="bmV3"))
+        await write_and_compact_log(group, leader, 40)
+        group.heal()
+        await group.assert_converged()
+        assert group.snapshots_sent
+        assert (tokens.caller_of(token, accounts.revision) is None) == is_changed
+
+
 async def test_a_member_that_restarts_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
     async with running_group(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
         name = group.name_of(await group.follower())

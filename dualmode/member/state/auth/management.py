@@ -39,7 +39,7 @@ class Tokens(Protocol):
         """Invalidate a user's tokens, after the user was deleted or the password was changed."""
 
     def clear(self) -> None:
-        """Invalidate all tokens, after authentication was disabled."""
+        """Invalidate all tokens."""
 
 
 class Management:
@@ -65,6 +65,16 @@ class Management:
             requests.AUTH_ROLE_DELETE: self._role_delete,
             requests.AUTH_ROLE_REVOKE_PERMISSION: self._role_revoke_permission,
         }
+
+    def reload(self) -> None:
+        """Read the accounts from a snapshot that has replaced the store.
+
+        A snapshot does not show which tokens its changes have invalidated, so any change invalidates all of them.
+        """
+        revision = self.accounts.revision
+        self.accounts.load()
+        if self.accounts.revision != revision:
+            self.tokens.clear()
 
     # --- Enabling, disabling and logging in ----------------------------------------------------------------------
 
