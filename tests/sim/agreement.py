@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import trio
@@ -9,7 +10,7 @@ import trio
 from tests.sim.membership_changes import Operator
 from tests.sim.node import MemberProcess
 from tests.sim.reference.oracle import Oracle
-from tests.sim.stored_state import check_stored_history, check_stored_state
+from tests.sim.stored_state import check_compacted, check_history, check_member
 from tests.sim.trace import Violation
 from tests.sim.world import World
 
@@ -29,7 +30,7 @@ async def wait_for_convergence(world: World, operator: Operator) -> None:
                 world.start(node)
             leader = world.leader
             if leader is not None and (members := _members(world, leader)) and _have_converged(members, leader):
-                return compare(members, world.oracle)
+                return compare(members, world.oracle, world.rng)
             await trio.sleep(0.1)
     raise Violation(f"the cluster does not recover: {[_describe(process) for process in world.processes]}")
 
@@ -60,7 +61,7 @@ def _describe(process: MemberProcess) -> str:
     )
 
 
-def compare(members: list[MemberProcess], oracle: Oracle) -> None:
+def compare(members: list[MemberProcess], oracle: Oracle, rng: random.Random) -> None:
     """Raise Violation unless all members have the same state and it matches the model."""
     first = replicated_state(members[0])
     for process in members:
@@ -71,8 +72,9 @@ def compare(members: list[MemberProcess], oracle: Oracle) -> None:
             raise Violation(
                 f"{process.node.name} is at revision {process.member.store.revision}, not {oracle.revision}"
             )
-        check_stored_state(process.node.name, process.member, oracle)
-        check_stored_history(process.node.name, process.member, oracle)
+        check_member(process.node.name, process.member, oracle)
+        check_history(process.node.name, process.member.store, oracle, rng)
+        check_compacted(process.node.name, process.member.store, oracle)
 
 
 def replicated_state(process: MemberProcess) -> dict[str, Any]:
@@ -82,8 +84,5 @@ def replicated_state(process: MemberProcess) -> dict[str, Any]:
     return {
         "hash": member.store.hash_by_revision(0),
         "members": membership.members(),
-        "removed": membership.removed,
         "version": membership.cluster_version,
-        "voters": tuple(sorted(member.replica.conf_state.voters)),
-        "learners": tuple(sorted(member.replica.conf_state.learners)),
     }

@@ -15,12 +15,15 @@ from tests.differential.methods import METHODS
 from tests.sim.credentials import AS_ROOT, Metadata, credentials_of
 from tests.sim.node import MemberProcess
 from tests.sim.reference.accounts import Identity
+from tests.sim.reference.calls import brief
 from tests.sim.reference.oracle import Oracle
 from tests.sim.streams import ClientStream
 from tests.sim.trace import Violation
 
 #: Below the members' request timeout.
 _TIMEOUT_SECONDS: Final = 2.0
+#: Far above that timeout and the duration of the faults. A member that stays up must respond within this time.
+PATIENT_SECONDS: Final = 40.0
 
 
 class _Task:
@@ -93,21 +96,28 @@ async def call_member(
     request: Any,
     identity: Identity = AS_ROOT,
     timeout_seconds: float = _TIMEOUT_SECONDS,
+    on_arrival: Callable[[], None] = lambda: None,
 ) -> Any:
     """Call an RPC and return its response. Raises its `RpcError`, or `ConnectionError` if the outcome is unknown."""
     network = process.node.network
     await trio.sleep(network.delay_seconds)
     if not process.is_alive:
         raise ConnectionError
+    on_arrival()
     send = _call_stream if method in ("RangeStream", "LeaseKeepAlive") else _call_unary
     with trio.move_on_after(timeout_seconds) as scope:
+        process.calls[task := _Task(scope)] = None
         try:
             result = await send(process, method, request, identity)
         except RpcError as error:
             result = error
+        finally:
+            del process.calls[task]
         await trio.sleep(network.delay_seconds)
     if scope.cancelled_caught and process.is_alive:
         process.node.trace.note(f"{method} timeout", process.node.name)
+        if timeout_seconds == PATIENT_SECONDS:
+            raise Violation(f"{process.node.name} never responds to {method} {brief(request)}")
     if scope.cancelled_caught or not process.is_alive:  # A response from a process that has died meanwhile is lost.
         raise ConnectionError
     if not isinstance(result, RpcError):

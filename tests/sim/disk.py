@@ -73,6 +73,7 @@ class Disk:
             former.has_quota,
             former.ignores_syncs,
         )
+        self.files.on_change = former.on_change
         former.is_gone, former.before_change = True, None
         del system_calls.MACHINES[self._mount]
         self._generation += 1

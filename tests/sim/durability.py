@@ -1,4 +1,4 @@
-"""The check that a member vouches only for what it has synced.
+"""The checks that a member vouches only for what it has synced, and recovers exactly that.
 
 A vote or an acknowledgement that precedes its sync loses data only if the power fails within milliseconds and further
 faults follow, which few runs achieve. Every message is therefore compared with the synced part of the sender's log.
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from dualmode.raft import HardState, Message, MessageType
+from dualmode.raft import HardState, MemoryStorage, Message, MessageType
 from tests.sim.trace import Violation
 
 if TYPE_CHECKING:
@@ -23,31 +23,67 @@ class SyncedLog:
         self._name = process.node.name
         self._node = process.member.replica.node
         self._wal: Any = process.opened.wal
+        self._receiver = process.member.snapshot_receiver
         storage = process.opened.raft_storage
         #: The synced hard state, last index and term of each entry. A start syncs all that it has read.
         self._state = storage.hard_state
-        self._last_index = storage.last_index()
-        self._terms = {index: storage.term(index) for index in range(storage.first_index(), self._last_index + 1)}
+        self.last_index = storage.last_index()
+        self._terms = {index: storage.term(index) for index in range(storage.first_index() - 1, self.last_index + 1)}
         self._appended_terms: dict[int, int] = {}
+        self._end = (self.last_index, self._terms[self.last_index])
+        #: The last entries, and the terms with their votes, that the log has had since its last sync.
+        self._ends = {self._end}
+        self._votes = {(self._state.term, self._state.vote)}
+        #: The index of the last membership change that the member has begun to apply.
+        self.change_index = 0
         self._follow_log()
         self._check_messages(process.transport)
 
+    def check_recovered(self, name: str, storage: MemoryStorage) -> None:
+        """Raise Violation unless a log that was read after a crash is one that this member had since its last sync."""
+        state, end = storage.hard_state, (storage.last_index(), storage.term(storage.last_index()))
+        if end not in self._ends:
+            raise Violation(f"{name} recovers a log that ends with (index, term) {end}, not {sorted(self._ends)}")
+        if (state.term, state.vote) not in self._votes:
+            raise Violation(f"{name} recovers {state}, not one of the terms and votes {sorted(self._votes)}")
+        if state.commit < self.change_index:
+            raise Violation(f"{name} forgets that the membership change in entry {self.change_index} is committed")
+
+    def has(self, index: int, term: int) -> bool:
+        """Return whether an entry is synced, or precedes a snapshot that is."""
+        return index <= self.last_index and self._terms.get(index, term) == term
+
     def _follow_log(self) -> None:
         wal = self._wal
-        append, mark_synced = wal.append, wal._mark_synced
+        append, save_snapshot, mark_synced = wal.append, wal.save_snapshot, wal._mark_synced
 
         def appended(entries: Sequence[Any], hard_state: HardState | None = None) -> bool:
+            self._ends.update((entry.index, entry.term) for entry in entries)
+            if hard_state is not None:
+                self._votes.add((hard_state.term, hard_state.vote))
             must_sync: bool = append(entries, hard_state)
             self._appended_terms.update((entry.index, entry.term) for entry in entries)
+            if entries:
+                self._end = (entries[-1].index, entries[-1].term)
             return must_sync
+
+        def saved_snapshot(index: int, term: int, conf_state: bytes | None = None) -> None:
+            if self._receiver.is_installing:
+                self._terms, self._end = {index: term}, (index, term)
+                self._ends.add(self._end)
+            save_snapshot(index, term, conf_state)
 
         def synced() -> None:
             mark_synced()
             self._terms.update(self._appended_terms)
             self._appended_terms.clear()
-            self._state, self._last_index = HardState(*wal._state or ()), wal.last_index
+            self._state, self.last_index = HardState(*wal._state or ()), wal.last_index
+            self._votes = {(self._state.term, self._state.vote)}
+            # A snapshot replaces the log only once a hard state commits it.
+            if not self._receiver.is_installing or self._state.commit >= self._end[0]:
+                self._ends = {self._end}
 
-        wal.append, wal._mark_synced = appended, synced
+        wal.append, wal.save_snapshot, wal._mark_synced = appended, saved_snapshot, synced
 
     def _check_messages(self, transport: Any) -> None:
         send = transport.send
@@ -70,13 +106,13 @@ class SyncedLog:
             raise Violation(f"{self._name} sends {kind.name} in term {message.term} before the sync")
         if message.term != node.term:
             return  # The entries in memory may have been replaced since.
-        if kind is MessageType.APPEND_RESPONSE and not message.reject and not self._has(message.index):
+        if kind is MessageType.APPEND_RESPONSE and not message.reject and not self._has_rafts(message.index):
             raise Violation(f"{self._name} acknowledges entry {message.index} before the sync")
         own = node.core.tracker.progress.get(node.id)
-        if node.leader == node.id and own is not None and not self._has(own.match):
+        if node.leader == node.id and own is not None and not self._has_rafts(own.match):
             raise Violation(f"{self._name} counts its own copy of entry {own.match} before the sync")
 
-    def _has(self, index: int) -> bool:
+    def _has_rafts(self, index: int) -> bool:
         """Return whether the entry that Raft has at `index` is synced."""
         log = self._node.core.log
-        return index <= self._last_index and (index < log.first_index() or self._terms.get(index) == log.term(index))
+        return index <= self.last_index and (index < log.first_index() or self._terms.get(index) == log.term(index))

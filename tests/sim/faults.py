@@ -31,6 +31,7 @@ class FaultInjector:
             "restart": self._restart,
             "isolate the leader": self._isolate_leader,
             "isolate one": self._isolate_one,
+            "isolate a follower": self._isolate_follower,
             "partition": self._split,
             "one-way partition": self._one_way,
             "flapping link": self._flapping_link,
@@ -57,7 +58,7 @@ class FaultInjector:
         }
         self._aimed_counts: Counter[str] = Counter()
         self._nursery: trio.Nursery | None = None
-        world.ledger.on_moment = world.network.on_moment = self._aim
+        world.on_moment.append(self._aim)
 
     async def run(self, seconds: float) -> None:
         """Inject the plan's faults for `seconds`."""
@@ -77,14 +78,13 @@ class FaultInjector:
                 finally:
                     self._nursery = None
 
-    def _aim(self, moment: str, member_id: int) -> None:
+    def _aim(self, moment: str, node: Node) -> None:
         """Inject the faults that the plan aims at a moment which a member has just reached, some of the time."""
         world, rng = self._world, self._rng
         for name in (name for aimed_at, name in world.plan.aimed_faults if aimed_at == moment):
             if self._nursery is None or self._aimed_counts[moment] >= _AIMED_PER_MOMENT or rng.random() < 0.6:
                 continue
             self._aimed_counts[moment] += 1
-            node = next(node for node in world.nodes.values() if node.member_id == member_id)
             world.trace.note("aimed fault", f"{name} at {moment} on {node.name}")
             if name == "crash during a file operation":
                 node.crash_at_change(rng.randrange(rng.choice((4, 25))), rng.random() < 0.5)
@@ -166,7 +166,9 @@ class FaultInjector:
 
     # --- The network --------------------------------------------------------------------------------------------
 
-    def _partition_between(self, ones: list[Node], others: list[Node], is_one_way: bool = False) -> None:
+    def _partition_between(
+        self, ones: list[Node], others: list[Node], is_one_way: bool = False, seconds: float | None = None
+    ) -> None:
         network = self._world.network
         self._world.trace.note("partition")
         for one in ones:
@@ -174,7 +176,7 @@ class FaultInjector:
                 network.cut(one.member_id, other.member_id)
                 if not is_one_way:
                     network.cut(other.member_id, one.member_id)
-        network.later(self._rng.choice((0.3, 1.0, 3.0)), network.heal)
+        network.later(seconds or self._rng.choice((0.3, 1.0, 3.0)), network.heal)
 
     async def _isolate_leader(self) -> None:
         if (leader := self._world.leader) is not None:
@@ -182,6 +184,16 @@ class FaultInjector:
 
     async def _isolate_one(self) -> None:
         await self._isolate(self._rng.choice(list(self._world.nodes.values())))
+
+    async def _isolate_follower(self) -> None:
+        """Cut off one follower at a time, so that the others keep writing and it falls behind."""
+        leader = self._world.leader
+        if followers := [process.node for process in self._world.processes if process is not leader]:
+            seconds = self._rng.choice((0.2, 0.4, 0.8))
+            follower = self._rng.choice(followers)
+            others = [node for node in self._world.nodes.values() if node is not follower]
+            self._partition_between([follower], others, seconds=seconds)
+            await trio.sleep(seconds)
 
     async def _isolate(self, one: Node) -> None:
         self._partition_between([one], [node for node in self._world.nodes.values() if node is not one])

@@ -145,6 +145,8 @@ class FileSystem:
         self.ignores_syncs = False
         #: Called before every modification.
         self.before_change: Callable[[], None] | None = None
+        #: Called before that, and only observes.
+        self.on_change: Callable[[], None] = lambda: None
 
     # --- Lookup -------------------------------------------------------------------------------------------------
 
@@ -172,6 +174,8 @@ class FileSystem:
 
     def will_change(self, needs_space: bool = False) -> None:
         """Run the fault hooks that precede a modification."""
+        if not self.is_gone:
+            self.on_change()
         if self.before_change is not None:
             self.before_change()
         if self.is_gone:

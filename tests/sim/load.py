@@ -6,8 +6,8 @@ from typing import Any
 
 import trio
 
-from tests.sim.calls import checked_call
-from tests.sim.contenders import Contender
+from tests.sim.calls import PATIENT_SECONDS, checked_call
+from tests.sim.contenders import Contender, observe_election
 from tests.sim.large_store import fill_store
 from tests.sim.leases import LeaseHolder
 from tests.sim.membership_changes import Operator
@@ -29,12 +29,14 @@ class Load:
         plan = world.plan
         self._world = world
         self._rng = world.fork("load")
-        self._workload = Workload(world.oracle, plan.seed, is_light=plan.has_large_store)
+        self._workload = Workload(world.oracle, plan.seed, is_light=plan.has_large_store, focus=plan.focus)
         keys = self._workload.generator.keys
         self._watchers = [WatchClient(world, f"watcher {number}", keys) for number in range(plan.watchers)]
         self._holders = [LeaseHolder(world, f"holder {number}") for number in range(plan.lease_holders)]
         self._contenders = [Contender(world, f"contender {number}") for number in range(plan.contenders)]
         self.operator = Operator(world)
+        #: The calls that wait for a response after their clients have moved on.
+        self._patient_calls = 0
 
     def start(self, fault_phase: trio.Nursery, whole_run: trio.Nursery) -> None:
         """Start the clients. Those in the first nursery stop when the faults end."""
@@ -46,18 +48,35 @@ class Load:
         if world.plan.has_large_store:
             fault_phase.start_soon(fill_store, world, self._workload.generator.wide_deletion)
         if world.plan.changes_members:
-            fault_phase.start_soon(self.operator.run)
+            for _ in range(1 + (world.plan.focus == "membership")):
+                fault_phase.start_soon(self.operator.run)
+        if self._contenders:
+            whole_run.start_soon(observe_election, world)
         for watcher in self._watchers:
             whole_run.start_soon(watcher.run)
 
     async def _send(self, method: str, request: Any, identity: Identity) -> Any:
         process = await self._world.any_voter(self._rng)
-        plan = self._world.plan
-        timeout_seconds = self._rng.choice((plan.shortest_timeout_seconds, plan.shortest_timeout_seconds, 2.0))
-        return await checked_call(self._world.oracle, process, method, request, identity, timeout_seconds)
+        world, result, has_ended = self._world, None, trio.Event()
+        timeout_seconds = world.plan.shortest_timeout_seconds
+        # A keep-alive waits for a leader for as long as its client does.
+        if self._rng.random() < 0.5 or method == "LeaseKeepAlive":
+            return await checked_call(world.oracle, process, method, request, identity, timeout_seconds)
+
+        async def call_patiently() -> None:
+            nonlocal result
+            result = await checked_call(world.oracle, process, method, request, identity, PATIENT_SECONDS)
+            self._patient_calls -= 1
+            has_ended.set()
+
+        self._patient_calls += 1
+        world.nursery.start_soon(call_patiently)
+        with trio.move_on_after(timeout_seconds):
+            await has_ended.wait()
+        return result
 
     async def finish(self) -> None:
-        """Wait until all short leases have expired and all watches have caught up. Raises Violation."""
+        """Wait until short leases have expired, calls have ended and watches have caught up. Raises Violation."""
         oracle = self._world.oracle
         with trio.move_on_after(_LEASE_EXPIRY_SECONDS) as scope:
             while any(ttl_seconds <= _EXPIRING_TTL_SECONDS for ttl_seconds in oracle.state.leases.values()):
@@ -66,6 +85,8 @@ class Load:
                 await trio.sleep(0.2)
         if scope.cancelled_caught:
             raise Violation("abandoned leases did not expire")
+        while self._patient_calls:  # noqa: ASYNC110 - the clock is simulated
+            await trio.sleep(0.2)
         for watcher in self._watchers:
             await watcher.finish()
 
@@ -75,5 +96,5 @@ class Load:
             holder.check()
         counts = self._world.trace.counts
         counts["revisions"] = self._world.oracle.revision
-        counts["watch events"] = sum(one.events for watcher in self._watchers for one in watcher.checks)
+        counts["watch events"] = sum(watcher.events for watcher in self._watchers)
         counts["leases"] = sum(len(holder.held) for holder in self._holders)

@@ -8,7 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from dualmode.api import etcdserverpb as pb
 from dualmode.raft import Entry, EntryType, Message, MessageType
+from tests.sim.reference.oracle import decode_entry
 
 MOMENTS: Final = (
     "campaign",
@@ -26,6 +28,10 @@ MOMENTS: Final = (
     "deletion",
     "lease revocation",
     "start",
+    "account change",
+    "log truncated",
+    "paused entry",
+    "snapshot installed",
 )
 _BY_MESSAGE: Final = {
     (MessageType.VOTE, False): "campaign",
@@ -36,8 +42,11 @@ _BY_MESSAGE: Final = {
     (MessageType.APPEND_RESPONSE, True): "rejected append",
     (MessageType.SNAPSHOT, False): "snapshot sent",
 }
-#: The tags of the fields of an InternalRaftRequest.
-_BY_FIRST_BYTE: Final = {b"\x2a": "deletion", b"\x3a": "compaction", b"\x4a": "lease revocation"}
+_BY_REQUEST: Final = {
+    pb.DeleteRangeRequest: "deletion",
+    pb.CompactionRequest: "compaction",
+    pb.LeaseRevokeRequest: "lease revocation",
+}
 
 
 def moment_of_message(message: Message) -> str | None:
@@ -50,5 +59,7 @@ def moments_of_entries(entries: Sequence[Entry], stage: str) -> Iterator[str]:
     for entry in entries:
         if entry.type != EntryType.NORMAL:
             yield f"membership change {stage}"
-        elif entry.data[:1] in _BY_FIRST_BYTE:
-            yield _BY_FIRST_BYTE[entry.data[:1]]
+        elif stage == "applied":
+            kind = type(decode_entry(entry.data)[1])
+            if kind in _BY_REQUEST or kind.__name__.startswith("Auth"):
+                yield _BY_REQUEST.get(kind, "account change")

@@ -34,13 +34,20 @@ _RESOLUTION_SECONDS = 0.0005
 class Network:
     """The links between all members. `processes` holds the running members by ID."""
 
-    def __init__(self, clock: Clock, rng: random.Random, trace: Trace, on_sent: Callable[[Message], None]) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        rng: random.Random,
+        trace: Trace,
+        on_sent: Callable[[Message], None],
+        on_moment: Callable[[str, int], None],
+    ) -> None:
         self._clock = clock
         self._rng = rng
         self.trace = trace
         self.on_sent = on_sent
         #: Called with one of `moments.MOMENTS` and the ID of the member that has reached it.
-        self.on_moment: Callable[[str, int], None] = lambda moment, member_id: None
+        self.on_moment = on_moment
         self.processes: dict[int, MemberProcess] = {}
         #: The members that behave as etcd does.
         self.etcd_ids: set[int] = set()

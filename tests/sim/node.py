@@ -20,7 +20,7 @@ from dualmode.errors import NoSpaceError, StartError, StorageError
 from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.peering import Peering
 from dualmode.member.replica.environment import Environment
-from dualmode.member.replica.open_member import Bootstrap, open_member
+from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.server import MemberServer
 from dualmode.member.state import identity
 from dualmode.peer.interface import PeerIdentity
@@ -33,6 +33,9 @@ from tests.sim.plan import Plan
 from tests.sim.trace import Trace
 
 _DATE_SECONDS = 1_700_000_000.0
+#: How long a member must be connected to count for a membership change: in dualmode, and in a run of a few seconds.
+_HEALTHY_AFTER_SECONDS = 5.0
+CONNECTED_SECONDS = 0.2
 
 
 class Observer:
@@ -40,13 +43,15 @@ class Observer:
 
     def on_opened(self, process: MemberProcess) -> None: ...
 
-    def on_logged(self, process: MemberProcess, entries: list[Any]) -> None: ...
+    def on_logged(self, process: MemberProcess, entries: list[Any], is_truncating: bool) -> None: ...
 
     def on_applying(self, process: MemberProcess, entries: list[Any]) -> None: ...
 
     def on_commits(self, process: MemberProcess, commits: list[Any]) -> None: ...
 
     def on_applied(self, process: MemberProcess) -> None: ...
+
+    def on_installed(self, process: MemberProcess) -> None: ...
 
 
 class MemberProcess:
@@ -67,8 +72,7 @@ class MemberProcess:
     def _open(self, rng: random.Random) -> None:
         node, plan = self.node, self.node.plan
         directory = node.disk.directory
-        member_dir = datadir.claim(directory, Mode.MEMBER)
-        self.opened = open_member(member_dir, member_dir / "wal", node.bootstrap, segment_bytes=plan.segment_bytes)
+        self.opened = node.open(directory)
         environment = Environment(
             rng=rng,
             unix_seconds=lambda: _DATE_SECONDS + node.date_offset_seconds + trio.current_time(),
@@ -119,8 +123,13 @@ class MemberProcess:
         self._set_clock_rate()
         if node.member_id in node.network.etcd_ids:
             behave_as_etcd(self)
-        self._synced_log = SyncedLog(self)
+        member.cluster.connected_since = self._connected_since
         self._observe(node.observer)
+        node.synced_log = SyncedLog(self)
+
+    def _connected_since(self, member_id: int) -> float | None:
+        since = self.transport.active_since(member_id)
+        return None if since is None else since - _HEALTHY_AFTER_SECONDS + CONNECTED_SECONDS
 
     def _set_clock_rate(self) -> None:
         """Make the member's lease clocks run at this machine's rate."""
@@ -137,11 +146,18 @@ class MemberProcess:
         run, publish = batches.run, batches._publish
         storage: Any = self.opened.raft_storage
         append = storage.append
+        applying: Any = self.member.replica.applying
+        installed = applying.installed
 
         def append_observed(entries: list[Any]) -> None:
+            is_truncating = bool(entries) and entries[0].index <= storage.last_index()
             append(entries)
             if entries and not self.has_crashed:
-                observer.on_logged(self, entries)
+                observer.on_logged(self, entries, is_truncating)
+
+        def installed_observed(conf_state: Any) -> None:
+            installed(conf_state)
+            observer.on_installed(self)
 
         def publish_observed(commits: list[Any]) -> None:
             observer.on_commits(self, commits)
@@ -153,6 +169,7 @@ class MemberProcess:
             observer.on_applied(self)
 
         batches.run, batches._publish, storage.append = run_observed, publish_observed, append_observed
+        applying.installed = installed_observed
         observer.on_opened(self)
 
     async def run_until_exit(self) -> None:
@@ -256,6 +273,8 @@ class Node:
         self.pause_seconds = rng.choice((0.001, 0.005, 0.02))
         self.is_removed = False
         self.process: MemberProcess | None = None
+        #: That of the latest process that has started.
+        self.synced_log: SyncedLog | None = None
         self._start_count = 0
         #: Called when the member has exited and should be restarted.
         self.on_ended: Callable[[Node], None] = lambda _: None
@@ -267,6 +286,11 @@ class Node:
     def is_up(self) -> bool:
         """Whether a member process is running."""
         return self.process is not None
+
+    def open(self, directory: Path) -> OpenMember:
+        """Open this member's data directory, or a copy of it."""
+        member_dir = datadir.claim(directory, Mode.MEMBER)
+        return open_member(member_dir, member_dir / "wal", self.bootstrap, segment_bytes=self.plan.segment_bytes)
 
     def start(self, nursery: trio.Nursery) -> None:
         """Start a member on the disk's current content."""

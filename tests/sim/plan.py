@@ -1,13 +1,15 @@
 """The parameters that a seed selects: cluster size, network quality, faults and load.
 
 Each run uses only some kinds of faults, and uses them often. A run with all kinds would make little progress, and would
-rarely hit a bug that needs two particular faults in a row ("swarm testing", Groce et al., 2012).
+rarely hit a bug that needs two particular faults in a row ("swarm testing", Groce et al., 2012). For the same reason,
+most runs have a focus, and spend their time on one part of the product.
 """
 
 from __future__ import annotations
 
 import random
 from dataclasses import dataclass, replace
+from typing import Any
 
 from tests.sim.moments import MOMENTS
 
@@ -23,6 +25,7 @@ FAULT_WEIGHTS = {
     "flapping link": 2,
     "full disk": 3,
     "isolate one": 2,
+    "isolate a follower": 1,
     "isolate the leader": 3,
     "leader refuses connections": 2,
     "one-way partition": 2,
@@ -47,10 +50,41 @@ AIMED_FAULTS = (
     "stall the leader's disk",
     "fill its disk",
 )
+_LEADER_FAULTS = (
+    *("crash the leader", "isolate the leader", "leader refuses connections", "stalled links", "leadership transfer"),
+    *("one-way partition", "partition", "crash several", "unreliable network", "stalled disk"),
+)
+FOCI = (
+    *("anything", "consensus", "ranges", "storage", "watches", "accounts"),
+    *("consensus", "leases", "ranges", "locks", "membership"),
+)
 #: The share of runs with a member that stays alone. It serves several times as many requests per CPU second.
-_SINGLE_MEMBER_SHARE = 0.25
-#: The share of those that have a large store.
-_LARGE_STORE_SHARE = 0.25
+_SINGLE_MEMBER_SHARES = {
+    "anything": 0.25,
+    "ranges": 0.85,
+    "storage": 0.3,
+    "watches": 0.5,
+    "accounts": 0.3,
+    "locks": 0.2,
+}
+#: The share of those that have a large store, unless their focus is elsewhere.
+_LARGE_STORE_SHARE = 0.2
+#: A run with a focus leaves out the other clients, and the delays that keep its own from making progress.
+_BARE = {
+    "members": 3,
+    "writers": 3,
+    "watchers": 0,
+    "lease_holders": 0,
+    "contenders": 0,
+    "changes_members": False,
+    "etcd_members": 0,
+    "election_ticks": 5,
+    "loss": 0.0,
+    "delay_seconds": 0.001,
+    "sync_seconds": 0.001,
+    "avoids_partitions": 0.8,
+    "watcher_pause_seconds": 0.3,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,16 +142,76 @@ class Plan:
     step_seconds: float = 0.0
     #: Whether the store is filled with many keys and the work of each event-loop iteration is bounded.
     has_large_store: bool = False
+    #: The part of the product that gets most of the run's requests and faults; see `FOCI`.
+    focus: str = "anything"
+    #: About how often a crash is rehearsed at each kind of moment; see `inspections.py`.
+    rehearsals: float = 0.7
+    #: The share of calls that go to a member which is connected to the leader.
+    avoids_partitions: float = 0.0
+    #: The mean time between a watching client's actions.
+    watcher_pause_seconds: float = 0.3
 
 
-def make_plan(seed: int) -> Plan:
-    """Return the plan for `seed`."""
-    rng = random.Random(f"plan {seed}")
+def make_plan(seed: int, focus: str | None = None) -> Plan:
+    """Return the plan for `seed`. Consecutive seeds take the foci in turn, unless `focus` is given."""
+    rng, focus = random.Random(f"plan {seed}"), focus or FOCI[seed % len(FOCI)]
+    plan = _any_plan(seed, rng)
+    if focus != "anything":
+        plan = replace(plan, **_BARE | {"focus": focus} | _emphasis(focus, plan, rng))
+    if rng.random() < _SINGLE_MEMBER_SHARES.get(focus, 0):
+        plan = replace(plan, members=1, changes_members=False, delay_seconds=0.0005, etcd_members=0, writers=3)
+        if focus in ("anything", "ranges") and rng.random() < _LARGE_STORE_SHARE:
+            few_clients = {"writers": 1, "watchers": 1, "lease_holders": 0, "contenders": 0}
+            sizes = {"apply_budget_keys": 32, "segment_bytes": 200_000, "snapshot_count": 400}
+            plan = replace(plan, has_large_store=True, step_seconds=0.0, sync_seconds=0.0005, **few_clients, **sizes)
+    return plan
+
+
+def _emphasis(focus: str, plan: Plan, rng: random.Random) -> dict[str, Any]:
+    """Return the fields in which a plan with this focus differs from a bare one."""
+
+    def some_faults(*names: str) -> dict[str, int]:
+        return dict.fromkeys((*rng.sample(names, 2), rng.choice(list(plan.faults))), 1)
+
+    # A member that is cut off for a moment needs a snapshot, and its clients stay connected.
+    snapshots = {
+        "faults": some_faults("isolate one", "isolate a follower", "isolate a follower"),
+        "seconds_between_faults": 0.5,
+        "snapshot_count": 15,
+        "catch_up_entries": 3,
+    }
+    elections = {"faults": some_faults(*_LEADER_FAULTS), "seconds_between_faults": 0.5, "avoids_partitions": 0.0}
+    match focus:
+        case "consensus":
+            network = {name: getattr(plan, name) for name in ("loss", "delay_seconds", "sync_seconds", "etcd_members")}
+            changes = {"members": rng.choice((3, 3, 3, 5)), "changes_members": rng.random() < 0.2, "writers": 4}
+            return elections | network | changes | {"shortest_timeout_seconds": 0.15, "apply_budget_keys": 1000}
+        case "ranges":
+            return {"seconds_between_faults": 2.0, "shrunk_share": rng.choice((0.5, 1.0, 1.0)), "rehearsals": 0.3}
+        case "storage":
+            faults = some_faults("isolate a follower", "isolate the leader", "full disk", "failed sync", "crash")
+            sizes = {"segment_bytes": rng.choice((2_000, 8_000)), "shrunk_share": rng.choice((0.5, 1.0))}
+            return snapshots | sizes | {"faults": faults, "rehearsals": 3, "watchers": 1, "avoids_partitions": 0.5}
+        case "watches":
+            return snapshots | {"watchers": 3, "watcher_pause_seconds": 0.03, "seconds_between_faults": 1.0}
+        case "accounts":
+            return snapshots | {"watchers": 1, "watcher_pause_seconds": 0.1}
+        case "leases":
+            changes = {"lease_holders": 6, "writers": 1, "etcd_members": plan.etcd_members, "seconds": plan.seconds + 2}
+            return rng.choice((snapshots, elections)) | changes | {"seconds_between_faults": 1.5}
+        case "locks":
+            return rng.choice((snapshots, snapshots, elections)) | {"contenders": rng.choice((3, 5)), "writers": 1}
+        case _:
+            changes = {"members": rng.choice((1, 2, 3, 3, 4)), "changes_members": True, "writers": 1, "rehearsals": 1.5}
+            return snapshots | changes | {"faults": some_faults("isolate a follower", "isolate one", "crash")}
+
+
+def _any_plan(seed: int, rng: random.Random) -> Plan:
     names = list(FAULT_WEIGHTS)
     share = rng.choice((0.1, 0.25, 0.5))
     chosen = [name for name in names if rng.random() < share] or [rng.choice(names)]
     members = rng.choice((1, 3, 3, 3, 3, 3, 3, 5))
-    plan = Plan(
+    return Plan(
         seed=seed,
         members=members,
         seconds=rng.uniform(2.5, 5),
@@ -152,10 +246,3 @@ def make_plan(seed: int) -> Plan:
         shortest_timeout_seconds=rng.choice((0.15, 0.15, 0.5, 2.0)),
         step_seconds=rng.choice((0.0, 0.001, 0.005)),
     )
-    if rng.random() < _SINGLE_MEMBER_SHARE:
-        plan = replace(plan, members=1, changes_members=False, delay_seconds=0.0005, etcd_members=0, writers=3)
-        if rng.random() < _LARGE_STORE_SHARE:
-            few_clients = {"writers": 1, "watchers": 1, "lease_holders": 0, "contenders": 0}
-            sizes = {"apply_budget_keys": 32, "segment_bytes": 200_000, "snapshot_count": 400}
-            plan = replace(plan, has_large_store=True, step_seconds=0.0, sync_seconds=0.0005, **few_clients, **sizes)
-    return plan

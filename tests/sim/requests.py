@@ -7,12 +7,14 @@ compactions the history grows, and with three keys the clients conflict. A run w
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from random import Random
 from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
-from tests.differential.accounts import ROOT, AuthGenerator
+from tests.differential.accounts import KEYS as PERMITTED_KEYS
+from tests.differential.accounts import ROOT
 from tests.differential.operation import Operation
 from tests.differential.operations import (
     KEYS,
@@ -24,10 +26,46 @@ from tests.differential.operations import (
 )
 from tests.differential.services import ServiceGenerator
 from tests.judge.traffic import Keys, Traffic
+from tests.sim.account_requests import AccountGenerator
+from tests.sim.reference.accounts import Accounts
 
 #: The factors by which a seed scales the frequency of a kind of request, and of an option.
 _KIND_FACTORS: Final = (0, 0, 0.3, 1, 1, 4)
 _OPTION_FACTORS: Final = (0, 0.3, 1, 1, 2)
+#: The frequency of each kind of request, in a run with each of these foci.
+_FOCI: Final = ("anything", "consensus", "ranges", "storage", "watches", "accounts", "leases", "locks", "membership")
+# fmt: off
+_WEIGHTS: Final = {
+    "put":            ( 100,  10,  20,  30,  40,   8,  10,  10,  10),
+    "range":          (  60,   0,  15,   0,   0,   6,   0,   0,   0),
+    "delete":         (  25,   0,   6,  12,  12,   5,   4,   0,   0),
+    "typical":        ( 150,  30,  10,   0,   0,   0,   0,   0,  10),
+    "several puts":   (  15,   0,   5,   6,   5,   0,   2,   0,   0),
+    "several gets":   (   8,   0,   2,   0,   0,   0,   0,   0,   0),
+    "wide deletion":  (   8,   0,   3,   3,   2,   0,   1,   0,   0),
+    "page":           (  25,   0,  15,   5,   0,   0,   0,   0,   0),
+    "count":          (  10,   0,  10,   0,   0,   0,   0,   0,   0),
+    "overlapping":    (  20,   0,   4,   3,   3,   0,   2,   0,   0),
+    "poll":           (  25,   5,   8,   0,   0,   2,   0,   0,   0),
+    "transaction":    (  60,   0,  20,   4,   0,  10,   0,   0,   0),
+    "range stream":   (  25,   0,   5,   0,   0,   1,   0,   0,   0),
+    "compaction":     (   8,   1,   1,   8,   2,   1,   0,   6,   0),
+    "grant":          (  15,   0,   1,   4,   2,   3,  10,   0,   0),
+    "leased put":     (  10,   0,   0,   4,   3,   6,  15,   0,   0),
+    "revoke":         (   8,   0,   0,   2,   1,   3,   5,   0,   0),
+    "time to live":   (   8,   0,   0,   0,   0,   2,   8,   0,   0),
+    "keep-alive":     (   4,   0,   0,   0,   0,   3,   4,   0,   0),
+    "leases":         (   2,   0,   0,   0,   0,   1,   2,   0,   0),
+    "lease edge":     (   2,   0,   0,   0,   0,   0,   1,   0,   0),
+    "hash":           (   5,   0,   0,   3,   0,   0,   0,   0,   0),
+    "other services": (   8,   0,   0,   4,   0,   2,   0,   0,   0),
+    "alarm":          (   1,   0,   0,   1,   0,   0,   0,   0,   0),
+    "account":        (  50,   0,   0,   0,   0,  15,   0,   0,   0),
+    "account change": (  20,   0,   0,   0,   0,  25,   0,   0,   0),
+}
+# fmt: on
+#: The factors by which a seed with a focus scales those.
+_MIX_FACTORS: Final = (0.3, 1, 1, 3)
 _METHODS: Final = {
     pb.RangeRequest: "Range",
     pb.PutRequest: "Put",
@@ -37,57 +75,78 @@ _METHODS: Final = {
 
 
 class SwarmGenerator(OperationGenerator):
-    """A generator whose mix is drawn from `random`. It leaves out the RPCs named in `without`."""
+    """A generator whose mix is drawn from `random`, around that of `focus`. It leaves out the RPCs named in `without`.
 
-    def __init__(self, random: Random, state: KnownState, without: frozenset[str], values: Sequence[bytes]) -> None:
+    `accounts` returns the current users and roles.
+    """
+
+    def __init__(
+        self,
+        random: Random,
+        state: KnownState,
+        accounts: Callable[[], Accounts],
+        without: frozenset[str],
+        values: Sequence[bytes],
+        focus: str,
+    ) -> None:
         numbered = [b"n/%02d" % number for number in range(12, random.choice((12, 12, 30, 80)))]
         keys = sorted((*random.sample(KEYS, random.choice((4, 8, len(KEYS)))), *numbered))
+        if focus == "accounts":
+            keys = sorted(PERMITTED_KEYS)
+        elif focus in ("consensus", "locks", "membership"):
+            keys = keys[:6]
         super().__init__(random, state, keys, random.sample(values, random.choice((2, 4, len(values)))))
         self._without = without
         self._option_factors = [random.choice(_OPTION_FACTORS) for _ in range(50)]
-        self.auth = AuthGenerator(random, state.accounts)
+        self.auth = AccountGenerator(random, state.accounts, accounts)
         self._other_services = ServiceGenerator(random, LEASE_IDS, with_member_changes=True, is_only_client=False)
         few, many = Keys(tuple(keys[:4]), keys[0], keys[3] + b"\0"), Keys(tuple(keys), keys[0], keys[-1] + b"\0")
         self._traffic = Traffic(random, few, many, lambda: state.revision, history=20, compactions=0)
         self._sent = 0
         #: Whether the run starts by enabling authentication.
-        self.uses_auth = random.random() < 0.4
-        kinds: tuple[tuple[float, Callable[[], list[Operation]]], ...] = (
-            (100, partial(self._one, self.put)),
-            (60, partial(self._one, partial(self.range, any_enum=True))),
-            (25, partial(self._one, self.delete_range)),
-            (150, partial(self._one, self._typical)),
-            (15, partial(self._one, self._several_puts)),
-            (8, partial(self._one, self._several_gets)),
-            (8, partial(self._one, self.wide_deletion)),
-            (25, partial(self._one, self._page)),
-            (20, partial(self._one, self._overlapping_operations)),
-            (25, self.polls),
-            (60, self.transactions),
-            (25, self._range_stream),
-            (8, lambda: [Operation("Compact", self._recent_compaction())]),
-            (15, self.lease_grant),
-            (8, self.lease_revoke),
-            (8, self.lease_time_to_live),
-            (4, lambda: [Operation("LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=self.lease_id()))]),
-            (2, lambda: [Operation("LeaseLeases", pb.LeaseLeasesRequest())]),
-            (2, self.lease_edge),
-            (5, lambda: [Operation("HashKV", pb.HashKVRequest(revision=max(0, self.revision())))]),
-            (8, lambda: self._other_services.operations(lambda: "", "")),
-            (1, lambda: self._other_services.alarm_group([])[:3]),
-            (50 * self.uses_auth, self.auth.operations),
-        )
-        self._generators = [generate for _, generate in kinds]
-        self._weights = [weight * random.choice(_KIND_FACTORS) for weight, _ in kinds]
+        self.uses_auth = focus == "accounts" or (focus == "anything" and random.random() < 0.4)
+        kinds: dict[str, Callable[[], list[Operation]]] = {
+            "put": partial(self._one, self.put),
+            "range": partial(self._one, partial(self.range, any_enum=True)),
+            "delete": partial(self._one, self.delete_range),
+            "typical": partial(self._one, self._typical),
+            "several puts": partial(self._one, self._several_puts),
+            "several gets": partial(self._one, self._several_gets),
+            "wide deletion": partial(self._one, self.wide_deletion),
+            "page": partial(self._one, self._page),
+            "count": partial(self._one, self._count),
+            "overlapping": partial(self._one, self._overlapping_operations),
+            "poll": self.polls,
+            "transaction": self.transactions,
+            "range stream": self._range_stream,
+            "compaction": lambda: [Operation("Compact", self._recent_compaction())],
+            "grant": self.lease_grant,
+            "leased put": partial(self._one, self._leased_put),
+            "revoke": self.lease_revoke,
+            "time to live": self.lease_time_to_live,
+            "keep-alive": lambda: [Operation("LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=self.lease_id()))],
+            "leases": lambda: [Operation("LeaseLeases", pb.LeaseLeasesRequest())],
+            "lease edge": self.lease_edge,
+            "hash": lambda: [Operation("HashKV", pb.HashKVRequest(revision=max(0, self.revision())))],
+            "other services": lambda: self._other_services.operations(lambda: "", ""),
+            "alarm": lambda: self._other_services.alarm_group([])[:3],
+            "account": self.auth.operations,
+            "account change": self.auth.change,
+        }
+        if not self.uses_auth:
+            del kinds["account"], kinds["account change"]
+        factors = _KIND_FACTORS if focus == "anything" else _MIX_FACTORS
+        self._generators = list(kinds.values())
+        self._weights = [_WEIGHTS[name][_FOCI.index(focus)] * random.choice(factors) for name in kinds]
         self._weights[0] = self._weights[0] or 20  # Every run writes.
 
     def operations(self) -> list[Operation]:
-        """Return one operation, or a few that belong together."""
+        """Return one operation, two that race with each other, or a sequence."""
         (generate,) = self.rng.choices(self._generators, self._weights)
         caller = self.auth.caller()
         return [
             # Whether another user may name a reversed range depends on the shape of etcd's interval tree.
-            Operation(one.method, one.request, user=ROOT if caller and has_reversed_range(one.request) else caller)
+            replace(one, user=ROOT if caller and has_reversed_range(one.request) else one.user or caller)
             for one in generate()
             if one.method not in self._without
         ]
@@ -149,6 +208,16 @@ class SwarmGenerator(OperationGenerator):
         revision, limit = self.rng.choice((0, recent)), self.rng.choice((0, 1, 3, 3, 10))
         return pb.RangeRequest(**self._wide_range(), revision=revision, limit=limit, keys_only=self.chance(20))
 
+    def _count(self) -> Any:
+        request = self._page()
+        request.count_only = True
+        request.revision = self.rng.choice((0, 0, max(1, self.state.revision - self.rng.randrange(30))))
+        return request
+
+    def _leased_put(self) -> Any:
+        lease = self.rng.choice(sorted(self.state.leases) or (0,))
+        return pb.PutRequest(key=self.key(), value=self.value(), lease=lease)
+
     def _range_stream(self) -> list[Operation]:
         request = self._page()
         request.count_only = self.chance(10)
@@ -157,5 +226,5 @@ class SwarmGenerator(OperationGenerator):
     def _recent_compaction(self) -> Any:
         request = self.compaction()
         if self.chance(70):
-            request.revision = max(1, self.state.revision - self.rng.choice((0, 1, 5, 20)))
+            request.revision = max(1, self.state.revision - self.rng.choice((0, 0, 1, 5, 20)))
         return request

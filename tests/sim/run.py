@@ -26,6 +26,7 @@ from tests.sim import loop
 from tests.sim.agreement import wait_for_convergence
 from tests.sim.calls import UnaryCall
 from tests.sim.faults import FaultInjector
+from tests.sim.inspections import Inspector
 from tests.sim.load import Load
 from tests.sim.logs import failing_on_tracebacks
 from tests.sim.plan import Plan, make_plan
@@ -63,6 +64,8 @@ async def simulate(world: World) -> None:
     load, injector = Load(world), FaultInjector(world)
     async with trio.open_nursery() as world.nursery:
         injector.reset_network()
+        if not world.plan.has_large_store:  # Its inspections would take seconds.
+            world.nursery.start_soon(Inspector(world).run)
         for node in list(world.nodes.values()):
             world.start(node)
         async with trio.open_nursery() as clients:

@@ -34,7 +34,7 @@ def frequent_faults_plan(seed: int, **changes: Any) -> Plan:
     """Return a plan with three members and frequent faults."""
     names = ("crash", "crash several", "isolate the leader", "partition", "leadership transfer")
     plan = replace(
-        make_plan(seed),
+        make_plan(seed, "anything"),
         members=3,
         seconds=8.0,
         faults={name: FAULT_WEIGHTS[name] for name in names},

@@ -70,6 +70,11 @@ class ClientStream:
         """Whether the serving member knows a leader."""
         return self._process.member.replica.has_leader
 
+    @property
+    def applied_index(self) -> int:
+        """The serving member's applied index."""
+        return self._process.member.store.applied_index
+
     def stall(self) -> None:
         """Stop reading responses."""
         if self._unread is None:

@@ -57,6 +57,7 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "rpc.step_scheduler:StepScheduler.__init__": {"places": (1, 2)},
     # Watches and leases.
     "member.watch.catchup": {"WATCH_SLICE_BYTES": _BYTES, "WATCH_STALLED_SLICE_BYTES": _BYTES},
+    "member.watch.hub:WatchHub.__init__": {"fragment_bytes": _BYTES},
     "member.watch.watcher:DEFAULT_BOUNDS": {
         "response_bytes": _BYTES,
         "turn_bytes": _BYTES,
@@ -142,6 +143,9 @@ def _exchange(owner: Any, name: str, value: int) -> int:
     if not inspect.isfunction(owner):
         former = getattr(owner, name)
         object.__setattr__(owner, name, value)
+        return former
+    if name in (keywords := owner.__kwdefaults__ or {}):
+        former, keywords[name] = keywords[name], value
         return former
     defaults = list(owner.__defaults__)
     position = inspect.getfullargspec(owner).args.index(name) - owner.__code__.co_argcount

@@ -30,7 +30,8 @@ class Workload:
     """The requests of one run, which several clients share.
 
     Users have simple tokens in some runs and certificates in others, unless `has_certificates` is false. The RPCs named
-    in `without` are left out. A light workload has no bursts, long pauses and small values.
+    in `without` are left out. A light workload has no bursts, long pauses and small values. `focus` is one of
+    `plan.FOCI`.
     """
 
     def __init__(
@@ -40,12 +41,16 @@ class Workload:
         has_certificates: bool = True,
         without: frozenset[str] = frozenset(),
         is_light: bool = False,
+        focus: str = "anything",
     ) -> None:
         self._oracle = oracle
         self._rng = rng = random.Random(f"workload {seed}")
         self._known = KnownState()
-        self.generator = SwarmGenerator(rng, self._known, without | {"Snapshot"}, _LIGHT_VALUES if is_light else VALUES)
-        self._uses_tokens = rng.random() < 0.5 or not has_certificates
+        values = _LIGHT_VALUES if is_light else VALUES
+        self.generator = SwarmGenerator(
+            rng, self._known, lambda: oracle.state.accounts, without | {"Snapshot"}, values, focus
+        )
+        self._uses_tokens = rng.random() < 0.6 or not has_certificates
         self._pause_seconds = 0.05 if is_light else rng.choice((0.003, 0.01, 0.03))
         #: The share of turns in which a client sends several requests together.
         self._bursts = 0.0 if is_light else rng.choice((0.0, 0.05, 0.3))
@@ -74,7 +79,13 @@ class Workload:
         self._update_known_state()
         if self._oracle.state.alarms and self._rng.random() < 0.2:
             await self.disarm_alarms(send)
-        for operation in self.generator.operations():
+        operations = self.generator.operations()
+        if len(operations) == 2:  # These are meant to race.
+            async with trio.open_nursery() as nursery:
+                for operation in operations:
+                    nursery.start_soon(self._send, send, operation)
+            return
+        for operation in operations:
             await self._send(send, operation)
 
     async def disarm_alarms(self, send: Send) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import math
 import random
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -32,9 +34,15 @@ class World:
         self.rng = random.Random(f"world {plan.seed}")
         minimum_ttl_seconds = math.ceil(1.5 * plan.election_ticks / 10)
         self.oracle = Oracle(trace, minimum_ttl_seconds=minimum_ttl_seconds, unrecorded_prefixes=(QUEUES,))
-        self.ledger = Ledger(trace, self.oracle)
-        self.network = Network(clock, self.fork("network"), trace, self.ledger.on_sent)
         self.nodes: dict[str, Node] = {}
+        self.ledger = Ledger(trace, self.oracle, self.nodes, self._note_moment)
+        self.network = Network(clock, self.fork("network"), trace, self.ledger.on_sent, self._note_moment)
+        #: Ends the run with an error, from anywhere.
+        self.fail = clock.fail
+        #: Called with one of `moments.MOMENTS` and the machine whose member has reached it.
+        self.on_moment: list[Callable[[str, Node], None]] = []
+        #: Called with a machine before each change to its files.
+        self.on_file_change: list[Callable[[Node], None]] = []
         #: A real directory, because snapshots in transit are memory-mapped.
         self._directory = directory
         #: Owns the tasks that last for the whole run.
@@ -68,8 +76,18 @@ class World:
             observer=self.ledger,
         )
         node.on_ended = self._start_again
+        disk.files.on_change = partial(self._note_file_change, node)
         self.nodes[name] = node
         return node
+
+    def _note_moment(self, moment: str, member_id: int) -> None:
+        node = next(node for node in self.nodes.values() if node.member_id == member_id)
+        for observe in self.on_moment:
+            observe(moment, node)
+
+    def _note_file_change(self, node: Node) -> None:
+        for observe in self.on_file_change:
+            observe(node)
 
     @property
     def processes(self) -> list[MemberProcess]:
@@ -83,9 +101,12 @@ class World:
         return max(leading, key=lambda process: process.member.replica.node.term, default=None)
 
     async def any_voter(self, rng: random.Random) -> MemberProcess:
-        """Wait for a running voter and return it."""
+        """Wait for a running voter and return it. In some runs, clients mostly avoid those that are cut off."""
         while not (voters := [one for one in self.processes if not one.member.replica.is_learner]):  # noqa: ASYNC110 - the clock is simulated
             await trio.sleep(0.05)
+        if rng.random() < self.plan.avoids_partitions and (leader := self.leader) is not None:
+            connected_since, leader_id = self.network.connected_since, leader.node.member_id
+            voters = [one for one in voters if connected_since(one.node.member_id, leader_id) is not None] or voters
         return rng.choice(voters)
 
     def _start_again(self, node: Node) -> None:

@@ -25,6 +25,7 @@ from tests.sim.reference import reads
 from tests.sim.reference.accounts import Identity
 from tests.sim.reference.calls import Call, without_header
 from tests.sim.reference.keys import Changes, is_in_range
+from tests.sim.reference.members import MemberHistory
 from tests.sim.reference.model import KEY_WRITES, Model, State, adds_data
 from tests.sim.reference.refusal import RefusalError
 from tests.sim.reference.validation import defects, leaves
@@ -65,6 +66,10 @@ class Oracle:
         self._unrecorded_prefixes = unrecorded_prefixes
         self._unrecorded_leases = unrecorded_leases
         self.model = Model(minimum_ttl_seconds)
+        #: Only the fast mode records membership changes.
+        self.members = MemberHistory()
+        #: The index of each login's entry, by its token.
+        self.logins: dict[str, int] = {}
         self._writes = Writes()
         #: Each state, and the index of the entry that led to it.
         self._states = [self.model.state]
@@ -87,7 +92,7 @@ class Oracle:
         if index <= self._committed_index:
             return
         self._committed_index = index
-        header, request = _decode(data)
+        header, request = decode_entry(data)
         if request is None:
             return
         before = self.state
@@ -96,7 +101,9 @@ class Oracle:
             self._states.append(self.state)
             self._indexes.append(index)
             self._note_effect(request, before)
-        if not isinstance(request, pb.InternalAuthenticateRequest):
+        if isinstance(request, pb.InternalAuthenticateRequest):
+            self.logins[request.simple_token] = index
+        else:
             result = result if isinstance(result, RefusalError) else without_header(result)
             needs_call = self._needs_call(request)
             self._writes.add_entry(Entry(index, request, header.username, result, self.revision, needs_call))
@@ -139,6 +146,11 @@ class Oracle:
         return self.model.state.revision
 
     @property
+    def applied_index(self) -> int:
+        """The last entry that any member has applied."""
+        return self._applied_index
+
+    @property
     def applied_revision(self) -> int:
         """The latest revision that any member has applied."""
         return self.state_at(self._applied_index).revision
@@ -147,7 +159,8 @@ class Oracle:
         """Return the state after the entry at `index`."""
         return self._states[bisect_right(self._indexes, index) - 1]
 
-    def _states_since(self, index: int) -> list[State]:
+    def states_since(self, index: int) -> list[State]:
+        """Return the states from the entry at `index` up to the present, newest first."""
         return self._states[bisect_right(self._indexes, index) - 1 :][::-1]
 
     def changes_of(self, revision: int, low: bytes, high: bytes | None) -> Changes:
@@ -206,7 +219,7 @@ class Oracle:
             self._writes.end_call(call)
 
     def _admissions(self, call: Call) -> list[RefusalError | None]:
-        states = self._states_since(call.local_index)
+        states = self.states_since(call.local_index)
         if call.method != "LeaseKeepAlive":  # No other admission depends on more than the accounts.
             states = list({state.accounts: state for state in states}.values())
         return [reads.result_of(lambda state=state: reads.admit(call, state)) for state in states]
@@ -225,11 +238,11 @@ class Oracle:
             call.last_index, call.needs_entry = self._committed_index, True
             self._writes.end_call(call)
         elif isinstance(call.request, pb.RangeRequest | pb.TxnRequest):
-            reads.check_read(call, self.model, self._states_since)
+            reads.check_read(call, self.model, self.states_since)
         elif call.method in reads.ACCOUNT_QUERIES:
-            reads.check_account_query(call, self._states_since)
+            reads.check_account_query(call, self.states_since)
         elif call.method in reads.LEASE_QUERIES:
-            reads.check_lease_query(call, self._states_since)
+            reads.check_lease_query(call, self.states_since)
         else:
             self._check_maintenance(call)
 
@@ -251,7 +264,7 @@ def _is_logged(call: Call) -> bool:
     return is_account_change or call.method in _LOGGED_METHODS
 
 
-def _decode(data: bytes) -> tuple[Any, Any]:
+def decode_entry(data: bytes) -> tuple[Any, Any]:
     """Return the header and the request of an entry. The request is None if the model ignores the entry."""
     try:
         message = pb.InternalRaftRequest.FromString(data)

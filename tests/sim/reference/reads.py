@@ -41,9 +41,11 @@ def _is_serializable(request: Any) -> bool:
 
 def check_account_query(call: Call, states_since: StatesSince) -> None:
     """Check a login or a query about users and roles. Raises Violation."""
-    if isinstance(call.result, pb.AuthenticateResponse):
+    states = states_since(call.applied_index)
+    if isinstance(call.result, pb.AuthenticateResponse):  # The password must be the one for which the token is valid.
+        states = [state for state in states if call.result.token.partition(".")[0] in state.accounts.tokens]
         call.result.ClearField("token")
-    _check(call, states_since(call.applied_index), lambda state: state.accounts.query(call.request, call.identity))
+    _check(call, states, lambda state: state.accounts.query(call.request, call.identity))
 
 
 def check_lease_query(call: Call, states_since: StatesSince) -> None:
