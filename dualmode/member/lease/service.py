@@ -367,7 +367,9 @@ class LeaseService:
     def _may_see(self, call: UnaryCall, lease: Lease) -> bool:
         try:
             self._guard.check_readable(call, self._attached.keys_of(lease.lease_id))
-        except RpcError:
+        except RpcError as error:
+            if error != errors.PERMISSION_DENIED:  # An outdated token says nothing about what its user may see.
+                raise
             return False
         return True
 

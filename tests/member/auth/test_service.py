@@ -279,8 +279,10 @@ async def test_a_jwt_needs_no_log_entry_and_is_invalidated_by_auth_changes(tmp_p
         assert (alice.token or "").count(".") == 2
         assert member.opened.store.applied_index == applied, "a JWT login writes no log entry"
         assert (await alice("KV.Range", key=b"r1")).kvs
+        await root("Lease.LeaseGrant", ID=7, TTL=100)
+        await root("KV.Put", key=b"r1", lease=7)
         await root("Auth.RoleAdd", name="another")
-        for name, fields in (("KV.Range", {"key": b"r1"}), ("KV.Put", {"key": b"w1"})):
+        for name, fields in (("KV.Range", {"key": b"r1"}), ("KV.Put", {"key": b"w1"}), ("Lease.LeaseLeases", {})):
             assert await alice.error(name, **fields) == errors.AUTH_OLD_REVISION
         assert await root.error("KV.Put", key=b"w1") == errors.AUTH_OLD_REVISION
     async with running_member(tmp_path, auth=options) as member:
