@@ -45,6 +45,8 @@ class Ledger(Observer):
         self._oracle = oracle
         self._nodes = nodes
         self.on_moment = on_moment
+        #: Called with each member before it runs.
+        self.on_created: list[Callable[[MemberProcess], None]] = []
         #: (index, term) -> (type, data, term of the entry before)
         self._entries: dict[tuple[int, int], tuple[int, bytes, int]] = {}
         self._applied: dict[int, tuple[int, int, bytes]] = {}
@@ -108,6 +110,8 @@ class Ledger(Observer):
         self._committed = max(self._committed, process.member.replica.node.committed)
         self.on_applied(process)
         check_member(process.node.name, process.member, self._oracle)
+        for observe in self.on_created:
+            observe(process)
         self.on_moment("start", process.node.member_id)
 
     def check_recovered(self, name: str, node: Node, opened: OpenMember) -> None:

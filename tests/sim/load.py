@@ -6,6 +6,7 @@ from typing import Any
 
 import trio
 
+from tests.sim.autopilot import AutopilotCheck
 from tests.sim.calls import PATIENT_SECONDS, checked_call
 from tests.sim.contenders import Contender, observe_election
 from tests.sim.large_store import fill_store
@@ -29,12 +30,15 @@ class Load:
         plan = world.plan
         self._world = world
         self._rng = world.fork("load")
-        self._workload = Workload(world.oracle, plan.seed, is_light=plan.has_large_store, focus=plan.focus)
+        self._workload = Workload(
+            world.oracle, plan.seed, not plan.has_jwts, is_light=plan.has_large_store, focus=plan.focus
+        )
         keys = self._workload.generator.keys
         self._watchers = [WatchClient(world, f"watcher {number}", keys) for number in range(plan.watchers)]
         self._holders = [LeaseHolder(world, f"holder {number}") for number in range(plan.lease_holders)]
         self._contenders = [Contender(world, f"contender {number}") for number in range(plan.contenders)]
         self.operator = Operator(world)
+        self._autopilot_check = AutopilotCheck(world) if plan.has_autopilot else None
         #: The calls that wait for a response after their clients have moved on.
         self._patient_calls = 0
 
@@ -50,6 +54,8 @@ class Load:
         if world.plan.changes_members:
             for _ in range(1 + (world.plan.focus == "membership")):
                 fault_phase.start_soon(self.operator.run)
+        if self._autopilot_check is not None:
+            whole_run.start_soon(self._autopilot_check.run)
         if self._contenders:
             whole_run.start_soon(observe_election, world)
         for watcher in self._watchers:

@@ -40,7 +40,9 @@ class Operator:
             if self._rng.random() < 0.5:
                 self.start_added()
             process = await self._world.any_voter(self._rng)
-            await self._request(process, *self._draw(process.member.cluster.members))
+            operation, request = self._draw(process.member.cluster.members)
+            if not (self._world.plan.has_autopilot and operation in ("promote", "remove")):
+                await self._request(process, operation, request)
 
     def _draw(self, members: Sequence[Member]) -> tuple[str, Any]:
         rng = self._rng

@@ -14,7 +14,7 @@ import trio
 import dualmode
 from dualmode import datadir
 from dualmode.config.option import Mode
-from dualmode.config.settings import AuthSettings, CoreSettings
+from dualmode.config.settings import AuthSettings, AutopilotSettings, CoreSettings
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import NoSpaceError, StartError, StorageError
 from dualmode.member.cluster.peer_service import MemberPeerService
@@ -35,7 +35,8 @@ from tests.sim.trace import Trace
 _DATE_SECONDS = 1_700_000_000.0
 #: How long a member must be connected to count for a membership change: in dualmode, and in a run of a few seconds.
 _HEALTHY_AFTER_SECONDS = 5.0
-CONNECTED_SECONDS = 0.2
+_CONNECTED_SECONDS = 0.2
+AUTOPILOT = AutopilotSettings(promote_after_seconds=0.4, remove_after_seconds=0.7)
 
 
 class Observer:
@@ -80,6 +81,7 @@ class MemberProcess:
             run_blocking=make_run_blocking(node.disk),
             statvfs=os.statvfs,
         )
+        token = f"jwt,sign-method=HS256,priv-key={__file__},ttl=24h"  # Any file will do as the shared secret.
         options = CoreSettings(
             directory,
             heartbeat_seconds=0.1 / node.clock_rate,
@@ -97,7 +99,8 @@ class MemberProcess:
             lease_checkpoint_persist=plan.lease_checkpoints,
             corrupt_check_seconds=7.0,
             compact_hash_check_seconds=3.0,
-            auth=AuthSettings(bcrypt_cost=4, trusts_certificates=True),
+            auth=AuthSettings(token if plan.has_jwts else "simple", bcrypt_cost=4, trusts_certificates=True),
+            autopilot=AUTOPILOT if plan.has_autopilot else AutopilotSettings(),
         )
         client: Any = SimulatedPeerClient(node.network, self.opened.member_id)
         identity = PeerIdentity(self.opened.member_id, self.opened.cluster_id, (node.peer_url,), dualmode.ETCD_VERSION)
@@ -129,7 +132,7 @@ class MemberProcess:
 
     def _connected_since(self, member_id: int) -> float | None:
         since = self.transport.active_since(member_id)
-        return None if since is None else since - _HEALTHY_AFTER_SECONDS + CONNECTED_SECONDS
+        return None if since is None else since - _HEALTHY_AFTER_SECONDS + _CONNECTED_SECONDS
 
     def _set_clock_rate(self) -> None:
         """Make the member's lease clocks run at this machine's rate."""

@@ -150,6 +150,10 @@ class Plan:
     avoids_partitions: float = 0.0
     #: The mean time between a watching client's actions.
     watcher_pause_seconds: float = 0.3
+    #: Whether logins yield JWTs instead of simple tokens.
+    has_jwts: bool = False
+    #: Whether the leader promotes and removes members, instead of the operator.
+    has_autopilot: bool = False
 
 
 def make_plan(seed: int, focus: str | None = None) -> Plan:
@@ -195,7 +199,7 @@ def _emphasis(focus: str, plan: Plan, rng: random.Random) -> dict[str, Any]:
         case "watches":
             return snapshots | {"watchers": 3, "watcher_pause_seconds": 0.03, "seconds_between_faults": 1.0}
         case "accounts":
-            return snapshots | {"watchers": 1, "watcher_pause_seconds": 0.1}
+            return snapshots | {"watchers": 1, "watcher_pause_seconds": 0.1, "has_jwts": rng.random() < 0.3}
         case "leases":
             changes = {"lease_holders": 6, "writers": 1, "etcd_members": plan.etcd_members, "seconds": plan.seconds + 2}
             return rng.choice((snapshots, elections)) | changes | {"seconds_between_faults": 1.5}
@@ -203,7 +207,8 @@ def _emphasis(focus: str, plan: Plan, rng: random.Random) -> dict[str, Any]:
             return rng.choice((snapshots, snapshots, elections)) | {"contenders": rng.choice((3, 5)), "writers": 1}
         case _:
             changes = {"members": rng.choice((1, 2, 3, 3, 4)), "changes_members": True, "writers": 1, "rehearsals": 1.5}
-            return snapshots | changes | {"faults": some_faults("isolate a follower", "isolate one", "crash")}
+            faults = some_faults("isolate a follower", "isolate one", "crash")
+            return snapshots | changes | {"faults": faults, "has_autopilot": rng.random() < 0.35}
 
 
 def _any_plan(seed: int, rng: random.Random) -> Plan:

@@ -21,9 +21,11 @@ import bcrypt
 import trio
 
 from dualmode.member.auth import passwords
+from dualmode.member.cluster import autopilot
 from dualmode.member.concurrency import local_client
 from tests.sim import loop
 from tests.sim.agreement import wait_for_convergence
+from tests.sim.autopilot import INTERVAL_SECONDS
 from tests.sim.calls import UnaryCall
 from tests.sim.faults import FaultInjector
 from tests.sim.inspections import Inspector
@@ -129,6 +131,7 @@ def run_plan(
             _without_threads_or_entropy(plan.seed),
             # The calls that a member makes for locks would otherwise have tasks that outlive its crash.
             patch.object(local_client, "LocalCall", UnaryCall),
+            patch.object(autopilot, "AUTOPILOT_SECONDS", INTERVAL_SECONDS),
             failing_on_tracebacks(echo),
             shrunk_for_a_large_store() if plan.has_large_store else shrunk(plan.seed, plan.shrunk_share),
         ):

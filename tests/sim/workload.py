@@ -29,7 +29,7 @@ _LIGHT_VALUES: Final = VALUES[:-1]
 class Workload:
     """The requests of one run, which several clients share.
 
-    Users have simple tokens in some runs and certificates in others, unless `has_certificates` is false. The RPCs named
+    Users have tokens in some runs and certificates in others, unless `has_certificates` is false. The RPCs named
     in `without` are left out. A light workload has no bursts, long pauses and small values. `focus` is one of
     `plan.FOCI`.
     """
@@ -116,8 +116,9 @@ class Workload:
         self._sent += 1
         identity = Identity(user, token) if token or not self._uses_tokens else Identity()
         result = await send(operation.method, operation.request, identity)
+        outdated = errors.AUTH_OLD_REVISION if identity.jwt_revision else errors.INVALID_AUTH_TOKEN
         if isinstance(result, pb.AuthenticateResponse) and self._uses_tokens:
             self._tokens[operation.request.name] = result.token
-        elif result == errors.INVALID_AUTH_TOKEN and self._tokens.get(user) == token:
+        elif result == outdated and self._tokens.get(user) == token:
             self._tokens.pop(user, None)
         self.generator.learn(result)

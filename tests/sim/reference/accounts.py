@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -22,10 +23,20 @@ WRITE: Final = authpb.Permission.WRITE
 
 
 class Identity(NamedTuple):
-    """The sender of a request: a user with a simple token, a user with a certificate (no token), or nobody."""
+    """The sender of a request: a user with a token, a user with a certificate (no token), or nobody."""
 
     user: str = ""
     token: str | None = None
+
+    @property
+    def jwt_revision(self) -> int:
+        """The auth revision for which a JWT was signed, or 0 for other credentials."""
+        return _claims(self.token)["revision"] if self.token and self.token.count(".") == 2 else 0
+
+
+@lru_cache(maxsize=256)
+def _claims(token: str) -> Any:
+    return json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
 
 
 class Permission(NamedTuple):
@@ -69,10 +80,16 @@ class Accounts:
     def identify(self, identity: Identity) -> str:
         """Return the name of the user who sends a request."""
         if self.is_enabled:
-            is_valid = identity.token is None or identity.token.partition(".")[0] in self.tokens
+            is_valid = identity.token is None or identity.jwt_revision or self.is_current(identity)
             refuse_if(not is_valid, errors.INVALID_AUTH_TOKEN)
             refuse_if(not identity.user, errors.USER_EMPTY)
         return identity.user
+
+    def is_current(self, identity: Identity) -> bool:
+        """Return whether a token has been issued for these accounts, and no change has outdated it."""
+        if identity.jwt_revision:
+            return identity.jwt_revision == self.revision
+        return self.tokens.get((identity.token or "").partition(".")[0]) == identity.user
 
     def is_root(self, name: str) -> bool:
         """Return whether the user may do everything."""

@@ -43,6 +43,7 @@ _TRANSIENT_REFUSALS: Final = (errors.LEADER_CHANGED, errors.TOO_MANY_REQUESTS, e
 _AUTH_ERRORS: Final = (errors.PERMISSION_DENIED, errors.USER_EMPTY, errors.USER_NOT_FOUND, errors.INVALID_AUTH_TOKEN)
 #: The fields of an InternalRaftRequest that the model executes, besides those that start with "auth".
 _MODELLED_FIELDS: Final = ("put", "delete_range", "txn", "compaction", "lease_grant", "lease_revoke", "alarm")
+_KEY_METHODS: Final = ("Range", "RangeStream", "Put", "DeleteRange", "Txn")
 _LOGGED_METHODS: Final = ("Put", "DeleteRange", "Compact", "LeaseGrant", "LeaseRevoke", "Alarm")
 
 
@@ -201,6 +202,10 @@ class Oracle:
             raise Violation(f"{call} should have failed: {RefusalError(*found)}")
         if not any(refusal is None for refusal in self._admissions(call)):
             raise Violation(f"{call} should have failed: {self._admissions(call)[0]}")
+        if call.method in _KEY_METHODS and any(True for _ in leaves(call.request)):
+            accounts = [state.accounts for state in self.states_since(call.local_index)]
+            if all(one.is_enabled and 0 < call.identity.jwt_revision < one.revision for one in accounts):
+                raise Violation(f"{call} should have failed: its JWT is outdated")
         self._check_result(call)
 
     def failed(self, call: Call, error: RpcError | None) -> None:
@@ -229,8 +234,10 @@ class Oracle:
             return True
         if error == errors.NO_SPACE:  # A full disk refuses every writing transaction.
             return adds_data(call.request) or (call.method == "Txn" and _is_logged(call))
+        if error == errors.AUTH_OLD_REVISION and call.identity.jwt_revision:
+            return not all(state.accounts.is_current(call.identity) for state in self.states_since(call.local_index))
         if error == errors.INVALID_AUTH_TOKEN:  # A member forgets simple tokens when it restarts.
-            return call.identity.token is not None
+            return call.identity.token is not None and not call.identity.jwt_revision
         return any(refusal is not None and refusal.allows(error) for refusal in self._admissions(call))
 
     def _check_result(self, call: Call) -> None:

@@ -8,7 +8,7 @@ from typing import Any, Final
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
-from tests.sim.reference.accounts import READ, WRITE
+from tests.sim.reference.accounts import READ, WRITE, Identity
 from tests.sim.reference.calls import Call, brief, without_header
 from tests.sim.reference.model import Model, State
 from tests.sim.reference.refusal import RefusalError
@@ -43,7 +43,9 @@ def check_account_query(call: Call, states_since: StatesSince) -> None:
     """Check a login or a query about users and roles. Raises Violation."""
     states = states_since(call.applied_index)
     if isinstance(call.result, pb.AuthenticateResponse):  # The password must be the one for which the token is valid.
-        states = [state for state in states if call.result.token.partition(".")[0] in state.accounts.tokens]
+        states = [
+            state for state in states if state.accounts.is_current(Identity(call.request.name, call.result.token))
+        ]
         call.result.ClearField("token")
     _check(call, states, lambda state: state.accounts.query(call.request, call.identity))
 
