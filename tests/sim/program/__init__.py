@@ -2,14 +2,18 @@
 
     worker.py        the process in which seeds run
     system/          the simulated operating system
-    plan.py          what a seed chooses: the deployment, the load and the faults
+    plan.py          what a seed chooses: its focus, the deployment, the load and the faults
     world.py         the machines and their processes
     faults.py        failures of machines, disks and the network, at random times and at rare moments
     procedures.py    what an operator does: replace, resize, force, restore, and copy or damage volumes
     history.py       the record against which responses are checked
     applications/    the programs that use the cluster
     whole_api.py     clients of the whole API, checked against the reference model
+    namespace.py     the test's own mapping of a namespace's keys
+    certificates.py  the common names of the proxy's clients
+    thresholds.py    small values for the size thresholds of the proxy and the client
     pairs.py         the invariant of two members that vouch for each other
+    witnesses.py     the invariants of a member that returns with its data
     liveness.py      the checks that the cluster recovers
     run.py           the phases of a run
     reach.py         the share of dualmode's functions that the runs enter

@@ -398,6 +398,8 @@ class Operator:
         else:
             path, file = self._rng.choice(files)
             at, bits = self._rng.randrange(len(file.data.rstrip(b"\0"))), 8
+        if file.data[:at].endswith(b'{"format": '):  # A member rightly refuses what looks like a newer format.
+            at += 1
         self._world.trace.note("damage", f"{victim.name} {path} at {at} of {bytes(file.data[:200])}")
         file.disk[at] = file.data[at] = file.data[at] ^ 1 << self._rng.randrange(bits)
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import AsyncClient
+from dualmode import AsyncClient, errors
 from dualmode.client.status import CallError
 from tests.sim.program.certificates import common_name
 from tests.sim.program.history import History
@@ -77,6 +77,6 @@ class Application:
 
     def check_break(self, what: str, error: CallError) -> None:
         """Raise Violation if a stream that has had a response failed, although the proxy had to resume it."""
-        has_own_token = self.world.has_auth and not self.uses_certificate  # A restarted member rejects it.
-        if self.world.plan.spares_proxy and not has_own_token:
+        is_token_rejected = self.world.has_auth and errors.INVALID_AUTH_TOKEN.message in error.message
+        if self.world.plan.spares_proxy and not is_token_rejected:
             raise Violation(f"{self.name}: the proxy did not resume {what}: {error.message}")
