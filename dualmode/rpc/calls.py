@@ -54,9 +54,36 @@ class Reply(Protocol):
     def is_awaited(self) -> bool:
         """Whether the outcome still appears to be wanted. If it is not, the work need not be started."""
 
+    @property
+    def client(self) -> ClientCall | None:
+        """The call whose client is charged for the request, or None if the member makes the request itself."""
+
     def reply(self, message: bytes) -> None: ...
 
     def fail(self, error: RpcError) -> None: ...
+
+
+class ReplyAround:
+    """A `Reply` that delegates to another one. Subclasses override the outcomes that they observe or change."""
+
+    __slots__ = ("_reply",)
+
+    def __init__(self, reply: Reply) -> None:
+        self._reply = reply
+
+    @property
+    def is_awaited(self) -> bool:
+        return self._reply.is_awaited
+
+    @property
+    def client(self) -> ClientCall | None:
+        return self._reply.client
+
+    def reply(self, message: bytes) -> None:
+        self._reply.reply(message)
+
+    def fail(self, error: RpcError) -> None:
+        self._reply.fail(error)
 
 
 class UnaryCall(Reply, Protocol):

@@ -9,7 +9,7 @@ import trio
 
 from dualmode.errors import Code, RpcError, copy_of
 from dualmode.http.routing import PeerIdentity
-from dualmode.rpc.calls import Metadata, Turn
+from dualmode.rpc.calls import ClientCall, Metadata, Turn
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.rpc.tasks import run_call, scope_for
 
@@ -26,6 +26,10 @@ class AwaitableReply:
         self.is_awaited = True
         self._done = trio.Event()
         self._outcome: bytes | RpcError = b""
+
+    @property
+    def client(self) -> ClientCall | None:
+        return None
 
     @property
     def is_over(self) -> bool:
@@ -60,6 +64,10 @@ class LocalCall(AwaitableReply):
         super().__init__()
         self.metadata: Metadata = metadata or CallMetadata(())
         self.peer = peer
+
+    @property
+    def client(self) -> ClientCall | None:
+        return self
 
     @property
     def unread_bytes(self) -> int:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from typing import Final, cast
+from typing import Final
 
 from dualmode import errors
-from dualmode.rpc.calls import ClientCall, Reply
 
 #: The reserve is this fraction of the queue's limit, and one client's share is this fraction of the reserve.
 _RESERVE_DIVISOR: Final = 4
@@ -37,8 +36,3 @@ class Reserve:
             raise errors.TOO_MANY_REQUESTS
         self._holders.append(client)
         self._held[client] += 1
-
-
-def call_of(reply: Reply) -> ClientCall | None:
-    """Return `reply` if it identifies its client, or None, as for a request that the member makes itself."""
-    return cast(ClientCall, reply) if hasattr(reply, "peer") else None

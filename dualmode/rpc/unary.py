@@ -11,7 +11,7 @@ from dualmode import errors
 from dualmode.errors import Code, RpcError, fixed_error
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import Link, PeerIdentity
-from dualmode.rpc.calls import Turn
+from dualmode.rpc.calls import ClientCall, Turn
 from dualmode.rpc.handler_errors import abandon, status_of
 from dualmode.rpc.large_response import LargeBody, LargeResponse, in_chunks
 from dualmode.rpc.metadata import CallMetadata
@@ -61,6 +61,10 @@ class UnaryBase:
     @property
     def peer(self) -> PeerIdentity:
         return self.link.peer
+
+    @property
+    def client(self) -> ClientCall | None:
+        return self
 
     @property
     def is_awaited(self) -> bool:

@@ -20,7 +20,7 @@ from dualmode.member.state.kv.transaction import Transaction, parse_transaction
 from dualmode.member.state.missing_checks import PERMISSIONS_UNDER_ALARM, RANGES
 from dualmode.member.state.quota import cost_bytes
 from dualmode.member.state.requests import Request
-from dualmode.rpc.calls import Reply
+from dualmode.rpc.calls import Reply, ReplyAround
 
 #: etcd 3.5 panics when it applies an alarm of an unknown type.
 _UNKNOWN_ALARM: Final = fixed_error(
@@ -84,19 +84,12 @@ class PrecheckingProposer:
         self._pending.propose(message, request, reply, caller)
 
 
-class _Unnested:
+class _Unnested(ReplyAround):
     """A reply that converts the response of a transaction with nested ranges back to the shape of the request."""
 
     def __init__(self, reply: Reply, request: etcdserverpb.TxnRequest) -> None:
-        self._reply = reply
+        super().__init__(reply)
         self._request = request
-
-    @property
-    def is_awaited(self) -> bool:
-        return self._reply.is_awaited
 
     def reply(self, message: bytes) -> None:
         self._reply.reply(nested_ranges.unnested(message, self._request))
-
-    def fail(self, error: RpcError) -> None:
-        self._reply.fail(error)

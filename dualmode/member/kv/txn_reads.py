@@ -12,13 +12,12 @@ from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
-from dualmode.http.routing import PeerIdentity
 from dualmode.member.kv.incremental import STEP_BYTES, STEP_KEYS
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.state.kv import ranges
 from dualmode.member.state.kv.deferred_ranges import DeferredRange, DeferredRanges
 from dualmode.member.state.kv.ranges import ReadTooLargeError
-from dualmode.rpc.calls import Metadata, UnaryCall
+from dualmode.rpc.calls import ClientCall, UnaryCall
 from dualmode.storage.mvcc.store import Store
 
 #: What a read-only transaction may read inline, over all its ranges: 1 to 2 ms of work.
@@ -135,15 +134,6 @@ class WriteTxnReply:
         self._position = -1
         self._deferred: DeferredRanges | None = None
 
-    @property
-    def metadata(self) -> Metadata:
-        """The call's metadata. With `peer`, it identifies the client for the limits on waiting writes."""
-        return self._call.metadata
-
-    @property
-    def peer(self) -> PeerIdentity:
-        return self._call.peer
-
     def read(self, request: etcdserverpb.RangeRequest, header_field: bytes) -> bytes:
         store = self._store
         self._position += 1
@@ -174,6 +164,10 @@ class WriteTxnReply:
     @property
     def is_awaited(self) -> bool:
         return self._call.is_awaited
+
+    @property
+    def client(self) -> ClientCall | None:
+        return self._call
 
     def reply(self, message: bytes) -> None:
         if self._deferred is None:

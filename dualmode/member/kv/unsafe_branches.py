@@ -12,7 +12,7 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, TXN, Operation, Transaction
-from dualmode.rpc.calls import Reply
+from dualmode.rpc.calls import ClientCall, Reply
 from dualmode.storage.mvcc.interval import FROM_KEY
 
 
@@ -69,6 +69,10 @@ class _FailIfSelected:
     @property
     def is_awaited(self) -> bool:
         return self._reply.is_awaited
+
+    @property
+    def client(self) -> ClientCall | None:
+        return self._reply.client
 
     def reply(self, message: bytes) -> None:
         if self._is_disabled[pb.TxnResponse.FromString(message).succeeded]:

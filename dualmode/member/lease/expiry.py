@@ -122,6 +122,10 @@ class LeaseExpiry:
     def is_awaited(self) -> bool:
         return True
 
+    @property
+    def client(self) -> None:
+        return None
+
     def reply(self, message: bytes) -> None:
         """Record that a proposal was applied."""
         self._in_flight -= 1

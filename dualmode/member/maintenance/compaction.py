@@ -11,9 +11,9 @@ from typing import Final
 
 import trio
 
-from dualmode.errors import NoSpaceError, RpcError
+from dualmode.errors import NoSpaceError
 from dualmode.member.replica.environment import RunBlocking
-from dualmode.rpc.calls import Reply
+from dualmode.rpc.calls import Reply, ReplyAround
 from dualmode.runtime import log
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.waking import WakeUp
@@ -225,29 +225,21 @@ class Compactor:
             compaction.flushed()
 
 
-class PhysicalReply:
+class PhysicalReply(ReplyAround):
     """The reply to a physical compaction, delayed until the rows are deleted."""
 
-    __slots__ = ("_compactor", "_message", "_reply", "revision")
+    __slots__ = ("_compactor", "_message", "revision")
 
     def __init__(self, compactor: Compactor, reply: Reply, revision: int) -> None:
+        super().__init__(reply)
         self._compactor = compactor
-        self._reply = reply
         self._message = b""
         self.revision = revision
-
-    @property
-    def is_awaited(self) -> bool:
-        return self._reply.is_awaited
 
     def reply(self, message: bytes) -> None:
         """Hold the response of the applied compaction until the deletion is done."""
         self._message = message
         self._compactor.wait_for(self)
-
-    def fail(self, error: RpcError) -> None:
-        """Pass on the error immediately."""
-        self._reply.fail(error)
 
     def done(self) -> None:
         """Send the held response."""

@@ -60,6 +60,10 @@ class SpaceGuard:
     def is_awaited(self) -> bool:
         return True
 
+    @property
+    def client(self) -> None:
+        return None
+
     def reply(self, message: bytes) -> None:
         """Note that the alarm was raised."""
         self._is_raising = False

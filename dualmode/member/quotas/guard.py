@@ -22,7 +22,7 @@ from dualmode.member.quotas.usage import Usage, Usages, size_of
 from dualmode.member.state import requests
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, TXN, Operation, Transaction
 from dualmode.member.state.requests import Request
-from dualmode.rpc.calls import Reply
+from dualmode.rpc.calls import Reply, ReplyAround
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.changes import Commit
 from dualmode.storage.mvcc.store import Store
@@ -178,16 +178,16 @@ class PrefixQuotas:
                     await trio.sleep(COUNT_PAUSE_SECONDS)
 
 
-class _Reservation:
+class _Reservation(ReplyAround):
     """A `Reply` that reserves an admitted write's growth until the write completes or fails."""
 
-    __slots__ = ("_claimed", "_deleted", "_growth", "_reply")
+    __slots__ = ("_claimed", "_deleted", "_growth")
 
     def __init__(self, reply: Reply, growth: Growth, deleted: set[bytes], claimed: set[bytes]) -> None:
+        super().__init__(reply)
         self._deleted = deleted
         self._claimed = claimed
         claimed |= deleted
-        self._reply = reply
         self._growth = growth
         self._reserve(1)
 
@@ -201,10 +201,6 @@ class _Reservation:
         self._reserve(-1)
         self._claimed -= self._deleted
         self._growth, self._deleted = {}, set()
-
-    @property
-    def is_awaited(self) -> bool:
-        return self._reply.is_awaited
 
     def reply(self, message: bytes) -> None:
         self._release()

@@ -34,7 +34,7 @@ from dualmode.raft import ConfChange, Entry
 from dualmode.rpc.calls import ClientCall, Reply
 from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.local_calls import AwaitableReply
-from dualmode.rpc.reserve import Reserve, call_of
+from dualmode.rpc.reserve import Reserve
 
 #: Maximum number of proposals waiting for a batch. Further ones need a place in the `Reserve`.
 WAITING_PROPOSALS: Final = 50_000
@@ -134,13 +134,12 @@ class PendingRequests:
         data = requests.encode(kind, message, request_id, caller)
         if len(data) > self._max_request_bytes:
             raise errors.REQUEST_TOO_LARGE
-        origin = reply
         if kind in requests.NEEDS_SPACE:
             if not self._free_space.has_space:
                 raise errors.NO_SPACE
             reply = self._admit(request, reply)
         if len(data) >= LARGE_WRITE_BYTES:
-            charged = self.large_writes.charge(origin, reply, len(data))
+            charged = self.large_writes.charge(reply, len(data))
             if charged is None:
                 reply.fail(errors.TOO_MANY_REQUESTS())  # Unlike raising, this releases what `admit` has reserved.
                 return
@@ -207,7 +206,7 @@ class PendingRequests:
 
     def _client_of(self, reply: Reply) -> str:
         """Return the user or the host that waits for `reply`, or "" if that is unknown."""
-        call = call_of(reply)
+        call = reply.client
         return "" if call is None else self._party_of(call).user
 
     async def wait_until_readable(self) -> None:

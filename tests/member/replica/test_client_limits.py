@@ -69,3 +69,20 @@ async def test_the_bytes_of_pending_large_writes_are_limited_per_connection(tmp_
             outcomes = [await outcome(call) for call in (*calls, small)]
             assert [isinstance(found, bytes) for found in outcomes] == [True, True, False, True, True]
             assert outcomes[2] == errors.TOO_MANY_REQUESTS
+
+
+@pytest.mark.slow
+async def test_a_large_write_counts_against_its_own_connection_through_any_wrapper(tmp_path: Path) -> None:
+    """The failure branch of this transaction is unsafe, so the service wraps its reply twice."""
+    unsafe = [
+        {"request_delete_range": {"key": b"a", "range_end": b"\0"}},
+        {"request_put": {"key": b"k", "ignore_value": True}},
+    ]
+    request = pb.TxnRequest(success=[{"request_put": {"key": b"a", "value": bytes(100_000)}}], failure=unsafe)
+    async with running_group(tmp_path) as group:
+        member = await group.leader()
+        member.replica.pending.large_writes = LargeWrites(limit_bytes=250_000)
+        calls = [call_from(f"10.0.0.1:{port}") for port in (1, 1, 1, 2)]
+        for call in calls:
+            member.kv.txn(call, request.SerializeToString())
+        assert [isinstance(await outcome(call), bytes) for call in calls] == [True, True, False, True]
