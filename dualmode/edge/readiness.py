@@ -7,7 +7,7 @@ from urllib.parse import parse_qs
 
 from dualmode.edge.mux import FixedRoute, is_grpc, plain, text_route
 from dualmode.http.interface import Fields, RequestHead
-from dualmode.http.routing import BodylessRoute, Link, Mux, PeerIdentity, Route, Sink
+from dualmode.http.routing import BodylessRoute, Link, Mux, PeerIdentity, Route, RouteAround, Sink
 
 _GRPC_CHECK: Final = b"/grpc.health.v1.Health/Check"
 _GRPC_HEAD: Final = Fields((b":status", b"200"), (b"content-type", b"application/grpc"))
@@ -42,20 +42,19 @@ class _ReadinessMux:
         return route if failure is None else _ReadinessRoute(route, failure, self._readiness)
 
 
-class _ReadinessRoute:
+class _ReadinessRoute(RouteAround):
     """A route that chooses its response per request, because connections cache the routes that they resolve."""
 
     def __init__(self, route: Route, failure: Route, readiness: Readiness) -> None:
-        self._route = route
+        super().__init__(route)
         self._failure = failure
         self._readiness = readiness
-        self.body_limit = route.body_limit
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        return (self._failure if self._readiness.is_draining else self._route).serve(link, stream_id, head, body)
+        return (self._failure if self._readiness.is_draining else self.inner).serve(link, stream_id, head, body)
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        (self._failure if self._readiness.is_draining else self._route).refuse_body(link, stream_id, head, start)
+        (self._failure if self._readiness.is_draining else self.inner).refuse_body(link, stream_id, head, start)
 
 
 class _NotServingRoute(BodylessRoute):

@@ -101,6 +101,27 @@ class BodylessRoute(Route):
         self.serve(link, stream_id, head, b"")
 
 
+class RouteAround:
+    """A Route that delegates to `inner`. Every wrapper is one, so that `innermost` finds the route that was matched."""
+
+    def __init__(self, inner: Route) -> None:
+        self.inner = inner
+        self.body_limit = inner.body_limit
+
+    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
+        return self.inner.serve(link, stream_id, head, body)
+
+    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
+        self.inner.refuse_body(link, stream_id, head, start)
+
+
+def innermost(route: Route) -> Route:
+    """Return `route` without its wrappers."""
+    while isinstance(route, RouteAround):
+        route = route.inner
+    return route
+
+
 class Mux(Protocol):
     """A router that finds a route for every request, if only one that responds with 404.
 

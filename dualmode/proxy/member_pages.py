@@ -12,7 +12,7 @@ from typing import Final
 
 from dualmode.edge.mux import NOT_FOUND, MuxBuilder, plain
 from dualmode.http.interface import RequestHead
-from dualmode.http.routing import Link, Route, Sink
+from dualmode.http.routing import Link, Route, RouteAround, Sink
 
 #: An entry that ends in a slash is a directory.
 MONITORING: Final = (b"/health", b"/metrics", b"/livez", b"/livez/", b"/readyz", b"/readyz/")
@@ -28,13 +28,12 @@ def add_member_pages(builder: MuxBuilder, pages: Iterable[bytes], forward: Route
             builder.path(page, forward)
 
 
-class PlainNamesRoute:
+class PlainNamesRoute(RouteAround):
     """A route that forwards a request only if its path is a plain name directly inside a directory."""
 
     def __init__(self, directory: bytes, route: Route) -> None:
+        super().__init__(route)
         self._path = re.compile(re.escape(directory) + rb"[A-Za-z0-9_-]*")
-        self._route = route
-        self.body_limit = route.body_limit
 
     def has(self, target: bytes) -> bool:
         """Return whether a request target is a plain name in this directory."""
@@ -42,10 +41,6 @@ class PlainNamesRoute:
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         if self.has(head.path):
-            return self._route.serve(link, stream_id, head, body)
+            return self.inner.serve(link, stream_id, head, body)
         NOT_FOUND.serve(link, stream_id, head, body)
         return None
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Let the wrapped route refuse an oversized body."""
-        self._route.refuse_body(link, stream_id, head, start)

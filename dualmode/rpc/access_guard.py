@@ -7,7 +7,7 @@ from functools import lru_cache
 
 from dualmode.edge.mux import FixedRoute, Guard, is_grpc, text_route
 from dualmode.http.interface import Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
+from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, RouteAround, Sink
 from dualmode.rpc.gateway.websocket_handshake import wants_websocket
 from dualmode.rpc.grpc.status import CACHED_STATUSES
 from dualmode.rpc.http_access import AccessRules
@@ -59,19 +59,18 @@ class AccessGuard:
         return route if self._audit is None else self._audit(head, peer, route)
 
 
-class CorsRoute:
+class CorsRoute(RouteAround):
     """A route wrapper that adds CORS headers to responses."""
 
     def __init__(self, route: Route, pairs: Pairs) -> None:
-        self._route = route
+        super().__init__(route)
         self._pairs = pairs
-        self.body_limit = route.body_limit
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        return self._route.serve(CorsLink(link, self._pairs), stream_id, head, body)
+        return self.inner.serve(CorsLink(link, self._pairs), stream_id, head, body)
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        self._route.refuse_body(CorsLink(link, self._pairs), stream_id, head, start)
+        self.inner.refuse_body(CorsLink(link, self._pairs), stream_id, head, start)
 
 
 class CorsLink(LinkAround):

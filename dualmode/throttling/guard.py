@@ -18,7 +18,7 @@ from dualmode.config.settings import RateSettings
 from dualmode.edge.mux import is_grpc
 from dualmode.errors import LimitReached
 from dualmode.http.interface import Fields, RequestHead
-from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
+from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, RouteAround, Sink
 from dualmode.rpc.calls import Metadata
 from dualmode.rpc.gateway import responses as gateway_responses
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
@@ -119,15 +119,13 @@ class ClientLimits:
         return refusal
 
 
-class _LimitedRoute:
+class _LimitedRoute(RouteAround):
     """A route that serves a request through another route if its client is within its limits."""
 
     def __init__(self, route: Route, limits: ClientLimits, head: RequestHead) -> None:
-        #: The wrapped route, which `rpc.gateway.routes.upgraded` inspects.
-        self.guarded_route = route
+        super().__init__(route)
         self._limits = limits
         self._counts_bytes = limits.buckets.counts_bytes and not brings_events(head)
-        self.body_limit = route.body_limit
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         metadata = metadata_of(head) if is_grpc(head) else json_metadata(head)
@@ -139,10 +137,7 @@ class _LimitedRoute:
         if name is not None and self._counts_bytes:
             link = _CountingLink(link, self._limits, name)
             link.charge(len(body))
-        return self.guarded_route.serve(link, stream_id, head, body)
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        self.guarded_route.refuse_body(link, stream_id, head, start)
+        return self.inner.serve(link, stream_id, head, body)
 
 
 class _CountingLink(LinkAround):

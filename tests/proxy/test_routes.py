@@ -95,8 +95,8 @@ def test_a_namespaced_proxy_normalizes_a_livez_path_before_deciding_to_forward_i
         "/livez/%2e%2e%2Fv2%2Fkeys": False,
     }.items():
         found: Any = clients.resolve(RequestHead(b"GET", b"http", b"h", path.encode(), ()), PEER)
-        assert isinstance(found._route, PlainNamesRoute)
-        assert found._route.has(path.encode()) is is_served, path
+        assert isinstance(found.inner, PlainNamesRoute)
+        assert found.inner.has(path.encode()) is is_served, path
 
 
 def test_a_metrics_listener_serves_only_monitoring_endpoints() -> None:

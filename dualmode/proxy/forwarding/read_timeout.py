@@ -12,7 +12,7 @@ from dualmode import limits
 from dualmode.edge.mux import is_grpc
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, ErrorCode, Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
+from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, RouteAround, Sink
 from dualmode.proxy.forwarding.refusals import refuse
 from dualmode.proxy.observability.containment import contained
 from dualmode.rpc.timeouts import error_when_late
@@ -39,23 +39,19 @@ class ReadTimeouts:
                     call.expire()
 
 
-class _ReadTimeoutRoute:
+class _ReadTimeoutRoute(RouteAround):
     """A route that applies the read timeout to another route."""
 
     def __init__(self, route: Route, timeouts: ReadTimeouts) -> None:
-        self._route = route
+        super().__init__(route)
         self._timeouts = timeouts
-        self.body_limit = route.body_limit
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         call = ReadTimeoutCall(link, stream_id, head, self._timeouts)
         if bool(body) if self.body_limit == WHOLE_OR_STREAMED else self.body_limit != STREAMED:
             call.start_timer()
-        call.sink = self._route.serve(call, stream_id, head, body)
+        call.sink = self.inner.serve(call, stream_id, head, body)
         return None if call.sink is None and call.has_response else call
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        self._route.refuse_body(link, stream_id, head, start)
 
 
 class ReadTimeoutCall(LinkAround):

@@ -7,7 +7,7 @@ from typing import Final
 from dualmode.client.allowed_addresses import MARK
 from dualmode.errors import Code, fixed_error
 from dualmode.http.interface import Fields, RequestHead
-from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
+from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, RouteAround, Sink
 from dualmode.proxy.forwarding.refusals import refuse
 
 LOOP_ERROR: Final = fixed_error(Code.FAILED_PRECONDITION, "dualmode: this proxy's endpoints lead back to itself")
@@ -25,24 +25,23 @@ class LoopGuard:
         return route if asker is None else _MarkedRoute(route, self._mark, is_loop=asker == self._mark)
 
 
-class _MarkedRoute:
+class _MarkedRoute(RouteAround):
     """A route that adds this proxy's mark to the response, and refuses the request if it is a loop."""
 
     def __init__(self, route: Route, mark: bytes, *, is_loop: bool) -> None:
-        self._route = route
+        super().__init__(route)
         self._mark = mark
         self._is_loop = is_loop
-        self.body_limit = route.body_limit
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         marked = _MarkedLink(link, self._mark)
         if not self._is_loop:
-            return self._route.serve(marked, stream_id, head, body)
+            return self.inner.serve(marked, stream_id, head, body)
         refuse(marked, stream_id, head, LOOP_ERROR())
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        self._route.refuse_body(_MarkedLink(link, self._mark), stream_id, head, start)
+        self.inner.refuse_body(_MarkedLink(link, self._mark), stream_id, head, start)
 
 
 class _MarkedLink(LinkAround):

@@ -17,7 +17,7 @@ from dualmode.api.methods import READING
 from dualmode.edge.mux import is_grpc, plain
 from dualmode.errors import Code, RpcError, fixed_error
 from dualmode.http.interface import Fields, RequestHead
-from dualmode.http.routing import BodylessRoute, Link, PeerIdentity, Route, Sink
+from dualmode.http.routing import BodylessRoute, Link, PeerIdentity, Route, RouteAround, Sink
 from dualmode.proxy.forwarding.buffered_body import check_operations, most_operations, parsed_body, pass_on
 from dualmode.rpc.gateway.json_decode import check_value_count, decode
 from dualmode.rpc.gateway.json_encode import encode
@@ -106,11 +106,11 @@ class RefusingRoute(BodylessRoute):
         return None
 
 
-class _InspectingRoute:
+class _InspectingRoute(RouteAround):
     """A route that forwards a gRPC request only if it reads. It refuses a compressed or malformed message."""
 
     def __init__(self, forward: Route, inspection: _Inspection, limit_bytes: int) -> None:
-        self._forward = forward
+        super().__init__(forward)
         self._inspection = inspection
         self.body_limit = limit_bytes
 
@@ -122,20 +122,20 @@ class _InspectingRoute:
         except RpcError as error:
             link.respond(stream_id, error_only(error), b"")
             return None
-        return pass_on(self._forward, link, stream_id, head, body)
+        return pass_on(self.inner, link, stream_id, head, body)
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
         link.respond(stream_id, error_only(errors.REQUEST_TOO_LARGE()), b"")
 
 
-class _InspectingJsonRoute:
+class _InspectingJsonRoute(RouteAround):
     """A route that forwards a JSON request only if it reads.
 
     It forwards the re-encoded request, because a member might parse ambiguous JSON differently.
     """
 
     def __init__(self, forward: Route, refusal: Route, inspection: _Inspection, limit_bytes: int) -> None:
-        self._forward = forward
+        super().__init__(forward)
         self._refusal = refusal
         self._inspection = inspection
         self._limit_bytes = limit_bytes
@@ -152,7 +152,7 @@ class _InspectingJsonRoute:
         if not only_reads:
             return self._refusal.serve(link, stream_id, head, body)
         text = encode(request).encode()
-        return pass_on(self._forward, link, stream_id, _with_length(head, len(text)), text)
+        return pass_on(self.inner, link, stream_id, _with_length(head, len(text)), text)
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
         refuse(link, stream_id, refusal_of_size(head, self.body_limit))

@@ -15,7 +15,7 @@ from typing import Final
 from dualmode.edge.mux import is_grpc
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
+from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, RouteAround, Sink
 from dualmode.proxy.forwarding.refusals import refuse
 from dualmode.proxy.forwarding.retry_rule import is_stale_token
 from dualmode.proxy.identity.logins import Login, Logins
@@ -45,17 +45,15 @@ class IdentityGuard:
         return NamedRoute(route, user, self._logins, lets_unknown_pass=self._lets_unknown_pass)
 
 
-class NamedRoute:
+class NamedRoute(RouteAround):
     """The route of a certificate user. It checks the credentials on each call, because connections cache routes."""
 
     def __init__(self, route: Route, user: str, logins: Logins, *, lets_unknown_pass: bool) -> None:
-        #: The wrapped route, which `rpc.gateway.routes.upgraded` inspects.
-        self.guarded_route = route
+        super().__init__(route)
         self._known = LoggedInRoute(route, user, logins)
         self._unknown = route if lets_unknown_pass else None
         self._user = user
         self._logins = logins
-        self.body_limit = route.body_limit
         self._error = RpcError(
             Code.PERMISSION_DENIED, f"dualmode: the certificate names {user!r}, for whom this proxy has no credentials"
         )
@@ -74,23 +72,19 @@ class NamedRoute:
             refuse(link, stream_id, head, self._error)
 
 
-class LoggedInRoute:
+class LoggedInRoute(RouteAround):
     """A route that adds a user's token to the calls of another route."""
 
     def __init__(self, route: Route, user: str, logins: Logins) -> None:
-        self._route = route
+        super().__init__(route)
         self._user = user
         self._logins = logins
-        self.body_limit = route.body_limit
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        call = LoggedInCall(self._route, self._user, self._logins, link, stream_id, head, body)
+        call = LoggedInCall(self.inner, self._user, self._logins, link, stream_id, head, body)
         call.begin()
         # The connection removes a sink when its response ends, so it would keep that of a finished call forever.
         return None if call.is_finished else call
-
-    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        self._route.refuse_body(link, stream_id, head, start)
 
 
 class LoggedInCall(LinkAround):

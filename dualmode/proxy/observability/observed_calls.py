@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from typing import Any, Final
 
 from dualmode.http.interface import Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
+from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, RouteAround, Sink
 
 #: The ways in which a call can end without a complete response.
 CLIENT_LEFT = "the client gave up or went away"
@@ -52,19 +52,18 @@ class CallObservers:
         return _ObservedRoute(route, self._now, self._observers)
 
 
-class _ObservedRoute:
+class _ObservedRoute(RouteAround):
     """A route that observes the calls of another route."""
 
     def __init__(self, route: Route, now: Callable[[], float], observers: Sequence[Observer]) -> None:
-        self._route = route
+        super().__init__(route)
         self._now = now
         self._observers = observers
-        self.body_limit = route.body_limit
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         call = ObservedCall(link, head, self._now, self._observers, len(body))
         try:
-            call.sink = self._route.serve(call, stream_id, head, body)
+            call.sink = self.inner.serve(call, stream_id, head, body)
         except Exception:
             call.finish(INTERNAL_ERROR)
             raise
@@ -72,7 +71,7 @@ class _ObservedRoute:
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
         call = ObservedCall(link, head, self._now, self._observers, len(start))
-        self._route.refuse_body(call, stream_id, head, start)
+        self.inner.refuse_body(call, stream_id, head, start)
 
 
 class ObservedCall(LinkAround):

@@ -18,7 +18,7 @@ from dualmode.api.methods import METHODS, ROWS
 from dualmode.edge.mux import is_grpc, plain
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import BODY_START_BYTES, STREAMED, WHOLE_OR_STREAMED, Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
+from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, RouteAround, Sink
 from dualmode.rpc.audit import bodies, records
 from dualmode.rpc.audit.records import Record
 from dualmode.rpc.calls import ClientCall
@@ -70,12 +70,12 @@ class AuditGuard:
         return _AuditedRoute(self, route, head, path)
 
 
-class _AuditedRoute:
+class _AuditedRoute(RouteAround):
     """A route, and what the requests with one head have in common."""
 
     def __init__(self, guard: AuditGuard, route: Route, head: RequestHead, path: bytes) -> None:
+        super().__init__(route)
         self.guard = guard
-        self.guarded_route = route
         self.is_grpc = is_grpc(head)
         self.transport = "grpc" if self.is_grpc else "websocket" if wants_websocket(head) else "http"
         raw_path = head.path.partition(b"?")[0]
@@ -97,12 +97,12 @@ class _AuditedRoute:
         if body:
             call.read_body(body)
             if self._adds_body:
-                self.guarded_route.refuse_body(call, stream_id, head, body[:BODY_START_BYTES])
+                self.inner.refuse_body(call, stream_id, head, body[:BODY_START_BYTES])
                 return None
         is_streamed = self.body_limit == STREAMED or (self.body_limit == WHOLE_OR_STREAMED and not body)
         call.awaits_body = is_streamed and self.takes_one_request and self.transport != "websocket"
         try:
-            sink = self.guarded_route.serve(call, stream_id, head, body)
+            sink = self.inner.serve(call, stream_id, head, body)
         except Exception:
             call.finish(Code.INTERNAL.name)
             raise
@@ -115,7 +115,7 @@ class _AuditedRoute:
         call = _AuditedCall(self, link, stream_id, head)
         if self.takes_one_request:
             call.read_body(start)
-        self.guarded_route.refuse_body(call, stream_id, head, start)
+        self.inner.refuse_body(call, stream_id, head, start)
 
 
 class _AuditedCall(LinkAround):

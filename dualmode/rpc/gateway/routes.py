@@ -6,10 +6,8 @@ per message.
 
 from __future__ import annotations
 
-from typing import Any
-
 from dualmode.http.interface import RequestHead
-from dualmode.http.routing import BodylessRoute, Link, Route
+from dualmode.http.routing import BodylessRoute, Link, Route, innermost
 from dualmode.rpc.calls import Kind
 from dualmode.rpc.gateway.json_paths import with_aliases
 from dualmode.rpc.gateway.responses import NOT_FOUND, refuse
@@ -31,10 +29,7 @@ def json_routes(table: MethodTable) -> dict[bytes, Route]:
 
 def upgraded(route: Route) -> Route | None:
     """Return a WebSocket route around a gateway route, or None for any other route. An `access_guard.Upgrade`."""
-    served: Any = route
-    while hasattr(served, "guarded_route"):  # unwrap guards
-        served = served.guarded_route
-    if not isinstance(served, JsonUnaryRoute | JsonStreamRoute | JsonNotFoundRoute):
+    if not isinstance(innermost(route), JsonUnaryRoute | JsonStreamRoute | JsonNotFoundRoute):
         return None
     from dualmode.rpc.gateway.websocket import WebSocketRoute  # slow to import and rarely used
 
