@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from dualmode.runtime.log_limiter import LogLimiter
+
 #: The minimum time between log lines about refused connections, so that a flood of them cannot fill the log.
 REFUSAL_LOG_SECONDS: Final = 60.0
 
@@ -20,7 +22,7 @@ class Admission:
         self._limit = connections
         self._limit_per_address = connections_per_address
         self._of_address: dict[str, int] = {}
-        self._log_at = 0.0
+        self._warnings = LogLimiter(1, REFUSAL_LOG_SECONDS)
         #: For the metrics: connections that are open, and connections refused because of a limit.
         self.open = self.refused = 0
 
@@ -52,10 +54,7 @@ class Admission:
     def refuse(self, now: float) -> bool:
         """Count a refused connection, and return whether to log it."""
         self.refused += 1
-        if now < self._log_at:
-            return False
-        self._log_at = now + REFUSAL_LOG_SECONDS
-        return True
+        return self._warnings.take(now) is not None
 
 
 def host_of(address: object) -> str | None:

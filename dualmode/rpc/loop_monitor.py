@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dualmode.runtime import log
+from dualmode.runtime.log_limiter import LogLimiter
 
 #: Iterations longer than this are logged. It equals etcd's default heartbeat interval.
 LOGGED_TURN_SECONDS: Final = 0.1
@@ -40,7 +41,7 @@ class LoopMonitor:
         #: The duration and description of the slowest reported work in this iteration.
         self._work_seconds = 0.0
         self._work: dict[str, object] = {}
-        self._logged_at = -LOGGED_EVERY_SECONDS
+        self._warnings = LogLimiter(1, LOGGED_EVERY_SECONDS)
 
     def begin(self) -> None:
         """Start measuring, because clients are now being served."""
@@ -73,8 +74,7 @@ class LoopMonitor:
         if took > self._longest or now > self._period_ends:
             self._check_period(now)
             self._longest = max(took, self._longest)
-        if took > LOGGED_TURN_SECONDS and now - self._logged_at > LOGGED_EVERY_SECONDS:
-            self._logged_at = now
+        if took > LOGGED_TURN_SECONDS and self._warnings.take(now) is not None:
             _log.warning(
                 "the event loop was blocked; a request was very large or this machine is overloaded",
                 took=f"{took * 1000:.0f}ms",

@@ -23,7 +23,7 @@ class LogLimiter:
         self._logged: Counter[str] = Counter()
         self._suppressed = 0
 
-    def take(self, now: float, reason: str) -> int | None:
+    def take(self, now: float, reason: str = "") -> int | None:
         """Return None to suppress a line, or else the number of lines suppressed since the last logged one."""
         if now - self._began_at >= self._period_seconds:
             self._began_at = now

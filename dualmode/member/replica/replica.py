@@ -53,6 +53,7 @@ from dualmode.raft.quorum import quorum_of
 from dualmode.rpc.calls import ClientCall, Reply
 from dualmode.rpc.fair_queue import Party
 from dualmode.runtime import log
+from dualmode.runtime.log_limiter import LogLimiter
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.changes import Commit
 
@@ -95,21 +96,20 @@ class LateHeartbeats:
     def __init__(self, interval_seconds: float, counters: ReplicaCounters) -> None:
         self._interval_seconds = interval_seconds
         self._counters = counters
-        self._logged_count = 0
-        self._logged_at = -math.inf
+        self._warnings = LogLimiter(1, LATE_HEARTBEAT_LOG_SECONDS)
 
     def note(self, now: float, after_seconds: float) -> None:
         """Record a heartbeat that was sent `after_seconds` after the previous one."""
         self._counters.late_heartbeats += 1
-        if now - self._logged_at < LATE_HEARTBEAT_LOG_SECONDS:
+        suppressed = self._warnings.take(now)
+        if suppressed is None:
             return
         _log.warning(
             "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk",
             heartbeat_interval=f"{self._interval_seconds * 1000:g}ms",
             took=f"{after_seconds * 1000:.0f}ms",
-            times=self._counters.late_heartbeats - self._logged_count,
+            times=suppressed + 1,
         )
-        self._logged_count, self._logged_at = self._counters.late_heartbeats, now
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
