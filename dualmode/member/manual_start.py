@@ -49,6 +49,11 @@ class AnyAddresses:
 class Unsupervised:
     """The `Supervision` of a manual member, which only reports to unattended peers."""
 
+    quorum_loss_advice = (
+        "Only if their data is permanently lost, stop all remaining members, start the one with the highest Raft index "
+        "once with --force-new-cluster, then add new members. Writes that only the lost members had are then gone"
+    )
+
     def __init__(self, settings: MemberSettings, member: MemberServer, data: Opened) -> None:
         self._replaces_lost_member = settings.cluster.replace_lost_member
         self._empty = empty_report(settings)

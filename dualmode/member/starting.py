@@ -21,6 +21,9 @@ from dualmode.urls import Url
 class Supervision(Protocol):
     """What accompanies one run of a member."""
 
+    #: What the log advises if too few voters are connected and the others cannot be started.
+    quorum_loss_advice: str
+
     def admits(self, message: Message) -> bool:
         """Return whether the member may receive a Raft message."""
 

@@ -263,6 +263,19 @@ def test_two_members_restart_without_the_third_and_still_withstand_a_rollback(si
     assert site.has(0, "last")
 
 
+def test_a_start_anyway_file_without_effect_is_logged_when_it_is_deleted(site: Site) -> None:
+    path = site.data_dir(0) / "start-anyway"
+    path.parent.mkdir(mode=0o700, parents=True)
+    path.touch()
+    site.launch(0, size=1)
+    until(lambda: site.is_ready(0))
+    log = site.members[0].running.log_path
+    assert "it was created before this wait" in log.read_text()
+    path.touch()
+    until(lambda: "the cluster has a leader" in log.read_text())
+    assert not path.exists()
+
+
 def lose_m2_while_m1_is_behind(site: Site) -> None:
     """Leave all members stopped, with the key "last" on m0 and m2 only."""
     site.bootstrap()

@@ -33,8 +33,12 @@ class DataDirTracker:
         """Return whether this start should force a new single-member cluster.
 
         The flag takes effect only once. If it stayed in a unit file, every restart would remove the members added
-        since.
+        since. A start without it is recorded immediately, because data that needs the flag cannot be opened without it.
+        Raises `StorageError`.
         """
+        if not has_flag and self._record.forced_new_cluster:
+            self._record = self._written = replace(self._record, forced_new_cluster=False)
+            write_record(self._member_dir, self._record)
         if has_flag and self._record.forced_new_cluster:
             _log.warning(
                 "ignoring --force-new-cluster because it took effect at an earlier start, or was refused there: remove "

@@ -27,7 +27,7 @@ _HUNG_DISK: Final = (
 _log = log.get("member")
 
 
-def describe_no_leader(voters: Sequence[Member], missing: Sequence[Member]) -> str:
+def describe_no_leader(voters: Sequence[Member], missing: Sequence[Member], quorum_loss_advice: str) -> str:
     """Describe why `voters` elect no leader while `missing` are not connected, and the remedy."""
     needed = quorum_of(len(voters))
     if len(voters) - len(missing) >= needed:
@@ -39,9 +39,7 @@ def describe_no_leader(voters: Sequence[Member], missing: Sequence[Member]) -> s
     names = ", ".join(f"{member.name or f'{member.id:x}'} ({', '.join(member.peer_urls)})" for member in missing)
     return (
         f"{needed} of {len(voters)} voters are needed, and these are not connected: {names}. Start them, and "
-        "check this log for peer connection errors. If the quorum is permanently lost, stop all remaining members, "
-        "start the one with the highest Raft index once with --force-new-cluster, then add new members. Writes that "
-        "only the lost members had are then gone"
+        f"check this log for peer connection errors: they may be running without this member. {quorum_loss_advice}"
     )
 
 
@@ -53,7 +51,7 @@ class QuorumMonitor:
         self._connected_since = connected_since
         self._election_seconds = election_seconds
 
-    async def run(self) -> None:
+    async def run(self, quorum_loss_advice: str) -> None:
         """Check for a leader once per election timeout, until cancelled."""
         leader_seen_at, logged_at = trio.current_time(), -math.inf
         while True:
@@ -67,12 +65,12 @@ class QuorumMonitor:
                 now - leader_seen_at >= ELECTION_TIMEOUTS * self._election_seconds and now - logged_at >= REPEAT_SECONDS
             ):
                 logged_at = now
-                self._log_no_leader()
+                self._log_no_leader(quorum_loss_advice)
 
-    def _log_no_leader(self) -> None:
+    def _log_no_leader(self, advice: str) -> None:
         members, own_id = self._replica.applier.membership.members(), self._replica.node.id
         voters = [member for member in members if not member.is_learner]
         missing = [member for member in voters if member.id != own_id and self._connected_since(member.id) is None]
         if voters:
-            cause = _HUNG_DISK if self._replica.is_cut_off_by_disk else describe_no_leader(voters, missing)
+            cause = _HUNG_DISK if self._replica.is_cut_off_by_disk else describe_no_leader(voters, missing, advice)
             _log.error("no leader: writes and linearizable reads are blocked", error=cause)

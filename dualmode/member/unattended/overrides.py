@@ -8,6 +8,10 @@ from __future__ import annotations
 from enum import StrEnum
 from pathlib import Path
 
+from dualmode.runtime import log
+
+_log = log.get("member")
+
 
 class Override(StrEnum):
     """The name of a file in the data directory. It takes effect once, and only if it is created during the wait."""
@@ -26,3 +30,8 @@ class Override(StrEnum):
         except OSError:
             return False
         return True
+
+    def discard(self, data_dir: Path, reason: str) -> None:
+        """Delete the file, if it exists, and log the `reason` for which it has no effect."""
+        if self.take(data_dir):
+            _log.warning("deleted a file that has no effect", path=str(data_dir / self), reason=reason)

@@ -71,6 +71,7 @@ LATE_SURVEY_SECONDS: Final = 2.0
 _LATE_AFTER_SECONDS: Final = 20.0
 #: The first and the longest pause before a failed restore is tried again.
 _RESTORE_RETRY_SECONDS: Final = (2.0, 120.0)
+_NOTHING_TO_START: Final = "this member has no usable data to start with"
 
 _log = log.get("member")
 
@@ -134,8 +135,8 @@ class UnattendedStarter:
     async def prepare(self, serving: Serving, client: PeerClient) -> Opened:
         """Wait until this member may run, and return its open data. Raises errors that a repair would not cure."""
         surveyor, self._waiting_since = Surveyor(self.addresses, client), trio.current_time()
-        for override in Override:  # It was not meant for this wait.
-            override.take(self._settings.data_dir)
+        for override in Override:
+            override.discard(self._settings.data_dir, "it was created before this wait")
         with ExitStack() as on_failure:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(serving.run_interim_peers, self._standing.peer_mux())
@@ -143,7 +144,7 @@ class UnattendedStarter:
                 if data is None:
                     data = await open_data(self._settings, client, await self._find_place(surveyor, client))
                     self._evidence = None
-                    Override.START.take(self._settings.data_dir)  # It ended no wait, and must not waive a later one.
+                    Override.START.discard(self._settings.data_dir, _NOTHING_TO_START)  # It must not end a later wait.
                 on_failure.callback(data.member.close)
                 nursery.cancel_scope.cancel()
             on_failure.pop_all()
@@ -255,6 +256,8 @@ class UnattendedStarter:
         deadline = trio.current_time() + self._unattended.witness_timeout_seconds
         while True:
             own, survey = await self._survey(surveyor)
+            if not with_waiver(own, survey, is_told=True).has_waived:
+                Override.START.discard(self._settings.data_dir, "absent members are not what this member waits for")
             is_told = Override.START.take(self._settings.data_dir) or trio.current_time() >= deadline
             own = with_waiver(own, survey, is_told)
             if own.has_waived:
@@ -280,6 +283,7 @@ class UnattendedStarter:
         previous: Decision | None = None
         discards_newer = False
         while True:
+            Override.START.discard(self._settings.data_dir, _NOTHING_TO_START)
             discards_newer = Override.JOIN.take(self._settings.data_dir) or discards_newer
             decision, bootstrap = decide(*await self._survey(surveyor), discards_newer), None
             if isinstance(decision, Join):

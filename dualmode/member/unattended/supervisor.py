@@ -47,6 +47,9 @@ _log = log.get("autopilot")
 class Supervisor:
     """The `Supervision` of one run of an unattended member."""
 
+    # Stopping the other survivors would hide their logs from the check that refuses to force the wrong one.
+    quorum_loss_advice = "The log line `waiting for a leader` or `waiting to start` has the least destructive way out"
+
     def __init__(
         self,
         settings: MemberSettings,
@@ -150,10 +153,11 @@ class Supervisor:
         absent = [member for member in disconnected if not any(report.is_from(member) for report in survey.reports)]
         self._disconnected_since = {one.id: self._disconnected_since.get(one.id, now) for one in disconnected}
         self._absent_since = {one.id: self._absent_since.get(one.id, now) for one in absent}
-        is_told = Override.START.take(self._settings.data_dir)
+        data_dir = self._settings.data_dir
         if self._member.replica.has_leader:
+            Override.START.discard(data_dir, "the cluster has a leader")
             self._leader_seen_at, self._has_waived = now, False
-        elif is_told or now - self._leader_seen_at >= self._standing.witness_timeout_seconds:
+        elif Override.START.take(data_dir) or now - self._leader_seen_at >= self._standing.witness_timeout_seconds:
             self._has_waived = True
         else:
             self._has_waived = is_waived(self.report(), survey)

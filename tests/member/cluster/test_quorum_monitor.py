@@ -10,6 +10,8 @@ import trio
 from structlog.testing import capture_logs
 
 from dualmode.member.cluster.quorum_monitor import QuorumMonitor, describe_no_leader
+from dualmode.member.manual_start import Unsupervised
+from dualmode.member.unattended.supervisor import Supervisor
 from dualmode.peer.member import Member
 
 VOTERS = [Member(1, ("http://a:1",), "one"), Member(2, ("http://b:1",), "two"), Member(0xC, ("http://c:1",))]
@@ -23,7 +25,7 @@ VOTERS = [Member(1, ("http://a:1",), "one"), Member(2, ("http://b:1",), "two"), 
     ],
 )
 def test_the_no_leader_message_describes_the_cause(missing: list[Member], message: str) -> None:
-    assert describe_no_leader(VOTERS, missing).startswith(message)
+    assert describe_no_leader(VOTERS, missing, "").startswith(message)
 
 
 async def test_a_lasting_leader_loss_and_its_recovery_are_logged(autojump_clock: Any) -> None:
@@ -40,7 +42,7 @@ async def test_a_lasting_leader_loss_and_its_recovery_are_logged(autojump_clock:
     )
     with capture_logs() as lines:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(QuorumMonitor(replica, lambda member_id: None, 1.0).run)
+            nursery.start_soon(QuorumMonitor(replica, lambda member_id: None, 1.0).run, "advice")
             for has_leader, seconds in (
                 (True, 9.5),
                 (False, 3),
@@ -57,3 +59,9 @@ async def test_a_lasting_leader_loss_and_its_recovery_are_logged(autojump_clock:
     lost, found = "no leader: writes and linearizable reads are blocked", "there is a leader again"
     assert messages == [lost, lost, found, lost, found]
     assert "two (http://b:1), c (http://c:1)" in lines[0]["error"]
+
+
+@pytest.mark.parametrize(("supervision", "advises_forcing"), [(Unsupervised, True), (Supervisor, False)])
+def test_only_a_manual_member_advises_forcing_without_knowing_the_other_logs(supervision, advises_forcing) -> None:
+    text = describe_no_leader(VOTERS, VOTERS[1:], supervision.quorum_loss_advice)
+    assert ("--force-new-cluster" in text) is advises_forcing
