@@ -105,7 +105,6 @@ class MemberServer:
         checkpoint_seconds = settings.lease_checkpoint_interval_seconds if settings.lease_checkpoint else None
         self.lessor = Lessor(minimum_ttl_seconds(settings.election_seconds), checkpoint_seconds)
         self.lessor.load(self.store.leases.all())
-        self.store.leases.on_attach = self.lessor.note_attachment
         self.membership = Membership(self.store, settings.max_learners, self._on_member_change, self._forgets_learners)
         #: Set when this member has been removed from the cluster.
         self.left = trio.Event()
