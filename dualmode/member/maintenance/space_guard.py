@@ -11,7 +11,7 @@ from dualmode.member.lease.interface import Propose
 from dualmode.member.state.alarms import NOSPACE, Alarms
 from dualmode.member.state.quota import Quota
 from dualmode.member.state.requests import Request
-from dualmode.rpc.calls import Reply
+from dualmode.rpc.calls import ClientCall, Reply
 from dualmode.runtime import log
 from dualmode.storage.mvcc.store import Store
 
@@ -61,7 +61,7 @@ class SpaceGuard:
         return True
 
     @property
-    def client(self) -> None:
+    def client(self) -> ClientCall | None:
         return None
 
     def reply(self, message: bytes) -> None:
