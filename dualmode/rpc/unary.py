@@ -34,6 +34,7 @@ class UnaryBase:
     __slots__ = (
         "_has_deadline",
         "_has_no_sink",
+        "_is_reply_queued",
         "_on_disconnect",
         "deadline_seconds",
         "entry",
@@ -56,6 +57,8 @@ class UnaryBase:
         self.is_over = False
         self._on_disconnect: Callable[[], None] | None = None
         self._has_deadline = False
+        #: Whether a task of its own is about to send the response.
+        self._is_reply_queued = False
         self._has_no_sink = False
 
     @property
@@ -131,7 +134,10 @@ class UnaryBase:
             error = await run_call(scope, f"{method.service}/{method.name}", function, *args)
             if error == errors.DEADLINE_EXCEEDED:
                 error = self._error_when_late()
-            self.fail(_NO_RESPONSE() if error is None else error)
+            if error is not None:
+                self.fail(error)
+            elif not self._is_reply_queued:
+                self.fail(_NO_RESPONSE())
 
         self.link.spawn(run)
 
@@ -160,6 +166,7 @@ class UnaryBase:
 
     def _reply_in_chunks(self, message: bytes) -> None:
         """Send a complete response that is too large for one event-loop iteration."""
+        self._is_reply_queued = True
         self.spawn(self.reply_large, len(message), in_chunks(message), trio.lowlevel.checkpoint)
 
     def _large_body(self, size_bytes: int) -> LargeBody:

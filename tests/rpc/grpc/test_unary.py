@@ -17,6 +17,7 @@ from dualmode.rpc.calls import Kind, Method, UnaryCall, UnaryHandler
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.grpc.unary import GrpcUnaryRoute
+from dualmode.rpc.large_response import LARGE_MESSAGE_BYTES
 from dualmode.rpc.method_table import MethodTable, Shared
 from tests.rpc.fake_link import FakeLink, grpc_head, present
 
@@ -290,3 +291,15 @@ async def test_a_task_is_cancelled_at_the_deadline(
     assert link.responses == {}
     await trio.sleep(0.2)
     assert link.response().grpc_status == (14, "etcdserver: request timed out")
+
+
+async def test_a_task_may_respond_with_a_message_that_is_sent_in_chunks(nursery: trio.Nursery) -> None:
+    async def work(call: UnaryCall) -> None:
+        await trio.lowlevel.checkpoint()
+        call.reply(bytes(LARGE_MESSAGE_BYTES))
+
+    link = FakeLink(nursery)
+    route_of(lambda call, message: call.spawn(work, call)).serve(link, 1, grpc_head(PATH), frame(b""))
+    await trio.testing.wait_all_tasks_blocked()
+    assert link.response().grpc_status == (0, "")
+    assert link.response().messages == [bytes(LARGE_MESSAGE_BYTES)]
