@@ -191,7 +191,10 @@ class RemotePeer:
         conflict = data_dirs.conflict(self.member_id, header, self._run if self._reading and not is_response else "")
         self.has_new_data_dir = conflict is Conflict.PEER_REPLACED
         if conflict is None:
-            run = data_dirs.learn(self.member_id, header) if not self.is_remote else ""
+            # A POST can outlast the peer's removal, and reach its replacement. That one's directory would then count as
+            # another member's for good.
+            is_member = not self.is_remote and not self._scope.cancel_called
+            run = data_dirs.learn(self.member_id, header) if is_member else ""
             if is_response and run != self._run:
                 self._run, self._other_run_since = run, math.inf
             return False

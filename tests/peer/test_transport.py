@@ -15,6 +15,7 @@ import trio
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
 from dualmode.edge.tls.self_signed import self_signed_pair
 from dualmode.errors import DualmodeError, StorageError
+from dualmode.peer.data_dir_identity import MISMATCH, DataDir
 from dualmode.peer.pipeline import PEER_POSTS, PEER_WAITING_POSTS
 from dualmode.peer.transport import PEER_REMOTES
 from dualmode.raft import Entry, EntryType, Message, MessageType
@@ -295,6 +296,18 @@ async def test_a_removed_member_is_notified_on_its_stream(tmp_path: Path) -> Non
         a.transport.remove_peer(B)
         await until(lambda: b.receiver.is_self_removed)
         assert B not in a.transport.peers
+
+
+async def test_a_late_response_to_a_removed_peer_does_not_lock_out_its_replacement(tmp_path: Path) -> None:
+    """A POST to the removed member is refused by the new one, which has the same address."""
+    async with running_peer(A, tmp_path) as a:
+        data_dirs, new_header = a.transport.identity.data_dirs, b"new run - -"
+        data_dirs.own = DataDir("a")
+        a.transport.add_peer(B, ("http://127.0.0.1:1",))
+        removed = a.transport.peers[B]
+        a.transport.remove_peer(B)
+        removed.refused(412, MISMATCH, new_header)
+        assert data_dirs.conflict(B + 1, new_header) is None
 
 
 async def test_a_removed_member_is_notified_when_it_dials(tmp_path: Path) -> None:
