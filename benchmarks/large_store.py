@@ -25,7 +25,7 @@ import click
 from benchmarks import costs
 from benchmarks.dataset import MB, MEAN_VALUE_BYTES, PREFIX, make_keys, make_value
 from benchmarks.options import programs_options
-from benchmarks.programs import command, is_etcd, label, member_command
+from benchmarks.programs import label, member_command, snapshot_tool
 from benchmarks.publishing import Measured, published
 from benchmarks.tables import Rows, comparison, transposed
 from dualmode import Client, EtcdError, Get, Key, Put
@@ -227,7 +227,7 @@ class _Run:
         with self._cost("Snapshot save, CPU s"):
             client.snapshot(snapshot)
         before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-        restore = [*_snapshot_tool(self._program), "snapshot", "restore", snapshot, "--data-dir", restored]
+        restore = [*snapshot_tool(self._program), "snapshot", "restore", snapshot, "--data-dir", restored]
         subprocess.run(restore, check=True, capture_output=True)
         self._record("Snapshot restore, CPU s", sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before)
         shutil.rmtree(restored)
@@ -262,10 +262,6 @@ class _Run:
         self._record("Restart in a cluster, peer's CPU s", _cpu_seconds(peer) - before)
 
 
-def _snapshot_tool(program: str) -> tuple[str, ...]:
-    return (str(Path(command(program)[0]).with_name("etcdutl")),) if is_etcd(program) else (*command(program), "ctl")
-
-
 @click.command()
 @programs_options
 @published
@@ -273,7 +269,7 @@ def _snapshot_tool(program: str) -> tuple[str, ...]:
 def main(programs: list[str], megabytes: int) -> Measured:
     """Measure requests, maintenance and restarts with a large Kubernetes-shaped store."""
     for program in programs:
-        if not shutil.which(tool := _snapshot_tool(program)[0]):
+        if not shutil.which(tool := snapshot_tool(program)[0]):
             raise click.UsageError(f"{tool} is missing; it is needed to measure a snapshot restore")
     processes.STOP_TIMEOUT_SECONDS = _STOP_SECONDS
     columns = {}

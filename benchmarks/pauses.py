@@ -12,7 +12,7 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -29,16 +29,21 @@ from benchmarks.programs import label
 from benchmarks.reference.deployment import PREFIX, Deployment, deployed
 from benchmarks.tables import table
 from dualmode.api import etcdserverpb as pb
+from dualmode.runtime.varints import varint
+from dualmode.storage.bbolt.writer import Writer
+from dualmode.storage.leases import LeaseRow, encode_lease
+from dualmode.storage.mvcc import keyvalue, rows
 from tests.interop.grpc_client import Client, RequestFeed, connect
 from tests.interop.servers import ETCDCTL, Server
 
 _LOW, _HIGH = PREFIX + b"bulk/", PREFIX + b"bulk0"
-_TXN_KEYS: Final = 1000
-_LEASE_KEYS: Final = 900
+_LEASES: Final = 100
 _BULK_TTL_SECONDS: Final = 15
 _SESSION_TTL_SECONDS: Final = 3
 _PROBE_INTERVAL_SECONDS: Final = 0.01
 _TIMEOUT_SECONDS: Final = 600.0
+#: Comparing the hashes of a large store at the start can take longer than the leases in it live.
+_FLAGS: Final = ("--experimental-initial-corrupt-check=false",)
 _ELECTIONS: Final = "etcd_server_leader_changes_seen_total"
 _HEAD: Final = (
     *("Event", "Scale", "Program", "Calls", "p99, ms", "Longest read, ms", "Longest keep-alive, ms"),
@@ -49,34 +54,53 @@ _HEAD: Final = (
 Trigger = Callable[[], object]
 
 
-def _put_keys(client: Client, group: int, count: int, lease: int = 0) -> None:
-    puts = [pb.PutRequest(key=b"%b%05d/%03d" % (_LOW, group, number), lease=lease) for number in range(count)]
-    client.Txn(success=[pb.RequestOp(request_put=put) for put in puts])
+class Event(NamedTuple):
+    """A very large entry, and the keys that the cluster starts with at scale 1."""
+
+    #: Takes the leader, a client of it, and the scale.
+    prepare: Callable[[Server, Client, float], Trigger]
+    groups: int = 0
+    group_keys: int = 0
+    #: Whether the keys of each group are attached to a lease, whose ID is the group's number.
+    has_leases: bool = False
 
 
-def _renew(client: Client, leases: list[int]) -> None:
-    if not all(one.TTL for one in client.keep_alive(pb.LeaseKeepAliveRequest(ID=lease) for lease in leases)):
-        raise click.ClickException("a lease expired while the keys were written; the machine is too busy")
+def _group_numbers(groups: int, scale: float) -> range:
+    return range(1, round(groups * scale) + 1)
+
+
+def _write_snapshot(path: Path, event: Event, scale: float) -> None:
+    """Write the event's keys as a snapshot, one revision per group. Restoring it is much faster than putting them."""
+    groups = _group_numbers(event.groups, scale)
+    with path.open("wb") as file:
+        writer = Writer(file)
+        for name in rows.ETCD_BUCKETS:
+            with writer.bucket(name) as bucket:
+                for group in groups:
+                    if name == b"key":
+                        bucket.put_all(list(_records(event, group)))
+                    elif name == b"lease" and event.has_leases:
+                        bucket.put_all([(group.to_bytes(8, "big"), encode_lease(LeaseRow(group, _BULK_TTL_SECONDS)))])
+        writer.finish()
+
+
+def _records(event: Event, group: int) -> Iterator[tuple[bytes, bytes]]:
+    revision, lease = group + 1, group if event.has_leases else 0
+    for number in range(event.group_keys):
+        key = b"%b%05d/%03d" % (_LOW, group, number)
+        yield rows.revision_row(revision, number)[1:], keyvalue.encode_first(key, varint(revision), b"", lease)
 
 
 def expiring_leases(_: Server, client: Client, scale: float) -> Trigger:
-    """Prepare leases that expire together, because their last renewals coincide."""
-    leases: list[int] = []
-    is_due = after(_BULK_TTL_SECONDS / 5)
-    for group in range(round(100 * scale)):
-        leases.append(client.LeaseGrant(TTL=_BULK_TTL_SECONDS).ID)
-        _put_keys(client, group, _LEASE_KEYS, leases[-1])
-        if is_due():
-            _renew(client, leases)
-            is_due = after(_BULK_TTL_SECONDS / 5)
-    _renew(client, leases)
+    """Make the leases expire together, by renewing them together."""
+    renewals = (pb.LeaseKeepAliveRequest(ID=lease) for lease in _group_numbers(_LEASES, scale))
+    if not all(one.TTL for one in client.keep_alive(renewals)):
+        raise click.ClickException("a lease expired while the cluster started; the machine is too busy")
     return lambda: None
 
 
 def deleting_transaction(_: Server, client: Client, scale: float) -> Trigger:
     """Prepare a transaction that deletes many keys and puts one."""
-    for group in range(round(200 * scale)):
-        _put_keys(client, group, _TXN_KEYS)
     deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=_LOW, range_end=_HIGH))
     return lambda: client.Txn(success=[deletion, pb.RequestOp(request_put=pb.PutRequest(key=PREFIX + b"done"))])
 
@@ -93,9 +117,9 @@ def large_values(member: Server, client: Client, scale: float) -> Trigger:
 
 
 EVENTS: Final = {
-    "100 leases of 900 keys expire": expiring_leases,
-    "A Txn deletes 200,000 keys and puts one": deleting_transaction,
-    "A DeleteRange returns 300 values of 1 MiB": large_values,
+    "100 leases of 900 keys expire": Event(expiring_leases, _LEASES, 900, has_leases=True),
+    "A Txn deletes 200,000 keys and puts one": Event(deleting_transaction, 200, 1000),
+    "A DeleteRange returns 300 values of 1 MiB": Event(large_values),
 }
 
 
@@ -146,6 +170,12 @@ def _probe(member: Server, is_ready: threading.Barrier, is_over: threading.Event
     return waits
 
 
+def _check_restored(client: Client, event: Event, scale: float) -> None:
+    count = client.Range(key=_LOW, range_end=_HIGH, count_only=True).count
+    if count != len(_group_numbers(event.groups, scale)) * event.group_keys:
+        raise click.ClickException(f"the cluster has only {count:,} of the snapshot's keys")
+
+
 def _wait_until_empty(member: Server) -> None:
     is_overdue = after(_TIMEOUT_SECONDS)
     with Client(member.target, member.tls, _TIMEOUT_SECONDS) as client:
@@ -155,12 +185,14 @@ def _wait_until_empty(member: Server) -> None:
             time.sleep(0.5)
 
 
-def _measure(cluster: Deployment, prepare: Callable[[Server, Client, float], Trigger], scale: float) -> list[Any]:
+def _measure(cluster: Deployment, event: Event, scale: float) -> list[Any]:
     """Run one event, and return its figures."""
     leader, members = cluster.leader(), cluster.members
     is_ready, is_over = threading.Barrier(len(members) + 1), threading.Event()
     with Client(leader.target, leader.tls, _TIMEOUT_SECONDS) as client, ThreadPoolExecutor(len(members)) as pool:
-        trigger = prepare(leader, client, scale)
+        if event.groups:
+            _check_restored(client, event, scale)
+        trigger = event.prepare(leader, client, scale)
         probes = [pool.submit(_probe, member, is_ready, is_over) for member in members]
         try:
             is_ready.wait(_TIMEOUT_SECONDS)
@@ -196,15 +228,16 @@ def _measure(cluster: Deployment, prepare: Callable[[Server, Client, float], Tri
 )
 def main(programs: list[str], only: str, scales: tuple[float, ...]) -> None:
     """Measure how long reads and keep-alives wait while very large entries are applied."""
-    rows = []
+    results = []
     for name in selected(list(EVENTS), only):
-        for scale in scales[:1] if EVENTS[name] is large_values else scales:
+        event = EVENTS[name]
+        for scale in scales if event.groups else scales[:1]:
             for program in programs:
-                with (
-                    tempfile.TemporaryDirectory(prefix="bench-") as root,
-                    deployed([program] * 3, Path(root), (f"--max-txn-ops={_TXN_KEYS}",)) as cluster,
-                ):
-                    figures = _measure(cluster, EVENTS[name], scale)
-                rows.append([name, f"{scale:g}", label(program), *figures])
-                click.echo(rows[-1], err=True)
-    click.echo(table(_HEAD, rows))
+                with tempfile.TemporaryDirectory(prefix="bench-") as root:
+                    snapshot = Path(root, "snapshot.db") if event.groups else None
+                    if snapshot is not None:
+                        _write_snapshot(snapshot, event, scale)
+                    with deployed([program] * 3, Path(root), _FLAGS, snapshot=snapshot) as cluster:
+                        results.append([name, f"{scale:g}", label(program), *_measure(cluster, event, scale)])
+                click.echo(results[-1], err=True)
+    click.echo(table(_HEAD, results))

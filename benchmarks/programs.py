@@ -37,6 +37,11 @@ def member_command(program: str) -> tuple[str, ...]:
     return command(program) if is_etcd(program) else (*command(program), "member")
 
 
+def snapshot_tool(program: str) -> tuple[str, ...]:
+    """Return the command line that has the program's `snapshot restore`. etcd needs `etcdutl` in its directory."""
+    return (str(Path(command(program)[0]).with_name("etcdutl")),) if is_etcd(program) else (*command(program), "ctl")
+
+
 @functools.cache
 def label(program: str) -> str:
     """Return the program's name in tables, such as "etcd 3.5.30" or "Compiled"."""

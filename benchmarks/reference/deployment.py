@@ -7,18 +7,20 @@ from __future__ import annotations
 
 import contextlib
 import re
+import subprocess
 import time
 import urllib.request
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from benchmarks.costs import cpu_seconds, resident_mib
 from benchmarks.measure import put_all
-from benchmarks.programs import FLAGS, has_http_port_flag, is_etcd, member_command
+from benchmarks.programs import FLAGS, has_http_port_flag, is_etcd, member_command, snapshot_tool
 from dualmode.api import authpb
-from tests.interop.clusters.cluster import Cluster
+from tests.interop.clusters.cluster import Cluster, ClusterMember
 from tests.interop.grpc_client import connect
 from tests.interop.processes import free_port
 from tests.interop.servers import Certificates, Server, make_certificates
@@ -79,19 +81,27 @@ class Deployment:
 
 @contextlib.contextmanager
 def deployed(
-    programs: Sequence[str], directory: Path, flags: Sequence[str] = (), client_is_root: bool = False
+    programs: Sequence[str],
+    directory: Path,
+    flags: Sequence[str] = (),
+    client_is_root: bool = False,
+    snapshot: Path | None = None,
 ) -> Iterator[Deployment]:
     """Run the reference deployment with one member for each of `programs`, as `benchmarks.programs` names them."""
-    with started(programs, directory, flags, make_certificates(directory / "tls")) as deployment:
+    with started(programs, directory, flags, make_certificates(directory / "tls"), snapshot) as deployment:
         _prepare(deployment, client_is_root)
         yield deployment
 
 
 @contextlib.contextmanager
 def started(
-    programs: Sequence[str], directory: Path, flags: Sequence[str] = (), tls: Certificates | None = None
+    programs: Sequence[str],
+    directory: Path,
+    flags: Sequence[str] = (),
+    tls: Certificates | None = None,
+    snapshot: Path | None = None,
 ) -> Iterator[Deployment]:
-    """Run an empty cluster without authentication, with one member for each of `programs`."""
+    """Run a cluster without authentication, with one member for each of `programs`, empty or from `snapshot`."""
     directory.mkdir(exist_ok=True)
     named = {f"m{number}": program for number, program in enumerate(programs)}
 
@@ -101,11 +111,27 @@ def started(
             return [f"--listen-client-http-urls=https://127.0.0.1:{free_port()}"]
         return []
 
+    def restore(member: ClusterMember) -> None:
+        command = [*snapshot_tool(named[member.name]), "snapshot", "restore", str(snapshot), "--skip-hash-check"]
+        command += [f"--name={member.name}", f"--data-dir={member.directory}"]
+        command += [
+            f"--initial-cluster={cluster.initial_cluster()}",
+            f"--initial-advertise-peer-urls={member.peer_url}",
+        ]
+        subprocess.run(command, check=True, capture_output=True)
+
     with Cluster(
         directory, (*FLAGS, *flags), tls, has_relays=False, has_metrics_ports=True, probe="/health"
     ) as cluster:
-        cluster.start_new({name: member_command(program) for name, program in named.items()}, own_flags)
-        members = cluster.members.values()
+        members = [cluster.prepare(name, member_command(program), own_flags(name)) for name, program in named.items()]
+        if snapshot is not None:
+            with ThreadPoolExecutor() as pool:
+                list(pool.map(restore, members))
+        for member in members:
+            cluster.launch(member, cluster.initial_cluster(), "new")
+        for member in members:
+            member.running.wait_ready()
+        cluster.learn_ids()
         yield Deployment([member.server for member in members], [member.metrics_port for member in members], tls)
 
 
