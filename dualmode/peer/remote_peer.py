@@ -174,7 +174,9 @@ class RemotePeer:
         if is_removal_notice(status, text):
             self._receiver.on_removed()
         elif status == 412 and MISMATCH in text:
-            self.has_data_dir_conflict(data_dir, is_response=True)
+            # A POST can outlast the peer's removal and reach its replacement, whose directory is not this peer's.
+            if not self._scope.cancel_called:
+                self.has_data_dir_conflict(data_dir, is_response=True)
         elif words := describe_refusal(status, text):
             self.warn(words)
             if self.is_address_taken:
@@ -191,10 +193,7 @@ class RemotePeer:
         conflict = data_dirs.conflict(self.member_id, header, self._run if self._reading and not is_response else "")
         self.has_new_data_dir = conflict is Conflict.PEER_REPLACED
         if conflict is None:
-            # A POST can outlast the peer's removal, and reach its replacement. That one's directory would then count as
-            # another member's for good.
-            is_member = not self.is_remote and not self._scope.cancel_called
-            run = data_dirs.learn(self.member_id, header) if is_member else ""
+            run = data_dirs.learn(self.member_id, header) if not self.is_remote else ""
             if is_response and run != self._run:
                 self._run, self._other_run_since = run, math.inf
             return False
