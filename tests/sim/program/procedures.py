@@ -372,11 +372,12 @@ class Operator:
                 await client.put("probe", "last")
 
         self._faults.isolate(lagging)
-        await keep_trying("two members do not serve", QUORUM_SECONDS, write)
-        copy = victim.volume.files.after_kill().after_power_cut()
-        await keep_trying("two members do not serve", QUORUM_SECONDS, write)
+        copies = []  # The first is about as old as the lagging member's log, and the second is newer.
+        for _ in range(2):
+            copies.append(victim.volume.files.after_kill().after_power_cut())
+            await keep_trying("two members do not serve", QUORUM_SECONDS, write)
         victim.crash(is_power_cut=False)
-        victim.volume.mount(copy)
+        victim.volume.mount(self._rng.choice(copies))
         self._faults.repair_all()
         self._faults.separate(holder, lagging)
         await self._keep_down(holder, _ELECTION_SECONDS)

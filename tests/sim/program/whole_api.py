@@ -73,8 +73,11 @@ def observed(world: World) -> Iterator[Oracle]:
 async def use_whole_api(world: World, oracle: Oracle, faults: Faults) -> None:
     """Run the workload under faults. Then check that every member serves again."""
     # Each has its own mix of requests. The proxy treats each kind separately, so variety counts for more than depth.
-    drawn = (Workload(oracle, seed, has_certificates=False) for seed in count(100 * world.plan.seed))
-    workloads = [next(drawn), *islice((one for one in drawn if not one.generator.uses_auth), _CLIENTS - 1)]
+    seed = 100 * world.plan.seed
+    drawn = (Workload(oracle, other, has_certificates=False) for other in count(seed + 1))
+    workloads = list(islice((one for one in drawn if not one.generator.uses_auth), _CLIENTS - 1))
+    focus = world.plan.fork("workload").choice(("accounts", "leases"))
+    workloads.append(Workload(oracle, seed, has_certificates=False, focus=focus))
     await until(lambda: world.servers[-1].is_ready)
     end_at = KERNEL.now + world.plan.fault_seconds
 

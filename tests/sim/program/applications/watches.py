@@ -115,12 +115,14 @@ class _Watches:
         self._ids = count(1)
         #: The watches that a compaction has ended on the current stream. A cancellation may still be confirmed.
         self._compacted: set[int] = set()
+        self._unanswered_creations = 0
         self._is_slow = app.rng.random() < 0.6
 
     async def follow(self, stream: Any) -> bool:
         """Return True once the run is over and every watch has caught up and ended, or False to reconnect."""
         app, self._stream, goal, next_change_at = self._app, stream, 0, 0.0
         self._watches = {watch_id: one for watch_id, one in self._watches.items() if not one.is_cancelled}
+        self._unanswered_creations = 0
         try:
             for watch_id, watch in self._watches.items():
                 self._send(watch.request(watch_id))
@@ -131,7 +133,7 @@ class _Watches:
                     elif app.rng.random() < 0.02:
                         return False
                     elif self._is_slow and app.rng.random() < 0.15:
-                        await trio.sleep(app.rng.choice((0.5, 1.5)))
+                        await self._stall()
                     else:
                         self._change()
                     next_change_at = KERNEL.now + app.rng.expovariate(1 / min(1.0, 5 * app.world.plan.pause_seconds))
@@ -143,7 +145,8 @@ class _Watches:
                     return False
             return True
         except CallError as error:
-            if any(watch.created_at for watch in self._watches.values()):
+            needs_token_check = app.world.has_auth and self._unanswered_creations  # That fails without a member.
+            if any(watch.created_at for watch in self._watches.values()) and not needs_token_check:
                 app.check_break("a watch", error)
             raise
         finally:
@@ -151,6 +154,7 @@ class _Watches:
 
     def _send(self, request: Any) -> None:
         self._app.world.trace.note("watch request", f"{self._app.name} {brief(request)[:200]}")
+        self._unanswered_creations += request.HasField("create_request")
         self._stream.send(request.SerializeToString())
 
     def _add(self, watch: _Watch) -> None:
@@ -175,6 +179,15 @@ class _Watches:
             if rng.random() < 0.1:  # The cancellation overtakes the confirmation.
                 self._cancel(max(self._watches))
 
+    async def _stall(self) -> None:
+        """Stop reading for a while, but continue to send requests."""
+        rng = self._app.rng
+        for _ in range(rng.choice((1, 3))):
+            await trio.sleep(0.5)
+            self._change()
+        if rng.random() < 0.5:  # The response must wait for the events that were held back.
+            self._send(pb.WatchRequest(progress_request={}))
+
     def _wind_up(self, goal: int) -> None:
         for watch_id, watch in self._watches.items():
             if watch.check.next_revision > goal:
@@ -186,6 +199,7 @@ class _Watches:
         app, watch_id = self._app, response.watch_id
         kind = "created" if response.created else "canceled" if response.canceled else f"{len(response.events)} events"
         app.world.trace.note("watch response", f"{app.name} {watch_id} at {response.header.revision}: {kind}")
+        self._unanswered_creations -= response.created
         if response.canceled and "invalid auth token" in response.cancel_reason:
             app.client.cluster.forget_token(self._stream.metadata)
             return False
