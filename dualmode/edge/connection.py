@@ -355,16 +355,16 @@ class Connection(FlusherMember):
             if (start or not seconds) and (self._is_in_backlog or perf_counter() >= until):
                 self._defer(data[start:])
                 return
-            end = start + self._body_bytes_due() + self._chunk_bytes
+            end = self._bulk_end(data, start) + self._chunk_bytes
             self._take_in(data[start:end], now)
             start = end
 
-    def _body_bytes_due(self) -> int:
-        """Return how many of the next bytes only complete a frame or a body, and so cost little however many."""
+    def _bulk_end(self, data: bytes, start: int) -> int:
+        """Return the position up to which `data[start:]` only continues a frame or a body, and so costs little."""
         http = self._http
         if isinstance(http, Http2ServerConnection):
-            return http.frame_bytes_due
-        return 0 if self._http1 is None else self._http1.body_bytes_due
+            return http.bulk_end(data, start)
+        return start if self._http1 is None else start + self._http1.body_bytes_due
 
     def _defer(self, data: bytes) -> None:
         """Stop reading until the server's backlog has handled `data` and any pipelined requests."""

@@ -75,3 +75,26 @@ def test_the_start_time_of_an_incomplete_frame_is_tracked() -> None:
     assert feed(encoded[5:7], 3.0) == 2.0
     assert feed(encoded[7:] + encoded[:2], 4.0) == 4.0
     assert feed(encoded[2:], 5.0) is None
+
+
+LARGE = frame(0, 0, 1, bytes(16_384))
+
+
+@pytest.mark.parametrize(
+    ("received_bytes", "following", "bulk_bytes"),
+    [
+        (0, LARGE, 3 * len(LARGE)),
+        (100, b"", 2 * len(LARGE) - 100),
+        (5, b"", 4),  # only the rest of the frame header is known
+        (0, frame(0, 1, 1, bytes(16_384)), 2 * len(LARGE)),  # END_STREAM starts the request's work
+        (0, frame(0, 0, 3, bytes(16_384)), 2 * len(LARGE)),  # a streamed body may hold thousands of requests
+        (0, frame(0, 0, 1, b"a") * 100, 2 * len(LARGE)),
+        (0, frame(9, 0, 1, bytes(16_384)), 2 * len(LARGE)),  # CONTINUATION
+    ],
+    ids=["large", "partial", "partial-header", "last", "streamed", "small", "header-block"],
+)
+def test_only_large_frames_that_extend_a_buffered_body_count_as_bulk(received_bytes, following, bulk_bytes) -> None:
+    """The input starts with two large frames of stream 1, the only one whose body is buffered."""
+    reader, data = FrameReader(16_384, b""), 2 * LARGE + following
+    reader.frames(data[:received_bytes], 0.0)
+    assert reader.bulk_end(data, received_bytes, lambda stream_id: stream_id == 1) == received_bytes + bulk_bytes

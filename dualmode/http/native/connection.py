@@ -186,11 +186,6 @@ class Connection:
         return len(self._streams)
 
     @property
-    def frame_bytes_due(self) -> int:
-        """The number of bytes that are missing from a partly received frame."""
-        return self._reader.missing_bytes
-
-    @property
     def is_finished(self) -> bool:
         """Whether the socket should be closed once the output has been sent."""
         return self._is_ended or (not self._streams and (self._goaway_last is not None or self._peer_is_leaving))

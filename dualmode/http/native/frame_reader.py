@@ -6,11 +6,17 @@ time cannot cause quadratic copying.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Final
+
 from dualmode.http.native.errors import Http2ConnectionError, frame_size_error, protocol_error
-from dualmode.http.native.frames import HEADER_BYTES, MAX_STREAM_ID, read_header
+from dualmode.http.native.frames import DATA, HEADER_BYTES, MAX_STREAM_ID, read_header
 
 #: (type, flags, stream ID, payload)
 Frame = tuple[int, int, int, bytes]
+
+#: One socket read holds only a few frames of this size.
+_LARGE_FRAME_BYTES: Final = 4 * 1024
 
 
 class FrameReader:
@@ -30,10 +36,21 @@ class FrameReader:
         #: An error found after the frames last returned. The caller raises it once it has handled them.
         self.error: Http2ConnectionError | None = None
 
-    @property
-    def missing_bytes(self) -> int:
-        """The number of bytes that are known to be missing from the incomplete frame."""
-        return self._needed_bytes - self._chunks_bytes if self._chunks_bytes else 0
+    def bulk_end(self, data: bytes, start: int, is_buffered: Callable[[int], bool]) -> int:
+        """Return the position up to which the next input, `data[start:]`, costs little more than copying it.
+
+        That covers the rest of the incomplete frame, and then large DATA frames that only extend a buffered body.
+        `is_buffered` takes a stream ID. The position may be beyond the end of `data`.
+        """
+        at = start + self._needed_bytes - self._chunks_bytes if self._chunks_bytes else start
+        if self._preface_left or 0 < self._chunks_bytes < HEADER_BYTES:
+            return at  # it is not known where the next frame begins
+        while len(data) - at >= HEADER_BYTES:
+            word, flags, stream_id = read_header(data, at)
+            if word & 0xFF != DATA or flags or word >> 8 < _LARGE_FRAME_BYTES or not is_buffered(stream_id):
+                break
+            at += HEADER_BYTES + (word >> 8)
+        return at
 
     def frames(self, data: bytes, now: float) -> list[Frame]:
         """Return the frames that `data` completes. Check `error` afterwards for an oversized frame.

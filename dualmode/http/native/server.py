@@ -251,6 +251,14 @@ class ServerConnection(Connection):
 
     # --- Large request bodies ------------------------------------------------------------------------------------
 
+    def bulk_end(self, data: bytes, start: int) -> int:
+        """Return the position up to which the next input, `data[start:]`, only completes a frame or extends a body."""
+        return self._reader.bulk_end(data, start, self._is_buffered)
+
+    def _is_buffered(self, stream_id: int) -> bool:
+        stream = self._streams.get(stream_id)
+        return stream is not None and stream.body_limit >= 0
+
     def _credit_stream(self, stream: Stream) -> None:
         """Credit a stream, unless its request is large and must first wait for its turn."""
         if stream.is_upload:
@@ -309,7 +317,6 @@ class ServerConnection(Connection):
             or head_block is None
             or stream.state != HALF_CLOSED_REMOTE
             or stream.head_sent
-            or stream.is_upload
             or stream.is_head_method
             or not size_bytes  # there would be no DATA frame
             or size_bytes > outgoing.window
@@ -326,6 +333,8 @@ class ServerConnection(Connection):
             b"".join((head.as_head, number, head_block, data_start, number, body, end, number, trailers.block))
         )
         del self._streams[stream_id]
+        if stream.is_upload:
+            self._end_upload(stream)
         self._enforcement.forgiven = True
         budgets = self._budgets
         budgets.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
