@@ -28,7 +28,7 @@ from dualmode.http.routing import Mux
 from dualmode.runtime import log
 from dualmode.runtime.log_limiter import LogLimiter
 from dualmode.runtime.task_owner import TaskOwner
-from dualmode.runtime.waking import Signal
+from dualmode.runtime.waking import Signal, next_multiple
 
 #: Connections accepted from one listener per event-loop iteration.
 ACCEPTS_PER_TURN: Final = 64
@@ -262,7 +262,7 @@ class Server:
     async def _tick(self) -> None:
         turn = 0
         while True:
-            await trio.sleep(self.options.tick_seconds)
+            await trio.sleep_until(next_multiple(self.options.tick_seconds))
             now = self.now()
             turn = (turn + 1) % TICKS_PER_ROUND
             with self.flusher:

@@ -16,6 +16,15 @@ import math
 import trio
 
 
+def next_multiple(interval_seconds: float) -> float:
+    """Return the next trio time that is a multiple of the interval.
+
+    Periodic tasks that sleep until then run together, and waking an idle process costs more than their work.
+    """
+    # The margin keeps a rounding error from returning the multiple that has just been reached.
+    return (math.floor(trio.current_time() / interval_seconds + 0.001) + 1) * interval_seconds
+
+
 class WakeUp:
     """A flag that wakes one task when there is work for it."""
 

@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 import dualmode
-from dualmode.runtime.waking import Alarm, Signal, WakeUp
+from dualmode.runtime.waking import Alarm, Signal, WakeUp, next_multiple
 
 
 async def test_all_waiters_are_woken_each_time(nursery: trio.Nursery) -> None:
@@ -117,3 +117,20 @@ async def test_an_alarm_wakes_its_waiter_once_at_the_most_recently_set_deadline(
         await trio.sleep(0.5)
     await trio.sleep(20)
     assert rang_at == [5]
+
+
+@pytest.mark.parametrize("interval_seconds", [0.1, 0.5, 5 / 3])
+async def test_periodic_tasks_wake_together_once_per_interval(autojump_clock, interval_seconds: float) -> None:
+    """The two tasks start at different times."""
+    woken: dict[float, list[float]] = {0.01: [], 0.07: []}
+
+    async def repeat(delay_seconds: float) -> None:
+        await trio.sleep(delay_seconds)
+        for _ in range(50):
+            await trio.sleep_until(next_multiple(interval_seconds))
+            woken[delay_seconds].append(trio.current_time())
+
+    async with trio.open_nursery() as nursery:
+        for delay_seconds in woken:
+            nursery.start_soon(repeat, delay_seconds)
+    assert woken[0.01] == woken[0.07] == pytest.approx([number * interval_seconds for number in range(1, 51)])

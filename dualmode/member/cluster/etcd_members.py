@@ -30,6 +30,7 @@ from dualmode.peer.identity_headers import is_before
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
+from dualmode.runtime.waking import next_multiple
 
 #: For each check, the first patch release that has it in each minor version. Earlier minor versions never have the
 #: check, and later ones always do.
@@ -111,7 +112,7 @@ class EtcdMembers:
         """Keep the recorded checks up to date, until cancelled."""
         while True:
             await self.check()
-            await trio.sleep(CHECK_INTERVAL_SECONDS)
+            await trio.sleep_until(next_multiple(CHECK_INTERVAL_SECONDS))
 
     async def settle(self) -> None:
         """Wait, for at most `SETTLE_SECONDS`, until the log reflects the releases of the connected peers."""

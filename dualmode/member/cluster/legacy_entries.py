@@ -20,6 +20,7 @@ from dualmode.member.state.legacy_requests import is_legacy
 from dualmode.peer.identity_headers import release_of
 from dualmode.raft import Entry, EntryType, MemoryStorage
 from dualmode.runtime import log
+from dualmode.runtime.waking import next_multiple
 
 _log = log.get("member")
 _CHECK_INTERVAL_SECONDS: Final = 1.0
@@ -64,7 +65,7 @@ class LegacyEntryCompactor:
         """Check the log whenever the cluster version changes, until cancelled."""
         while True:
             await self.check()
-            await trio.sleep(_CHECK_INTERVAL_SECONDS)
+            await trio.sleep_until(next_multiple(_CHECK_INTERVAL_SECONDS))
 
     async def check(self) -> None:
         """Compact the log past the entries that are unreadable at the current cluster version, if there are any."""

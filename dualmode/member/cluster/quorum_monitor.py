@@ -13,6 +13,7 @@ from dualmode.member.replica.replica import Replica
 from dualmode.peer.member import Member
 from dualmode.raft.quorum import quorum_of
 from dualmode.runtime import log
+from dualmode.runtime.waking import next_multiple
 
 #: An election takes one or two timeouts. This many without a leader means that something prevents it.
 ELECTION_TIMEOUTS: Final = 4
@@ -55,7 +56,7 @@ class QuorumMonitor:
         """Check for a leader once per election timeout, until cancelled."""
         leader_seen_at, logged_at = trio.current_time(), -math.inf
         while True:
-            await trio.sleep(self._election_seconds)
+            await trio.sleep_until(next_multiple(self._election_seconds))
             now = trio.current_time()
             if self._replica.has_leader:
                 if logged_at > leader_seen_at:

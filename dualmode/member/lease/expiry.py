@@ -19,7 +19,7 @@ from dualmode.member.lease.lessor import Lessor
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.requests import RequestMessage
 from dualmode.runtime import log
-from dualmode.runtime.waking import WakeUp
+from dualmode.runtime.waking import WakeUp, next_multiple
 
 #: Maximum number of checkpoints in one log entry, as in etcd.
 LEASE_CHECKPOINTS_PER_BATCH: Final = 1000
@@ -76,7 +76,7 @@ class LeaseExpiry:
     async def run(self) -> None:
         """Check for expired leases and due checkpoints until cancelled."""
         while True:
-            with trio.move_on_after(self._interval_seconds):
+            with trio.move_on_at(next_multiple(self._interval_seconds)):
                 await self._wake.wait()
             if self._lessor.is_primary:
                 await self._round()

@@ -13,7 +13,7 @@ from dualmode.member.watch.hub import WatchHub
 from dualmode.member.watch.watcher import WATCH_SLICE_WATCHERS, WatchStream
 from dualmode.rpc.calls import Kind, Method, ServerStream, Turn
 from dualmode.rpc.decode import decode
-from dualmode.runtime.waking import Signal, WakeUp
+from dualmode.runtime.waking import Signal, WakeUp, next_multiple
 
 #: Raises `RpcError` unless the caller may read the range from a key to a range end, given as in a request.
 Authorize = Callable[[ServerStream, bytes, bytes], None]
@@ -64,7 +64,7 @@ class WatchService:
     async def _tick(self) -> None:
         tick_seconds = self.hub.tick_seconds()
         while True:
-            await trio.sleep(tick_seconds)
+            await trio.sleep_until(next_multiple(tick_seconds))
             self.hub.tick(trio.current_time())
 
     # --- The call ----------------------------------------------------------------------------------------------
