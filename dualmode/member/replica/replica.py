@@ -307,7 +307,7 @@ class Replica:
         """Drive consensus until cancelled. Raises `StorageError` if the disk fails."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._tick)
-            nursery.start_soon(self._log_writer.run, self._wake.set)
+            nursery.start_soon(self._log_writer.run, self._process_inline)
             nursery.start_soon(self.peer_messages.run)
             try:
                 # The node does not know that it is a voter until the committed entries have been applied.
