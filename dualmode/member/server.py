@@ -415,6 +415,7 @@ class MemberServer:
             self.store.leases,
             leader,
             self._keep_alive_streams,
+            flusher=self.flusher,
             propose=self.prechecks.propose,
             header_field=lambda: self.headers.field(self.store.revision),
             next_lease_id=self.request_ids.next_lease,

@@ -15,11 +15,11 @@ from dualmode.api import etcdserverpb, leasepb
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.errors import Code, PeerError, RpcError, reason_of
 from dualmode.peer import renewal_batches
+from dualmode.peer.connections import PeerConnections, Response
 from dualmode.peer.dial import DEFAULT_DIALER, Dialer
 from dualmode.peer.http_clients import PeerHttpClients, request_url
 from dualmode.peer.identity_headers import CLUSTER, parse_id
 from dualmode.peer.interface import KvHash
-from dualmode.peer.lease_connections import LeaseConnections, Response
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import STATE_PATH, WATCHES_PATH, ClientWatches, MemberState
 from dualmode.runtime.lazy_imports import lazily
@@ -74,7 +74,7 @@ class PeerClient:
         self.dialer = dialer
         self._max_response_bytes = max_response_bytes
         tls = tls or ClientTls(ClientTlsOptions(protocols=("http/1.1",)))
-        self._lease_connections = LeaseConnections(tls, dialer, max_response_bytes)
+        self._lease_connections = PeerConnections(tls, dialer, max_response_bytes)
         self._renewal_slots = trio.Semaphore(CONCURRENT_RENEWALS)
         self._unbatched_url, self._unbatched_until = "", 0.0
         self._call_slots = trio.Semaphore(CONCURRENT_CALLS)
@@ -116,7 +116,9 @@ class PeerClient:
         The caller limits the size of a batch, the number of concurrent calls and their duration.
         """
         if url != self._unbatched_url or trio.current_time() >= self._unbatched_until:
-            response = await self._lease_connections.post(url, renewal_batches.PATH, renewal_batches.encode(lease_ids))
+            response = await self._lease_connections.request(
+                b"POST", url, renewal_batches.PATH, renewal_batches.encode(lease_ids)
+            )
             if response.status_code != 404:
                 results = renewal_batches.decode(response.content) if response.status_code == 200 else None
                 if results is None or len(results) != len(lease_ids):
@@ -150,7 +152,7 @@ class PeerClient:
 
     async def _keep_alive_one(self, url: str, lease_id: int) -> int:
         body = etcdserverpb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString()
-        response = await self._lease_connections.post(url, b"/leases", body)
+        response = await self._lease_connections.request(b"POST", url, b"/leases", body)
         if response.status_code != 200:
             return renewal_batches.NOT_FOUND if response.status_code == 404 else renewal_batches.RETRY
         try:
@@ -165,7 +167,7 @@ class PeerClient:
         """
         inner = etcdserverpb.LeaseTimeToLiveRequest(ID=lease_id, keys=with_keys)
         body = leasepb.LeaseInternalRequest(LeaseTimeToLiveRequest=inner).SerializeToString()
-        response = await self._lease_connections.post(url, b"/leases/internal", body)
+        response = await self._lease_connections.request(b"POST", url, b"/leases/internal", body)
         if response.status_code == 404:
             raise errors.LEASE_NOT_FOUND
         if response.status_code != 200:

@@ -94,6 +94,9 @@ class PeerService(Protocol):
 
     def promote(self, member_id: int) -> Awaitable[list[Member]]: ...
 
+    def renew_immediately(self, lease_ids: list[int]) -> list[int] | None:
+        """Return what `keep_alive` would if that needs no waiting. Otherwise renew nothing and return None."""
+
     def keep_alive(self, lease_ids: list[int]) -> Awaitable[list[int]]:
         """Renew leases as the leader and return a result for each (see `renewal_batches`)."""
 

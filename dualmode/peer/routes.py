@@ -42,6 +42,9 @@ from dualmode.raft import MessageType
 #: Maximum size of a posted message, well above the largest append. etcd has no limit.
 PEER_PIPELINE_BYTES: Final = 64 * 1024 * 1024
 
+_BINARY: Final = "application/octet-stream"
+_RENEWED: Final = Fields((b":status", b"200"), (b"content-type", _BINARY.encode()))
+
 
 def peer_mux(transport: PeerTransport, service: PeerService, more: Mapping[str, Route] | None = None) -> Mux:
     """Return the mux of the peer listener, with `more` routes by path."""
@@ -60,7 +63,7 @@ def peer_mux(transport: PeerTransport, service: PeerService, more: Mapping[str, 
     builder.path(b"/members/hashkv", Endpoint(endpoints.hash_kv))
     builder.prefix(b"/members/promote/", Endpoint(endpoints.promote, b"POST"))
     builder.path(b"/leases", Endpoint(endpoints.keep_alive, b"POST"))
-    builder.path(renewal_batches.PATH, Endpoint(endpoints.keep_alive_batch, b"POST"))
+    builder.path(renewal_batches.PATH, RenewalRoute(service, endpoints.keep_alive_batch))
     builder.path(b"/leases/internal", Endpoint(endpoints.time_to_live, b"POST"))
     builder.path(STATE_PATH.encode(), Endpoint(endpoints.state))
     builder.path(WATCHES_PATH.encode(), Endpoint(endpoints.watches))
@@ -204,6 +207,22 @@ class Endpoint:
         error(link, stream_id, 400, "error reading body")
 
 
+class RenewalRoute(Endpoint):
+    """The route of batched keep-alives. As for a client's call, a task is started only if the response has to wait."""
+
+    def __init__(self, service: PeerService, handler: Handler) -> None:
+        super().__init__(handler, b"POST")
+        self._service = service
+
+    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
+        lease_ids = renewal_batches.decode(body) if head.method == self._method else None
+        results = self._service.renew_immediately(lease_ids) if lease_ids else None
+        if results is None:
+            return super().serve(link, stream_id, head, body)
+        link.respond(stream_id, _RENEWED, renewal_batches.encode(results))
+        return None
+
+
 class _EndpointError(Exception):
     """An HTTP error response from an endpoint."""
 
@@ -279,7 +298,7 @@ class PeerEndpoints:
         if lease_ids is None:
             raise _EndpointError(400, "error unmarshalling request")
         results = await _leased(self._service.keep_alive(lease_ids))
-        return 200, renewal_batches.encode(results), "application/octet-stream"
+        return 200, renewal_batches.encode(results), _BINARY
 
     async def time_to_live(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
         """Report a lease's remaining TTL to a follower."""

@@ -18,23 +18,25 @@ import trio
 
 from dualmode import limits
 from dualmode.edge.polling import Polling
-from dualmode.edge.tls import ClientTls
+from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.errors import PeerError, reason_of
 from dualmode.http.interface import RequestHead
 from dualmode.peer.append_stream import EntryBlocks
 from dualmode.peer.codec import encode_message
+from dualmode.peer.connections import PeerConnections
 from dualmode.peer.dial import DEFAULT_DIALER, Dialer
 from dualmode.peer.http_clients import PeerHttpClients, request_url
 from dualmode.peer.identity_headers import request_fields
-from dualmode.peer.interface import PeerIdentity, RaftReceiver, SnapshotSource
+from dualmode.peer.interface import PEER_BODY_BYTES, PeerIdentity, RaftReceiver, SnapshotSource
 from dualmode.peer.pipeline import data_dir_of
 from dualmode.peer.refusals import RefusedRequests
 from dualmode.peer.remote_peer import RemotePeer
 from dualmode.raft import Message
 from dualmode.runtime import log
-from dualmode.runtime.lazy_imports import lazily
+from dualmode.runtime.lazy_imports import import_in_thread, lazily
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.task_owner import TaskOwner
+from dualmode.runtime.waking import next_multiple
 
 if TYPE_CHECKING:
     import httpx
@@ -52,7 +54,7 @@ PEER_REMOTES: Final = 64
 PEER_HEARTBEAT_SECONDS: Final = 5.0 / 3
 #: The interval of the probes that measure round-trip time and clock difference.
 PEER_PROBE_SECONDS: Final = 4.0
-#: Maximum number of idle connections kept for POSTs and probes.
+#: Maximum number of idle connections kept for POSTs.
 PEER_IDLE_CONNECTIONS: Final = 16
 #: How long a peer may take to install a snapshot once it has been sent. It allows for 2 GiB on a slow disk.
 PEER_SNAPSHOT_RESPONSE_SECONDS: Final = 600.0
@@ -115,6 +117,9 @@ class PeerTransport:
         self._transfers: dict[trio.CancelScope, int] = {}
         #: The stream readers of peers that were added before `run` started.
         self._readers: list[Callable[[], Awaitable[None]]] = []
+        self._call_tls = call_tls or ClientTls(ClientTlsOptions(protocols=("http/1.1",)))
+        #: The connection on which each peer is probed.
+        self._probes: dict[int, PeerConnections] = {}
         self._clients = PeerHttpClients(
             call_tls,
             dialer,
@@ -161,6 +166,7 @@ class PeerTransport:
             dialer=self._dialer,
         )
         self.peers[member_id] = peer
+        self._probes[member_id] = PeerConnections(self._call_tls, self._dialer, PEER_BODY_BYTES)
         return peer
 
     def remove_peer(self, member_id: int) -> None:
@@ -171,6 +177,7 @@ class PeerTransport:
         peer = self.peers.pop(member_id, None)
         if peer is not None:
             peer.close()
+            self._probes.pop(member_id).close()
             self.identity.data_dirs.forget(member_id)
 
     def set_peers(self, members: Iterable[tuple[int, Sequence[str]]]) -> None:
@@ -254,6 +261,7 @@ class PeerTransport:
                     yield chunk
 
         fields = self.caller_fields(message.to) | {"Content-Type": "application/octet-stream"}
+        await import_in_thread("httpx")
         timeout = httpx.Timeout(self._write_seconds, read=PEER_SNAPSHOT_RESPONSE_SECONDS)
         failure: Exception = PeerError("the member has no peer URLs")
         for url in peer.urls:
@@ -294,6 +302,8 @@ class PeerTransport:
                 nursery.start_soon(self._probe)
                 task_status.started()
         finally:
+            for connections in self._probes.values():
+                connections.close()
             await self._clients.close()
 
     def start_soon(self, function: Callable[..., Awaitable[Any]], *args: Any) -> bool:
@@ -309,20 +319,20 @@ class PeerTransport:
     async def _probe(self) -> None:
         """Periodically measure the round-trip time and clock difference of each connected peer."""
         while True:
-            await trio.sleep(PEER_PROBE_SECONDS)
+            await trio.sleep_until(next_multiple(PEER_PROBE_SECONDS))
             async with trio.open_nursery() as nursery:
                 for peer in list(self.peers.values()):
                     if peer.peer_urls and peer.active_since is not None:
-                        nursery.start_soon(self._probe_one, peer)
+                        nursery.start_soon(self._probe_one, peer, self._probes[peer.member_id])
 
-    async def _probe_one(self, peer: RemotePeer) -> None:
+    async def _probe_one(self, peer: RemotePeer, connections: PeerConnections) -> None:
         began, url = trio.current_time(), peer.urls[0]
         try:
             requested_at = time.time()
-            async with self._clients.to(url) as http:
-                response = await http.get(request_url(url, "/raft/probing"))
+            with trio.fail_after(self._dialer.timeout_seconds + self._read_seconds):
+                response = await connections.request(b"GET", url, b"/raft/probing")
             peer.compare_clock(clock_difference(response.content, requested_at, time.time()))
-        except (httpx.HTTPError, OSError, ValueError):
+        except (PeerError, trio.TooSlowError):
             peer.avoid(url)
             return
         peer.counters.round_trip_seconds.observe(trio.current_time() - began)

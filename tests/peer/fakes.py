@@ -104,6 +104,9 @@ class FakePeerService:
         self._check()
         return [Member(member_id, ("http://b:1",))]
 
+    def renew_immediately(self, lease_ids: list[int]) -> list[int] | None:
+        return [60] * len(lease_ids) if self.refusal is None and set(lease_ids) == {5} else None
+
     async def keep_alive(self, lease_ids: list[int]) -> list[int]:
         self._check()
         return [{5: 60, 6: RETRY}.get(lease_id, NOT_FOUND) for lease_id in lease_ids]

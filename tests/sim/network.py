@@ -343,7 +343,11 @@ class SimulatedPeerClient:
 
     async def keep_alive(self, url: str, lease_ids: list[int]) -> list[int]:
         """See PeerClient."""
-        results: list[int] = await self._request(url, lambda peer_service: peer_service.keep_alive(lease_ids))
+
+        async def renew(peer_service: Any) -> Any:
+            return peer_service.renew_immediately(lease_ids) or await peer_service.keep_alive(lease_ids)
+
+        results: list[int] = await self._request(url, renew)
         return results
 
     async def time_to_live(self, url: str, lease_id: int, with_keys: bool) -> pb.LeaseTimeToLiveResponse:

@@ -65,6 +65,9 @@ class MemberPeerService:
     async def promote(self, member_id: int) -> list[Member]:
         return await self._cluster.promote_as_leader(member_id)
 
+    def renew_immediately(self, lease_ids: list[int]) -> list[int] | None:
+        return self._lease.renew_immediately(lease_ids)
+
     async def keep_alive(self, lease_ids: list[int]) -> list[int]:
         return await self._lease.renew_as_leader(lease_ids)
 

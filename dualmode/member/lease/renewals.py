@@ -18,6 +18,7 @@ from typing import Final
 import trio
 
 from dualmode import errors, limits
+from dualmode.edge.flusher import Flusher
 from dualmode.errors import RpcError
 from dualmode.member.lease.keep_alive_responses import KeepAliveResponse
 from dualmode.peer.renewal_batches import MAX_LEASES, RETRY
@@ -59,6 +60,7 @@ class RenewalQueue:
     def __init__(
         self,
         renew: Callable[[list[int]], Awaitable[list[int]]],
+        flusher: Flusher,
         timeout_seconds: float,
         max_renewals: int = MEMBER_RENEWALS,
     ) -> None:
@@ -66,6 +68,7 @@ class RenewalQueue:
         #: How many more renewals may be added.
         self.capacity = max_renewals
         self._renew = renew
+        self._flusher = flusher
         self._waiting: deque[Renewal] = deque()
         #: Renewals that are pausing before their next attempt, and those whose pause is over.
         self._failed: list[Renewal] = []
@@ -141,8 +144,9 @@ class RenewalQueue:
                 renewal.has_timed_out = True
             elif renewal.stream.is_open:
                 unfinished.append(renewal)
-        for renewal in batch:
-            renewal.stream.send_ready()
+        with self._flusher:
+            for renewal in batch:
+                renewal.stream.send_ready()
         if len(unfinished) < len(batch):
             self.capacity += len(batch) - len(unfinished)
             self._finished.set()

@@ -13,6 +13,7 @@ import trio
 
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb
+from dualmode.edge.flusher import Flusher
 from dualmode.errors import RpcError, copy_of
 from dualmode.member.lease.interface import Guard, Leader, NoGuard, ProposeFor
 from dualmode.member.lease.keep_alive_responses import KeepAliveResponses
@@ -68,6 +69,7 @@ class LeaseService:
         leader: Leader,
         leader_streams: LeaderStreams,
         *,
+        flusher: Flusher,
         propose: ProposeFor,
         header_field: Callable[[], bytes],
         next_lease_id: Callable[[], int],
@@ -90,7 +92,7 @@ class LeaseService:
         self._now = now
         self._guard = guard or NoGuard()
         self._responses = KeepAliveResponses()
-        self._renewals = RenewalQueue(self._renew, request_timeout_seconds, max_member_renewals)
+        self._renewals = RenewalQueue(self._renew, flusher, request_timeout_seconds, max_member_renewals)
         self._max_stream_renewals = max_stream_renewals
         self._batches_waiting_for_log = 0
         self._ttl_slots = trio.Semaphore(CONCURRENT_TTL_QUERIES)
@@ -199,6 +201,13 @@ class LeaseService:
         if self._lessor.is_primary:
             return await self.renew_as_leader(lease_ids)
         return await self._leader.keep_alive(lease_ids)
+
+    def renew_immediately(self, lease_ids: list[int]) -> list[int] | None:
+        """Renew leases as a confirmed leader and return their TTLs, or return None if any needs `renew_as_leader`."""
+        lessor, now = self._lessor, self._now()
+        if lessor.is_primary and self._leader.is_confirmed and all(lessor.is_renewable(one, now) for one in lease_ids):
+            return [lessor.renew(lease_id, now) for lease_id in lease_ids]
+        return None
 
     async def renew_as_leader(self, lease_ids: list[int]) -> list[int]:
         """Renew leases for clients or followers and return a result for each (see `peer.renewal_batches`).

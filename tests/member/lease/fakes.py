@@ -11,6 +11,7 @@ import trio
 
 from dualmode import errors
 from dualmode.api import etcdserverpb
+from dualmode.edge.flusher import Flusher
 from dualmode.errors import RpcError
 from dualmode.member.lease.lessor import AppliedLeases, Lessor
 from dualmode.member.lease.service import LeaseService
@@ -193,6 +194,7 @@ class LeaseHarness:
             self.rows,
             self.leader,
             self.leader_streams,
+            flusher=Flusher(),
             propose=self.propose,
             header_field=self.header_field,
             next_lease_id=lambda: self.next_ids.pop(0),

@@ -179,6 +179,20 @@ async def test_a_leader_that_is_slow_to_apply_keeps_leases_alive(autojump_clock:
     assert lease.expiry > trio.current_time()
 
 
+@pytest.mark.parametrize("obstacle", [None, "unconfirmed", "replaced", "unknown", "expired"])
+async def test_a_batch_is_renewed_immediately_only_if_no_lease_has_to_wait(autojump_clock: Any, obstacle: str) -> None:
+    leases = LeaseHarness()
+    leases.lessor.grant(1, 60, 0.0)
+    if obstacle != "unknown":
+        leases.lessor.grant(2, 5 if obstacle == "expired" else 30, 0.0)
+    await trio.sleep(20)
+    leases.leader.is_confirmed = obstacle != "unconfirmed"
+    if obstacle == "replaced":
+        leases.lessor.demote()
+    results = leases.service.renew_immediately([1, 2])
+    assert (results, leases.lessor.renewed) == ((None, 0) if obstacle else ([60, 30], 2))
+
+
 def leader_with_a_slow_disk(is_confirmed: bool) -> tuple[LeaseHarness, LeaseHarness]:
     """Return a leader that knows lease 1 and applies nothing, and a follower that forwards to it."""
     leader, follower = LeaseHarness(), LeaseHarness(is_primary=False)

@@ -1,4 +1,4 @@
-"""Persistent HTTP/1.1 connections that carry lease requests to the leader.
+"""Persistent HTTP/1.1 connections for the requests that a healthy cluster keeps making: lease requests and probes.
 
 A follower forwards every keep-alive of its clients, so this path has to be cheap. A call through httpx costs over 1 ms,
 and more the more calls are waiting.
@@ -41,7 +41,7 @@ class ClosedError(PeerError):
     """The peer closed or reset the connection."""
 
 
-class LeaseConnection:
+class PeerConnection:
     """One connection to a peer, used by one task at a time."""
 
     def __init__(self, target: Url, stream: SocketStream, writers: list[Any], max_body_bytes: int) -> None:
@@ -52,9 +52,9 @@ class LeaseConnection:
         self._max_body_bytes = max_body_bytes
         self._buffer = bytearray()
 
-    async def post(self, path: bytes, body: bytes) -> Response:
-        """Send a POST request and return the response. Raises `PeerError`."""
-        head = b"POST %b HTTP/1.1\r\nHost: %b\r\nContent-Type: application/protobuf\r\n" % (path, self._host)
+    async def request(self, method: bytes, path: bytes, body: bytes) -> Response:
+        """Send a request and return the response. Raises `PeerError`."""
+        head = b"%b %b HTTP/1.1\r\nHost: %b\r\nContent-Type: application/protobuf\r\n" % (method, path, self._host)
         self._stream.send(b"%bContent-Length: %d\r\n\r\n%b" % (head, len(body), body))
         while self._writers:
             await self._writers.pop()()
@@ -115,7 +115,7 @@ class LeaseConnection:
         self._buffer += data
 
 
-class LeaseConnections:
+class PeerConnections:
     """A pool of connections to the most recently used peer URL.
 
     The pool holds as many connections as there have been concurrent calls, so callers must limit their concurrency.
@@ -125,12 +125,12 @@ class LeaseConnections:
         self._tls = tls
         self._dialer = dialer
         self._max_body_bytes = max_body_bytes
-        self._idle: list[LeaseConnection] = []
+        self._idle: list[PeerConnection] = []
         #: The URL and the TLS context of the idle connections. The context changes when certificates are reloaded.
         self._key: tuple[str, object] = ("", None)
 
-    async def post(self, url: str, path: bytes, body: bytes) -> Response:
-        """Send a POST request to the peer at `url` and return the response. Raises `PeerError`.
+    async def request(self, method: bytes, url: str, path: bytes, body: bytes = b"") -> Response:
+        """Send a request to the peer at `url` and return the response. Raises `PeerError`.
 
         The request must be idempotent: it is repeated if the peer closed an idle connection, as etcd does after 5 s.
         """
@@ -141,10 +141,10 @@ class LeaseConnections:
         try:
             while self._idle and key == self._key:
                 try:
-                    return await self._use(self._idle.pop(), key, path, body)
+                    return await self._use(self._idle.pop(), key, method, path, body)
                 except ClosedError:
                     continue
-            return await self._use(await self._connect(parse_url(url)), key, path, body)
+            return await self._use(await self._connect(parse_url(url)), key, method, path, body)
         except (PeerError, OSError, ValueError) as error:
             raise PeerError(f"{url}: {reason_of(error)}") from None
 
@@ -154,9 +154,11 @@ class LeaseConnections:
         for connection in idle:
             connection.close()
 
-    async def _use(self, connection: LeaseConnection, key: tuple[str, object], path: bytes, body: bytes) -> Response:
+    async def _use(
+        self, connection: PeerConnection, key: tuple[str, object], method: bytes, path: bytes, body: bytes
+    ) -> Response:
         try:
-            response = await connection.post(path, body)
+            response = await connection.request(method, path, body)
         except BaseException:
             connection.close()  # the response may still be on its way
             raise
@@ -166,7 +168,7 @@ class LeaseConnections:
             connection.close()
         return response
 
-    async def _connect(self, target: Url) -> LeaseConnection:
+    async def _connect(self, target: Url) -> PeerConnection:
         # Requests are written before responses are read, so the calling task finishes partial writes itself.
         writers: list[Any] = []
         stream = SocketStream(await self._dialer.connect(target), writers.append, lambda: None)
@@ -176,4 +178,4 @@ class LeaseConnections:
         except BaseException:
             stream.abort()
             raise
-        return LeaseConnection(target, stream, writers, self._max_body_bytes)
+        return PeerConnection(target, stream, writers, self._max_body_bytes)
