@@ -172,8 +172,8 @@ def encode(kind: int, message: bytes, request_id: int, caller: Caller = ANONYMOU
         username = names.encode(caller.username)
         header += b"\x12" + varint(len(username)) + username + b"\x18" + varint(caller.auth_revision)
     header_field = _HEADER_TAG + varint(len(header)) + header
-    field = _TAGS[kind] + varint(len(message)) + message
-    return field + header_field if kind < _HEADER else header_field + field
+    lead = _TAGS[kind] + varint(len(message))
+    return b"".join((lead, message, header_field) if kind < _HEADER else (header_field, lead, message))
 
 
 @dataclass(slots=True, init=False)
