@@ -21,7 +21,6 @@ import contextlib
 import json
 import os
 import shutil
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -34,6 +33,7 @@ from dualmode.runtime.directories import (
     unfinished_path,
     write_durably,
 )
+from dualmode.runtime.frozen import frozen
 
 FORMAT: Final = 1
 MARKER: Final = "dualmode.json"
@@ -59,7 +59,7 @@ To get an etcd snapshot of this data, stop the member and run:
 """
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Listing:
     """The contents of a data directory; empty if the directory does not exist."""
 

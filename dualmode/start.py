@@ -15,7 +15,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -28,6 +28,7 @@ from dualmode.config.resolve import data_dir
 from dualmode.config.settings import MemberSettings, ProxySettings
 from dualmode.errors import IncompleteDataError, StartError
 from dualmode.runtime import platform
+from dualmode.runtime.frozen import frozen
 from dualmode.runtime.garbage_collection import collector_paused, freeze_memory
 from dualmode.runtime.lazy_imports import import_structlog_alone, skip_httpx_command_line
 
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
 Runner = Callable[[MemberSettings | ProxySettings], int]
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Choice:
     """The selected mode, its settings, and the warnings to log about them."""
 

@@ -7,9 +7,10 @@ of guarded methods that was incomplete.)
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final
+
+from dualmode.runtime.frozen import frozen
 
 
 class Caller(Enum):
@@ -38,7 +39,7 @@ class Keys(Enum):
     OF_ALL = "of all"  # The call concerns all namespaces and is refused.
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Row:
     """The properties of one RPC method."""
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import ipaddress
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from ipaddress import ip_network
 from typing import Final
 
@@ -19,6 +18,7 @@ from dualmode.config.resolve import advertised_by_proxy, member_peer_urls, proxy
 from dualmode.config.urls import is_bindable
 from dualmode.config.values import Values
 from dualmode.errors import StartError
+from dualmode.runtime.frozen import frozen
 from dualmode.urls import Url, parse_address
 
 Errors = Iterator[str]
@@ -55,7 +55,7 @@ _LISTENERS: Final = ("listen-client-urls", "listen-client-http-urls", "listen-me
 _MAX_WORKERS: Final = 256
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Check:
     """A validation function, which runs in the given `modes` if all its `options` parsed successfully."""
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from dualmode.config.option import Option
+from dualmode.runtime.frozen import frozen
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Source:
     """The origin of a value. `str()` gives the name shown in errors and by `dualmode config`."""
 
@@ -21,7 +22,7 @@ class Source:
 DEFAULT = Source("default", "default")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class RawValue:
     """An option's value as supplied by the user, before parsing."""
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, Final
 
 from dualmode.config.durations import format_duration, parse_duration
 from dualmode.config.urls import parse_hosts, parse_initial_cluster, parse_origins, parse_urls
+from dualmode.runtime.frozen import frozen
 from dualmode.urls import Url, parse_endpoint
 
 _DECIMAL: Final = re.compile(r"[+-]?[0-9]+(\.[0-9]*)?([eE][+-]?[0-9]+)?")
@@ -42,7 +42,7 @@ def parse_integer(text: str) -> int:
     raise ValueError(f'"{text[:_MAX_CHARACTERS]}" is not an integer')
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Kind:
     """The type of an option's value. `parse` raises ValueError for invalid text and is the inverse of `show`."""
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final
 
 from dualmode.config.kinds import Kind
 from dualmode.config.wrapping import unquote, unwrap
+from dualmode.runtime.frozen import frozen
 
 
 class Mode(StrEnum):
@@ -31,7 +31,7 @@ SOCKET: Final = "socket-options"
 DISCOVERY: Final = "discovery-config"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Option:
     """The definition of one option, from which its flag, environment variables and YAML key derive."""
 
@@ -78,7 +78,7 @@ class Option:
         return self.default
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Group:
     """A section of related options in the help and the reference page."""
 

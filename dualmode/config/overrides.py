@@ -8,12 +8,12 @@ DUALMODE_* variables cannot be left over from etcd, so they are always taken as 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from dualmode.config.given import Source
 from dualmode.config.option import Mode
 from dualmode.config.values import Values
+from dualmode.runtime.frozen import frozen
 from dualmode.urls import Url
 
 _URL_OPTIONS: Final = (
@@ -26,7 +26,7 @@ _URL_OPTIONS: Final = (
 _CERTIFICATE_CHECKS: Final = ("client-cert-auth", "peer-client-cert-auth")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Override:
     """An option whose value would be different without the ETCD_* variables."""
 

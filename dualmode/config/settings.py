@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from dualmode import limits
+from dualmode.runtime.frozen import frozen
 from dualmode.urls import Url
 
 #: The default maximum number of rows in a compaction step. The actual number adapts to the duration of the steps.
@@ -25,7 +25,7 @@ LOG_SNAPSHOT_ENTRIES: Final = 30_000
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024 * 1024 * 1024
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class LogSettings:
     """Logging settings: the arguments of `log.configure`."""
 
@@ -34,7 +34,7 @@ class LogSettings:
     outputs: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class TlsSettings:
     """TLS settings of the client listeners or the peer listeners. An empty string means unset."""
 
@@ -56,7 +56,7 @@ class TlsSettings:
     max_version: str
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class RateSettings:
     """Per-client rate limits; 0 means no limit."""
 
@@ -69,7 +69,7 @@ class RateSettings:
         return bool(self.requests_per_second or self.bytes_per_second)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ServingSettings:
     """Settings of the client and metrics listeners, shared by both modes."""
 
@@ -102,7 +102,7 @@ class ServingSettings:
     audit_log: str  #: a path, stdout or stderr; empty if disabled
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class DiscoverySettings:
     """Settings for discovering the members of a new cluster. Unused if the members are listed explicitly."""
 
@@ -127,7 +127,7 @@ class DiscoverySettings:
         return bool(self.url or self.srv_domain or self.endpoints)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class UnattendedSettings:
     """Settings of a member that forms, joins, repairs and resizes its cluster automatically."""
 
@@ -141,7 +141,7 @@ class UnattendedSettings:
     forbids_empty: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ClusterSettings:
     """This member's addresses, its peer TLS settings, and how it creates or joins a cluster."""
 
@@ -166,7 +166,7 @@ class ClusterSettings:
         return is_mutual or (self.unattended is not None and self.unattended.allows_insecure_peers)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class AuthSettings:
     """Settings for authenticating users."""
 
@@ -176,7 +176,7 @@ class AuthSettings:
     trusts_certificates: bool = False  # whether a client certificate's common name identifies the user
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class PrefixLimit:
     """The quota of one key prefix; 0 means no limit."""
 
@@ -185,7 +185,7 @@ class PrefixLimit:
     max_bytes: int = 0  # total size of keys and values
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class AutopilotSettings:
     """Delays after which the leader changes the membership automatically; 0 disables that change."""
 
@@ -197,7 +197,7 @@ class AutopilotSettings:
         return bool(self.promote_after_seconds or self.remove_after_seconds)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class CoreSettings:
     """A member's settings other than its listeners.
 
@@ -259,7 +259,7 @@ class CoreSettings:
         return 5.0 + 2 * self.election_seconds
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class MemberSettings:
     """The complete settings of `dualmode member`."""
 
@@ -278,7 +278,7 @@ class MemberSettings:
         return self.data_dir / "member"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class UpstreamTls:
     """TLS settings for a proxy's connections to members. An empty string means unset."""
 
@@ -290,7 +290,7 @@ class UpstreamTls:
     is_borrowed: bool = False  #: taken from the listener or peer options, as `--proxy on` does
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ProxySettings:
     """The complete settings of `dualmode proxy`.
 

@@ -7,12 +7,12 @@ accepts both, distinguished by the first bytes (`edge/sniff.py`).
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 
+from dualmode.runtime.frozen import frozen
 from dualmode.urls import Url, parse_address
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ListenSocket:
     """An address to bind, and whether it accepts plaintext, TLS or both."""
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import resource
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TYPE_CHECKING, Any, Final
 
 from dualmode import limits
@@ -13,6 +13,7 @@ from dualmode.edge.tls import ServerTls
 from dualmode.errors import StartError
 from dualmode.http.interface import Classifier, HttpServerConnection
 from dualmode.http.native import ServerConnection
+from dualmode.runtime.frozen import frozen
 
 if TYPE_CHECKING:
     from dualmode.http.h1 import Http1ServerConnection
@@ -48,7 +49,7 @@ def new_http1_engine(classify: Classifier, scheme: bytes, **options: Any) -> Htt
     return Http1ServerConnection(classify, scheme, **options)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ServerOptions:
     """The options of a `Server`, with dualmode's defaults."""
 

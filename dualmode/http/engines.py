@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
 from dualmode.http import native
 from dualmode.http.interface import Classifier, HttpClientConnection, HttpServerConnection
 from dualmode.http.options import Http2Options
+from dualmode.runtime.frozen import frozen
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Engine:
     """The connection factories of one engine."""
 

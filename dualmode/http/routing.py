@@ -8,13 +8,13 @@ route responds inline (the hot path, without a task), keeps the call and respond
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from typing import Any, Protocol
 
 from dualmode.http.interface import Fields, Pairs, RequestHead
+from dualmode.runtime.frozen import frozen
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class PeerIdentity:
     """The client of a connection: its address, whether it uses TLS, and the CN of its verified certificate."""
 

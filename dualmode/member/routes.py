@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import time
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -31,6 +30,7 @@ from dualmode.rpc.http_access import AccessRules
 from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.method_table import MethodTable, Shared
 from dualmode.rpc.reflection import ReflectionService
+from dualmode.runtime.frozen import frozen
 from dualmode.status.browser_page import BrowserPageRoute
 from dualmode.status.metrics import Bindings, process_page, rpc_bindings
 from dualmode.status.routes import CallerPageRoute, StatusRoutes
@@ -135,7 +135,7 @@ class MemberRoutes:
         return builder.build()
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class _Call:
     metadata: Metadata
     peer: PeerIdentity

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 
 import trio
@@ -38,13 +38,14 @@ from dualmode.peer.interface import PeerIdentity
 from dualmode.peer.routes import Endpoint
 from dualmode.peer.transport import PeerTransport
 from dualmode.runtime import log
+from dualmode.runtime.frozen import frozen
 from dualmode.serving import Serving, until_cancelled
 from dualmode.version import ETCD_VERSION
 
 _log = log.get("member")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class _Network:
     """The listeners and the peer connections of one run."""
 

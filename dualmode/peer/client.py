@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
@@ -22,6 +21,7 @@ from dualmode.peer.identity_headers import CLUSTER, parse_id
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import STATE_PATH, WATCHES_PATH, ClientWatches, MemberState
+from dualmode.runtime.frozen import frozen
 from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ UNBATCHED_SECONDS: Final = 60.0
 Parsed = TypeVar("Parsed")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class _Response:
     """A complete HTTP response."""
 

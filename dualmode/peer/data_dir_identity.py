@@ -13,11 +13,11 @@ member ID, unless that member was previously known with a dualmode data director
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final, NamedTuple
 
 from dualmode.http.interface import Pairs
+from dualmode.runtime.frozen import frozen
 
 HEADER: Final = b"x-dualmode-data-dir"
 #: The body of the 412 response to a conflicting peer. The response headers carry the details.
@@ -29,7 +29,7 @@ _FIELD_COUNT: Final = 4
 REPLACE: Final = "move the data directory aside and start with --initial-cluster-state existing --replace-lost-member"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class DataDir:
     """The identity of a data directory.
 
@@ -39,6 +39,9 @@ class DataDir:
 
     id: str = ""
     begun_at: int | None = None
+
+
+_UNIDENTIFIED: Final = DataDir()
 
 
 class Conflict(Enum):
@@ -85,7 +88,7 @@ class KnownDataDirs:
 
     def __init__(
         self,
-        own: DataDir = DataDir(),
+        own: DataDir = _UNIDENTIFIED,
         run: str = _NOTHING,
         known: Mapping[int, str] | None = None,
         on_learnt: Callable[[], None] = lambda: None,

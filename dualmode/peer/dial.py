@@ -11,7 +11,6 @@ import ipaddress
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -27,6 +26,7 @@ from dualmode.http.interface import Pairs
 from dualmode.peer.chunked_body import ChunkedBody
 from dualmode.peer.inbound_stream import Body
 from dualmode.peer.interface import PEER_BODY_BYTES
+from dualmode.runtime.frozen import frozen
 from dualmode.runtime.lazy_imports import lazily
 from dualmode.urls import Url
 
@@ -40,7 +40,7 @@ class RefusedConnectionError(UnreachableError):
     """The host is reachable, but no process listens on the port."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Dialer:
     """The way in which a member connects to its peers."""
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -11,12 +11,13 @@ from dualmode.peer.data_dir_identity import KnownDataDirs
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
 from dualmode.raft import Message
+from dualmode.runtime.frozen import frozen
 
 #: The maximum body size of a unary peer request or response, such as those for leases and hashes.
 PEER_BODY_BYTES: Final = 1024 * 1024
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class PeerIdentity:
     """How this member identifies itself to its peers. Versions have the form "3.6.0"."""
 
@@ -72,7 +73,7 @@ class SnapshotSource(Protocol):
         """Release the source. The transport always calls this, even if it has read nothing."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class KvHash:
     """A member's hash of its key-value history."""
 

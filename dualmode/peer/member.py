@@ -5,13 +5,13 @@ The JSON is etcd's, because it appears in log entries (`ConfChange.context`), on
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Any
 
 from dualmode.api import etcdserverpb
+from dualmode.runtime.frozen import frozen
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Member:
     """A member of the cluster. `name` and `client_urls` are empty until the member has published them."""
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import base64
-from dataclasses import dataclass
 from typing import Any, Final
+
+from dualmode.runtime.frozen import frozen
 
 #: The paths of the endpoints on the peer listener.
 STATE_PATH: Final = "/dualmode/state"
@@ -13,7 +14,7 @@ WATCHES_PATH: Final = "/dualmode/watches"
 _NUMBERS: Final = ("applied_index", "size_bytes", "in_use_bytes", "quota_bytes")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class MemberState:
     """A member's progress and storage use. A quota of 0 means no quota."""
 
@@ -44,7 +45,7 @@ class MemberState:
         return cls(str(fields["version"]), index, size, in_use, quota, auth_revision)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ClientWatches:
     """One client's watches on one key range. `user` is empty if the client is not authenticated."""
 

@@ -8,13 +8,13 @@ the handler returns, and with the error's status when it raises `RpcError`.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Protocol
 
 from dualmode.errors import RpcError
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import PeerIdentity
+from dualmode.runtime.frozen import frozen
 
 #: Waits until incremental work may take its next step.
 Turn = Callable[[], Awaitable[None]]
@@ -186,7 +186,7 @@ class Kind(Enum):
     BIDI = "bidi_stream"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Method:
     """An RPC method: its name, its message classes, its handler and its JSON paths."""
 

@@ -7,15 +7,16 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 import trio
 
+from dualmode.runtime.frozen import frozen
+
 Waiting = TypeVar("Waiting")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Party:
     """The origin of a request: its user (or its host, if it is anonymous) and its connection."""
 

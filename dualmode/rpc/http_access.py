@@ -6,7 +6,6 @@ They do not apply to gRPC calls, which browsers cannot make.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Final
 
 from dualmode.http.interface import Pairs, RequestHead
@@ -14,6 +13,7 @@ from dualmode.http.routing import PeerIdentity
 from dualmode.rpc.gateway.json_paths import READING_PLACES
 from dualmode.rpc.gateway.websocket_handshake import wants_websocket
 from dualmode.rpc.resolved_paths import resolved
+from dualmode.runtime.frozen import frozen
 
 _ANY: Final = "*"
 #: The paths where a request can modify data: the JSON gateway, and the v2 API that etcd members before 3.6 may serve
@@ -37,7 +37,7 @@ _UNKNOWN_HOST: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Refusal:
     """The response to a request that is not allowed."""
 

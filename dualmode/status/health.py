@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
 
 from dualmode.errors import RpcError
+from dualmode.runtime.frozen import frozen
 from dualmode.status.prometheus_text import Labels
 from dualmode.status.responses import TEXT, HttpResponse, Query, http_error
 
@@ -23,7 +23,7 @@ Page = Callable[[Query], Awaitable[HttpResponse]]
 _NO_SNIFFING: Final = (b"x-content-type-options", b"nosniff")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Versions:
     """The versions reported by /version. `cluster` is None until the cluster has agreed on one."""
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 
+from dualmode.runtime.frozen import frozen
 from dualmode.runtime.metrics import Histogram
 
 Number = int | float
@@ -18,7 +18,7 @@ Labels = tuple[str, ...]
 Value = Number | Histogram | Mapping[Labels, Number] | Mapping[Labels, Histogram]
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Family:
     """A metric's name, type ("counter", "gauge" or "histogram"), description and label names."""
 

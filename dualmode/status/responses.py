@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final
 from urllib.parse import parse_qs
 
 from dualmode.http.interface import Fields, Pairs, RequestHead
+from dualmode.runtime.frozen import frozen
 
 #: Maximum number of query parameters; a query with more is ignored.
 QUERY_FIELDS: Final = 64
@@ -17,7 +17,7 @@ TEXT: Final = "text/plain; charset=utf-8"
 _NO_SNIFFING: Final = (b"x-content-type-options", b"nosniff")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class HttpResponse:
     """A complete HTTP response. The HTTP engine adds content-length where required."""
 

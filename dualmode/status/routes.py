@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import resource
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from dualmode.errors import RpcError
@@ -17,6 +16,7 @@ from dualmode.http.routing import BodylessRoute, Link, PeerIdentity, Route, Sink
 from dualmode.rpc.calls import Metadata
 from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.gateway.responses import refuse
+from dualmode.runtime.frozen import frozen
 from dualmode.status.health import HealthChecks, HealthPage, ServerFacts, Versions
 from dualmode.status.metrics import MetricsPage
 from dualmode.status.responses import JSON, HttpResponse, Query, not_allowed, query_of
@@ -124,7 +124,7 @@ def _debug_vars(command_line: Sequence[str], raft_status: Mapping[str, Any]) -> 
     return HttpResponse(200, json.dumps(body).encode() + b"\n", JSON + "; charset=utf-8")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class PageCall:
     """The metadata and peer identity of a request, in the form that authorisation checks expect."""
 

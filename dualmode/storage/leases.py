@@ -6,11 +6,11 @@ Expiry is the lessor's job. All writes here are part of the store's current pass
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dualmode.api.key_range import prefix_end
 from dualmode.errors import StorageError
+from dualmode.runtime.frozen import frozen
 from dualmode.runtime.varints import read_varint, varint
 from dualmode.storage.backend import first
 from dualmode.storage.mvcc import rows
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _UINT64 = (1 << 64) - 1
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class LeaseRow:
     """The persistent part of a lease (`leasepb.Lease`)."""
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dualmode.edge.tls.ciphers import OBSOLETE_NAMES, openssl_ciphers, tls_version
@@ -12,6 +11,7 @@ from dualmode.edge.tls.peer_chain import PeerChain
 from dualmode.edge.tls.reloaded_files import ReloadedFiles, read_file
 from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError, StartError
+from dualmode.runtime.frozen import frozen
 from dualmode.runtime.lazy_imports import lazily
 from dualmode.runtime.log_limiter import LogLimiter
 
@@ -26,7 +26,7 @@ else:  # not loaded unless TLS is used
 ALPN = ["h2", "http/1.1"]
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class TlsOptions:
     """The TLS options of a server, named after etcd's flags. An empty string means that an option is not set."""
 
@@ -50,7 +50,7 @@ class TlsOptions:
         return bool(self.client_cert_auth or self.trusted_ca_file)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ClientTlsOptions:
     """The TLS options of a client. An empty string means that an option is not set."""
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dualmode.runtime.frozen import frozen
 
 #: A certificate's issuer, in a normalized form, and its serial number.
 CertificateId = tuple[str, int]
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class PeerChain:
     """The properties of a peer's certificate chain that can make it invalid after the handshake."""
 

@@ -10,7 +10,6 @@ import json
 import re
 import secrets
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
 from dualmode import errors
@@ -26,6 +25,7 @@ from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.peer.responses import JSON, TEXT
 from dualmode.runtime import log
+from dualmode.runtime.frozen import frozen
 from dualmode.urls import Url, parse_url
 
 JOIN_PATH: Final = "/dualmode/join"
@@ -39,7 +39,7 @@ _NOT_CONFIGURED: Final = (
 _log = log.get("member")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Applicant:
     """A member that asks to join. With a `size` of 0, its former identity is found by its peer URLs, not its name."""
 

@@ -7,7 +7,6 @@ long time is removed. Changes are made one at a time, and only if `reconfigurati
 from __future__ import annotations
 
 from collections.abc import Set
-from dataclasses import dataclass
 from typing import Final
 
 import trio
@@ -18,6 +17,7 @@ from dualmode.member.cluster.reconfiguration import Roster, is_caught_up
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.replica.replica import Replica
 from dualmode.runtime import log
+from dualmode.runtime.frozen import frozen
 
 #: The interval between the autopilot's checks.
 AUTOPILOT_SECONDS: Final = 1.0
@@ -25,14 +25,14 @@ AUTOPILOT_SECONDS: Final = 1.0
 _log = log.get("autopilot")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Promotion:
     """The decision to promote a learner."""
 
     member_id: int
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Removal:
     """The decision to remove a member."""
 

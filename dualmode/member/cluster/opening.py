@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import trio
 
 from dualmode.config.option import Mode
@@ -17,10 +15,11 @@ from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.client import PeerClient
 from dualmode.peer.data_dir_identity import KnownDataDirs
 from dualmode.peer.member import Member
+from dualmode.runtime.frozen import frozen
 from dualmode.storage.directory_lock import DirectoryLock
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Opened:
     """An open data directory. The caller closes `member`."""
 

@@ -21,12 +21,12 @@ none.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence, Set
-from dataclasses import dataclass
 from typing import Final
 
 from dualmode import errors
 from dualmode.peer.member import Member
 from dualmode.raft.quorum import quorum_of
+from dualmode.runtime.frozen import frozen
 
 #: The share of the leader's log that a learner must have, as in etcd.
 LEARNER_READY_PERCENT: Final = 90
@@ -39,7 +39,7 @@ _MIN_VOTERS: Final = 3
 ConnectedSince = Callable[[int], float | None]
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Roster:
     """The members as the deciding one sees them. If it is a member, it counts as connected and healthy."""
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 from collections import deque
-from dataclasses import dataclass
 from types import TracebackType
 from typing import TypeVar, cast
 
@@ -18,6 +17,7 @@ from dualmode.member.watch.hub import WatchHub
 from dualmode.rpc.calls import ClientCall, ServerStream, UnaryCall, UnaryHandler
 from dualmode.rpc.grpc.framing import unframed
 from dualmode.rpc.local_calls import LocalCall
+from dualmode.runtime.frozen import frozen
 from dualmode.runtime.waking import Signal
 
 Response = TypeVar("Response", bound=Message)
@@ -86,7 +86,7 @@ class LocalWatch:
                 return response
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Services:
     """The handlers and the watch hub that a `LocalClient` calls."""
 

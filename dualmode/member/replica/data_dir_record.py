@@ -9,19 +9,20 @@ import json
 import secrets
 import zlib
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import Any, Final
 
 from dualmode.peer.data_dir_identity import REPLACE, DataDir
 from dualmode.runtime.directories import write_durably
+from dualmode.runtime.frozen import frozen
 from dualmode.storage.failures import classify, corruption
 
 NAME: Final = "identity.json"
 _ID_BYTES: Final = 8
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class DataDirRecord:
     """The contents of `identity.json`.
 

@@ -9,13 +9,14 @@ import os
 import random
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Protocol
 
 import trio
 
 from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.free_space import StatVfs
+from dualmode.runtime.frozen import frozen
 
 
 class DiskSyncing(Protocol):
@@ -46,7 +47,7 @@ async def run_in_thread(function: Callable[..., Any], /, *arguments: Any) -> Any
     return await trio.to_thread.run_sync(function, *arguments)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Environment:
     """A member's replaceable dependencies. The defaults use the real system."""
 

@@ -7,17 +7,18 @@ flushed. A crash between those steps just means that the next start reads more o
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, field
 from typing import Any, Final
 
 from dualmode.member.state.buckets import BucketRows
 from dualmode.raft import ConfState
+from dualmode.runtime.frozen import frozen
 
 _BUCKET: Final = b"dualmode"
 _ROW: Final = b"logSnapshot"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class LogSnapshot:
     """A log position up to which everything is in the flushed store, with the Raft configuration at that point."""
 

@@ -25,6 +25,7 @@ from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.member import Member
 from dualmode.raft import ConfState, HardState, MemoryStorage
 from dualmode.runtime import log
+from dualmode.runtime.frozen import frozen
 from dualmode.storage.backend import Backend
 from dualmode.storage.directory_lock import DirectoryLock
 from dualmode.storage.mvcc.store import Store
@@ -36,7 +37,7 @@ from dualmode.storage.wal.files import list_segments, staging_directory
 _log = log.get("member")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class JoinedCluster:
     """An existing cluster that has accepted this member."""
 
@@ -45,7 +46,7 @@ class JoinedCluster:
     members: tuple[Member, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Bootstrap:
     """The initial cluster of a new member: its own name, and the peer URLs of all members by name."""
 

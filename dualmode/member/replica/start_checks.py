@@ -7,7 +7,6 @@ the files that a damaged MANIFEST no longer lists. A refused start therefore lea
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -20,6 +19,7 @@ from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.member import Member
 from dualmode.raft import Entry, EntryType
 from dualmode.runtime import log
+from dualmode.runtime.frozen import frozen
 from dualmode.storage.backend import Backend, has_data_files
 from dualmode.storage.failures import CORRUPTION_MARKER, REPLACE_OR_RESTORE, classify, corruption
 from dualmode.storage.mvcc.store import Store
@@ -46,7 +46,7 @@ class _OnlyReadingError(Exception):
     """Ends the opening of a log after it has been read, and before anything is written."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class StoredState:
     """How far the store in `directory` has got. A store that does not exist is at index 0."""
 

@@ -9,17 +9,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Any, Final
 
 from dualmode.errors import StorageError
 from dualmode.peer.member import Member
+from dualmode.runtime.frozen import frozen
 
 _NEVER: Final = "0001-01-01T00:00:00Z"
 _EVENTS: Final = 1000
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ClusterState:
     """The contents of a v2 store. `version` is None until the cluster has agreed on one."""
 

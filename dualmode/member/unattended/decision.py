@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from dualmode.member.cluster.admission import name_order, rank_of
 from dualmode.member.unattended import advice
@@ -24,10 +24,11 @@ from dualmode.member.unattended.reports import LogEnd, Pair, Report, State, Surv
 from dualmode.member.unattended.vote_floor import VoteFloor
 from dualmode.peer.member import Member
 from dualmode.raft.quorum import quorum_of
+from dualmode.runtime.frozen import frozen
 from dualmode.urls import Url, parse_url
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Found:
     """Create a new cluster, for the empty members whose processes are `runs`."""
 
@@ -36,14 +37,14 @@ class Found:
     needs_backup: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Join:
     """Ask `leader` for a new identity. Old data is moved aside only once it has agreed."""
 
     leader: Report
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Start:
     """Take part in Raft with the existing data, subject to `floor` and as a partner in `pair`."""
 
@@ -51,7 +52,7 @@ class Start:
     pair: Pair | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Abandon:
     """Stop using the existing data, which is in the given `state`."""
 
@@ -59,7 +60,7 @@ class Abandon:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Wait:
     """Change nothing, and survey the members again."""
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from pathlib import Path
 from typing import Final
 
@@ -16,13 +16,14 @@ from dualmode.member.unattended.reports import Forcing, Pair, Report
 from dualmode.raft import RawNode
 from dualmode.runtime import log
 from dualmode.runtime.directories import sync_directory, write_durably
+from dualmode.runtime.frozen import frozen
 
 NAME: Final = "progress.json"
 
 _log = log.get("member")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Progress:
     """The contents of the file. `Report` describes the fields."""
 

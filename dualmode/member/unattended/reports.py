@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
 from dualmode.peer.member import Member
+from dualmode.runtime.frozen import frozen
 
 REPORT_PATH: Final = "/dualmode/report"
 
@@ -42,7 +43,7 @@ class Phase(StrEnum):
     WITHDRAWN = "withdrawn"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Pair:
     """A member's promise to its partner to ignore the absent third voter, made at `term` and `last_index`."""
 
@@ -62,7 +63,7 @@ class Pair:
         return None if fields is None else cls(Phase(fields[0]), *map(int, fields[1:5]))
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Forcing:
     """The members that --force-new-cluster left behind, and the longest of their logs that it knowingly replaced."""
 
@@ -79,7 +80,7 @@ class Forcing:
         return None if fields is None else cls(frozenset(map(int, fields[0])), LogEnd(*map(int, fields[1])))
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Report:
     """One member's description of itself and of the cluster as it knows it."""
 
@@ -235,7 +236,7 @@ class Report:
             raise ValueError(f"invalid report: {error!r}") from None
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Survey:
     """The reports of the other members that responded, and a description of each host that did not."""
 

@@ -8,7 +8,6 @@ any member, since Kubernetes stops it without telling it the new size. If it ret
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
 from typing import Final
 
 from dualmode.member.cluster.admission import name_order, rank_of
@@ -16,6 +15,7 @@ from dualmode.member.cluster.autopilot import Removal
 from dualmode.member.cluster.reconfiguration import Roster
 from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.peer.member import Member
+from dualmode.runtime.frozen import frozen
 
 #: How long a surplus member must be absent before it is removed.
 SURPLUS_ABSENT_SECONDS: Final = 5.0
@@ -23,7 +23,7 @@ SURPLUS_ABSENT_SECONDS: Final = 5.0
 LEARNER_ABSENT_SECONDS: Final = 30.0
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Move:
     """The decision to change a member's peer URLs."""
 

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Final
 
 from dualmode.member.unattended.reports import LogEnd
 from dualmode.peer.member import Member
 from dualmode.raft import Entry, EntryType, Message, MessageType, RawNode
+from dualmode.runtime.frozen import frozen
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class VoteFloor:
     """The latest term and the most up-to-date log among a member's witnesses when it started.
 

@@ -6,7 +6,6 @@ lowerCamelCase. Bytes are base64, 64-bit integers are decimal strings, enums are
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import IntEnum, auto
 from functools import cache
 from typing import Any
@@ -14,6 +13,7 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 
 from dualmode.api.fields import is_repeated
+from dualmode.runtime.frozen import frozen
 
 
 class Shape(IntEnum):
@@ -50,7 +50,7 @@ _RANGES = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class JsonField:
     """One field of a message type."""
 

@@ -16,10 +16,10 @@ the sources of go.etcd.io/bbolt (page.go, meta.go, node.go).
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
 from typing import Final
 
 from dualmode.errors import StorageError
+from dualmode.runtime.frozen import frozen
 
 MAGIC: Final = 0xED0CDAED
 VERSION: Final = 2
@@ -47,7 +47,7 @@ ELEMENT_BYTES: Final = 16
 PAGE_SIZES: Final = tuple(1 << power for power in range(9, 17))
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Meta:
     """The contents of a meta page."""
 
