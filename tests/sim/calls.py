@@ -13,10 +13,11 @@ from dualmode.http.routing import PeerIdentity
 from dualmode.rpc.local_calls import LocalCall
 from tests.differential.methods import METHODS
 from tests.sim.credentials import AS_ROOT, Metadata, credentials_of
+from tests.sim.network import Network
 from tests.sim.node import MemberProcess
 from tests.sim.reference.accounts import Identity
-from tests.sim.reference.calls import brief
-from tests.sim.reference.oracle import Oracle
+from tests.sim.reference.calls import Call, brief
+from tests.sim.reference.oracle import Oracle, is_linearizable_read
 from tests.sim.streams import ClientStream
 from tests.sim.trace import Violation
 
@@ -97,6 +98,7 @@ async def call_member(
     identity: Identity = AS_ROOT,
     timeout_seconds: float = _TIMEOUT_SECONDS,
     on_arrival: Callable[[], None] = lambda: None,
+    on_response: Callable[[], None] = lambda: None,
 ) -> Any:
     """Call an RPC and return its response. Raises its `RpcError`, or `ConnectionError` if the outcome is unknown."""
     network = process.node.network
@@ -109,6 +111,7 @@ async def call_member(
         process.calls[task := _Task(scope)] = None
         try:
             result = await send(process, method, request, identity)
+            on_response()
         except RpcError as error:
             result = error
         finally:
@@ -161,7 +164,34 @@ async def checked_call(
     timeout_seconds: float = _TIMEOUT_SECONDS,
 ) -> Any:
     """Make a call that the oracle checks. Return its response or `RpcError`, or None if the outcome is unknown."""
+    call = oracle.begin(method, request, identity, process.member.store.applied_index)
+    network = process.node.network
+    leadership = _leadership(network) if method == "LeaseTimeToLive" else None
+
+    def on_response() -> None:
+        _check_confirmed(oracle, process, call)
+        if leadership is not None and leadership == _leadership(network):
+            call.leader_index = call.applied_index
+
     return await oracle.check(
-        lambda: call_member(process, method, request, identity, timeout_seconds),
-        oracle.begin(method, request, identity, process.member.store.applied_index),
+        lambda: call_member(process, method, request, identity, timeout_seconds, on_response=on_response), call
     )
+
+
+def _leadership(network: Network) -> tuple[int, int] | None:
+    """Return the term and the leader, if all running members agree on them and the leader runs dualmode."""
+    views = {(one.member.replica.node.term, one.member.replica.node.leader) for one in network.processes.values()}
+    return next((view for view in views if len(views) == 1 and view[1] not in (0, *network.etcd_ids)), None)
+
+
+def _check_confirmed(oracle: Oracle, process: MemberProcess, call: Call) -> None:
+    """Raise Violation if a linearizable read is served although no quorum has been heard from since it arrived.
+
+    Such a read is stale only if the leader has just been replaced, which few runs achieve.
+    """
+    if is_linearizable_read(call):
+        network = process.node.network
+        heard = {one for one, sent_at in network.heard_at.items() if sent_at >= call.began_at}
+        heard.add(process.node.member_id)
+        if not any(2 * len(heard & one.voters) > len(one.voters) for one in oracle.members.since(call.local_index)):
+            raise Violation(f"{process.node.name} served {call} without a confirmation by a quorum")

@@ -39,6 +39,7 @@ class FaultInjector:
             "unreliable network": self._unreliable_network,
             "slow disk": self._slow_disk,
             "stalled disk": self._stalled_disk,
+            "stalled disk of the leader": self._stalled_leader_disk,
             "failed sync": self._failed_sync,
             "full disk": self._full_disk,
             "leadership transfer": self._transfer,
@@ -53,7 +54,7 @@ class FaultInjector:
             "restart": self._stop,
             "stall its disk": self._stall_disk,
             "stall its links": self._stall_links,
-            "stall the leader's disk": lambda node: self._stall_disk(world.leader.node if world.leader else node),
+            "stall the leader's disk": lambda node: self._stalled_leader_disk(),
             "fill its disk": self._fill_disk,
         }
         self._aimed_counts: Counter[str] = Counter()
@@ -269,8 +270,12 @@ class FaultInjector:
     async def _stalled_disk(self) -> None:
         await self._stall_disk(self._rng.choice(list(self._world.nodes.values())))
 
+    async def _stalled_leader_disk(self) -> None:
+        if (leader := self._world.leader) is not None:
+            await self._stall_disk(leader.node)
+
     async def _stall_disk(self, node: Node) -> None:
-        node.disk.stalled_until = trio.current_time() + self._rng.choice((0.05, 0.5, 2.0, 5.0))
+        node.disk.stalled_until = trio.current_time() + self._rng.choice((0.05, 0.3, 0.5, 2.0, 5.0))
 
     async def _failed_sync(self) -> None:
         """Fail a sync. The member exits, and the unsynced data stays readable until a power failure."""

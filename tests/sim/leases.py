@@ -17,7 +17,7 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from tests.sim.calls import checked_call
-from tests.sim.node import MemberProcess
+from tests.sim.node import MemberProcess, Node
 from tests.sim.streams import ClientStream
 from tests.sim.trace import Violation
 from tests.sim.world import World
@@ -49,6 +49,7 @@ class LeaseHolder:
         drift, election_seconds = world.plan.clock_drift, world.plan.election_ticks / 10
         self._drift_seconds = 2 * election_seconds * (1 / (1 - drift) - 1 / (1 + drift) ** 2)
         self.held: list[HeldLease] = []
+        world.on_moment.append(self._renew_too_late)
 
     async def run(self) -> None:
         """Run until the faults have ended."""
@@ -63,11 +64,23 @@ class LeaseHolder:
             await trio.sleep(0.04)
             leaders = [process for process in world.processes if process.member.replica.is_leader]
             if len(leaders) > 1 and self.held:
-                lease, sent_at = self.held[-1], trio.current_time()
-                request, process = pb.LeaseKeepAliveRequest(ID=lease.lease_id), self._rng.choice(leaders)
-                found = await checked_call(world.oracle, process, "LeaseKeepAlive", request, timeout_seconds=0.1)
-                if isinstance(found, pb.LeaseKeepAliveResponse) and found.TTL:
-                    self._note_promise(lease, sent_at, found.TTL)
+                await self._renew_once(self.held[-1], self._rng.choice(leaders))
+
+    def _renew_too_late(self, moment: str, node: Node) -> None:
+        """Renew the leases that have run out while a revocation is on its way through the log."""
+        if moment != "lease revocation logged" or self._world.is_over.is_set():
+            return
+        world, leader = self._world, self._world.leader
+        if leader is not None and leader.node is node:
+            for lease in self.held:
+                if lease.until < trio.current_time() and lease.lease_id in world.oracle.state.leases:
+                    world.nursery.start_soon(self._renew_once, lease, leader)
+
+    async def _renew_once(self, lease: HeldLease, process: MemberProcess) -> None:
+        sent_at, request = trio.current_time(), pb.LeaseKeepAliveRequest(ID=lease.lease_id)
+        found = await checked_call(self._world.oracle, process, "LeaseKeepAlive", request, timeout_seconds=0.1)
+        if isinstance(found, pb.LeaseKeepAliveResponse) and found.TTL:
+            self._note_promise(lease, sent_at, found.TTL)
 
     async def _hold_leases(self) -> None:
         while not self._world.is_over.is_set():

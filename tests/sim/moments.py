@@ -29,6 +29,7 @@ MOMENTS: Final = (
     "lease revocation",
     "start",
     "account change",
+    "lease revocation logged",
     "log truncated",
     "paused entry",
     "snapshot installed",
@@ -42,6 +43,8 @@ _BY_MESSAGE: Final = {
     (MessageType.APPEND_RESPONSE, True): "rejected append",
     (MessageType.SNAPSHOT, False): "snapshot sent",
 }
+#: How an InternalRaftRequest with a revocation begins. Decoding every logged entry would take too long.
+_REVOCATION_TAG: Final = b"\x4a"
 _BY_REQUEST: Final = {
     pb.DeleteRangeRequest: "deletion",
     pb.CompactionRequest: "compaction",
@@ -59,7 +62,10 @@ def moments_of_entries(entries: Sequence[Entry], stage: str) -> Iterator[str]:
     for entry in entries:
         if entry.type != EntryType.NORMAL:
             yield f"membership change {stage}"
-        elif stage == "applied":
+        elif stage == "logged":
+            if entry.data.startswith(_REVOCATION_TAG):
+                yield "lease revocation logged"
+        else:
             kind = type(decode_entry(entry.data)[1])
             if kind in _BY_REQUEST or kind.__name__.startswith("Auth"):
                 yield _BY_REQUEST.get(kind, "account change")

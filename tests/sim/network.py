@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -59,6 +60,8 @@ class Network:
         self._healed_at: dict[tuple[int, int], float] = {}
         self._last: dict[tuple[int, int], float] = {}
         self._stalled_until: dict[tuple[int, int], float] = {}
+        #: When each member sent the newest of its messages that have been delivered.
+        self.heard_at: dict[int, float] = {}
 
     # --- Link state ---------------------------------------------------------------------------------------------
 
@@ -150,9 +153,9 @@ class Network:
             due = max(trio.current_time(), self._stalled_until.get(link, 0.0)) + self.delay()
             if rng.random() >= self.reordering:
                 due = self._last[link] = max(due, self._last.get(link, 0.0))
-            self.at(due, lambda: self._deliver(link, body))
+            self.at(due, partial(self._deliver, link, body, trio.current_time()))
 
-    def _deliver(self, link: tuple[int, int], body: bytes) -> None:
+    def _deliver(self, link: tuple[int, int], body: bytes, sent_at: float) -> None:
         sender, to = link
         if not self.reaches(sender, to):
             return
@@ -160,6 +163,7 @@ class Network:
         if process.receiver.is_removed(sender):
             self.later(self.delay(), lambda: self._report_removal(to, sender))
             return
+        self.heard_at[sender] = max(sent_at, self.heard_at.get(sender, 0.0))
         message = decode_message(body)
         self.trace.note("deliver", f"{message.type.name} {_describe(message)}")
         process.transport.add_unknown_sender(sender)

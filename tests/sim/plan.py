@@ -34,6 +34,7 @@ FAULT_WEIGHTS = {
     "slow disk": 3,
     "partition": 2,
     "stalled disk": 2,
+    "stalled disk of the leader": 1,
     "stalled links": 3,
     "leadership transfer": 2,
 }
@@ -52,7 +53,7 @@ AIMED_FAULTS = (
 )
 _LEADER_FAULTS = (
     *("crash the leader", "isolate the leader", "leader refuses connections", "stalled links", "leadership transfer"),
-    *("one-way partition", "partition", "crash several", "unreliable network", "stalled disk"),
+    *("one-way partition", "partition", "crash several", "unreliable network", "stalled disk of the leader"),
 )
 FOCI = (
     *("anything", "consensus", "ranges", "storage", "watches", "accounts"),
@@ -191,7 +192,8 @@ def _emphasis(focus: str, plan: Plan, rng: random.Random) -> dict[str, Any]:
             changes = {"members": rng.choice((3, 3, 3, 5)), "changes_members": rng.random() < 0.2, "writers": 4}
             return elections | network | changes | {"shortest_timeout_seconds": 0.15, "apply_budget_keys": 1000}
         case "ranges":
-            return {"seconds_between_faults": 2.0, "shrunk_share": rng.choice((0.5, 1.0, 1.0)), "rehearsals": 0.3}
+            sizes = {"shrunk_share": rng.choice((0.5, 1.0, 1.0)), "apply_budget_keys": rng.choice((2, 6, 20, 1000))}
+            return sizes | {"seconds_between_faults": 2.0, "rehearsals": 0.3}
         case "storage":
             faults = some_faults("isolate a follower", "isolate the leader", "full disk", "failed sync", "crash")
             sizes = {"segment_bytes": rng.choice((2_000, 8_000)), "shrunk_share": rng.choice((0.5, 1.0))}
@@ -202,7 +204,9 @@ def _emphasis(focus: str, plan: Plan, rng: random.Random) -> dict[str, Any]:
             return snapshots | {"watchers": 1, "watcher_pause_seconds": 0.1, "has_jwts": rng.random() < 0.3}
         case "leases":
             changes = {"lease_holders": 6, "writers": 1, "etcd_members": plan.etcd_members, "seconds": plan.seconds + 2}
-            return rng.choice((snapshots, elections)) | changes | {"seconds_between_faults": 1.5}
+            slow_leader = {"faults": some_faults("stalled disk of the leader", "slow disk"), "slow_syncs": 1.0}
+            changes |= {"seconds_between_faults": 1.0, "delay_seconds": 0.005}
+            return rng.choice((snapshots, elections, slow_leader)) | changes
         case "locks":
             return rng.choice((snapshots, snapshots, elections)) | {"contenders": rng.choice((3, 5)), "writers": 1}
         case _:

@@ -19,6 +19,7 @@ from tests.differential.operation import Operation
 from tests.differential.operations import (
     KEYS,
     LEASE_IDS,
+    MAX_INT64,
     KnownState,
     OperationGenerator,
     has_reversed_range,
@@ -27,7 +28,8 @@ from tests.differential.operations import (
 from tests.differential.services import ServiceGenerator
 from tests.judge.traffic import Keys, Traffic
 from tests.sim.account_requests import AccountGenerator
-from tests.sim.reference.accounts import Accounts
+from tests.sim.reference.keys import is_in_range
+from tests.sim.reference.model import State
 
 #: The factors by which a seed scales the frequency of a kind of request, and of an option.
 _KIND_FACTORS: Final = (0, 0, 0.3, 1, 1, 4)
@@ -36,36 +38,41 @@ _OPTION_FACTORS: Final = (0, 0.3, 1, 1, 2)
 _FOCI: Final = ("anything", "consensus", "ranges", "storage", "watches", "accounts", "leases", "locks", "membership")
 # fmt: off
 _WEIGHTS: Final = {
-    "put":            ( 100,  10,  20,  30,  40,   8,  10,  10,  10),
-    "range":          (  60,   0,  15,   0,   0,   6,   0,   0,   0),
-    "delete":         (  25,   0,   6,  12,  12,   5,   4,   0,   0),
-    "typical":        ( 150,  30,  10,   0,   0,   0,   0,   0,  10),
-    "several puts":   (  15,   0,   5,   6,   5,   0,   2,   0,   0),
-    "several gets":   (   8,   0,   2,   0,   0,   0,   0,   0,   0),
-    "wide deletion":  (   8,   0,   3,   3,   2,   0,   1,   0,   0),
-    "page":           (  25,   0,  15,   5,   0,   0,   0,   0,   0),
-    "count":          (  10,   0,  10,   0,   0,   0,   0,   0,   0),
-    "overlapping":    (  20,   0,   4,   3,   3,   0,   2,   0,   0),
-    "poll":           (  25,   5,   8,   0,   0,   2,   0,   0,   0),
-    "transaction":    (  60,   0,  20,   4,   0,  10,   0,   0,   0),
-    "range stream":   (  25,   0,   5,   0,   0,   1,   0,   0,   0),
-    "compaction":     (   8,   1,   1,   8,   2,   1,   0,   6,   0),
-    "grant":          (  15,   0,   1,   4,   2,   3,  10,   0,   0),
-    "leased put":     (  10,   0,   0,   4,   3,   6,  15,   0,   0),
-    "revoke":         (   8,   0,   0,   2,   1,   3,   5,   0,   0),
-    "time to live":   (   8,   0,   0,   0,   0,   2,   8,   0,   0),
-    "keep-alive":     (   4,   0,   0,   0,   0,   3,   4,   0,   0),
-    "leases":         (   2,   0,   0,   0,   0,   1,   2,   0,   0),
-    "lease edge":     (   2,   0,   0,   0,   0,   0,   1,   0,   0),
-    "hash":           (   5,   0,   0,   3,   0,   0,   0,   0,   0),
-    "other services": (   8,   0,   0,   4,   0,   2,   0,   0,   0),
-    "alarm":          (   1,   0,   0,   1,   0,   0,   0,   0,   0),
-    "account":        (  50,   0,   0,   0,   0,  15,   0,   0,   0),
-    "account change": (  20,   0,   0,   0,   0,  25,   0,   0,   0),
+    "put":                 ( 100,  10,  20,  30,  40,   8,  10,  10,  10),
+    "range":               (  60,   0,  15,   0,   0,   6,   0,   0,   0),
+    "delete":              (  25,   0,   6,  12,  12,   5,   4,   0,   0),
+    "typical":             ( 150,  30,  10,   0,   0,   0,   0,   0,  10),
+    "several puts":        (  15,   0,   5,   6,   5,   0,   2,   0,   0),
+    "several gets":        (   8,   0,   2,   0,   0,   0,   0,   0,   0),
+    "wide deletion":       (   8,   0,   3,   3,   2,   0,   1,   0,   0),
+    "page":                (  25,   0,  15,   5,   0,   0,   0,   0,   0),
+    "count":               (  10,   0,  10,   0,   0,   0,   0,   0,   0),
+    "overlapping":         (  20,   0,   4,   3,   3,   0,   2,   0,   0),
+    "poll":                (  25,   5,   8,   0,   0,   2,   0,   0,   0),
+    "transaction":         (  60,   0,  20,   4,   0,  10,   0,   0,   0),
+    "close transaction":   (  25,   2,  25,   3,   2,   3,   2,   0,   0),
+    "reading transaction": (  10,   4,   8,   0,   0,   3,   0,   0,   1),
+    "range stream":        (  25,   0,   5,   0,   0,   1,   0,   0,   0),
+    "compaction":          (   8,   1,   1,   8,   2,   1,   0,   6,   0),
+    "grant":               (  15,   0,   1,   4,   2,   3,  10,   0,   0),
+    "leased put":          (  10,   0,   0,   4,   3,   6,  15,   0,   0),
+    "lease and queries":   (   3,   0,   0,   0,   0,   2,  12,   0,   0),
+    "revoke":              (   8,   0,   0,   2,   1,   3,   5,   0,   0),
+    "time to live":        (   8,   0,   0,   0,   0,   2,   8,   0,   0),
+    "keep-alive":          (   4,   0,   0,   0,   0,   3,   4,   0,   0),
+    "leases":              (   2,   0,   0,   0,   0,   1,   2,   0,   0),
+    "lease edge":          (   2,   0,   0,   0,   0,   0,   1,   0,   0),
+    "hash":                (   5,   0,   0,   3,   0,   0,   0,   0,   0),
+    "other services":      (   8,   0,   0,   4,   0,   2,   0,   0,   0),
+    "alarm":               (   1,   0,   0,   1,   0,   0,   0,   0,   0),
+    "account":             (  50,   0,   0,   0,   0,  15,   0,   0,   0),
+    "account change":      (  20,   0,   0,   0,   0,  25,   0,   0,   0),
 }
 # fmt: on
 #: The factors by which a seed with a focus scales those.
 _MIX_FACTORS: Final = (0.3, 1, 1, 3)
+#: The fields that a comparison can target, in the order of `Compare.CompareTarget`.
+_COMPARED: Final = ("version", "create_revision", "mod_revision", "value", "lease")
 _METHODS: Final = {
     pb.RangeRequest: "Range",
     pb.PutRequest: "Put",
@@ -77,14 +84,14 @@ _METHODS: Final = {
 class SwarmGenerator(OperationGenerator):
     """A generator whose mix is drawn from `random`, around that of `focus`. It leaves out the RPCs named in `without`.
 
-    `accounts` returns the current users and roles.
+    `current` returns the model's state, at which some requests are aimed.
     """
 
     def __init__(
         self,
         random: Random,
         state: KnownState,
-        accounts: Callable[[], Accounts],
+        current: Callable[[], State],
         without: frozenset[str],
         values: Sequence[bytes],
         focus: str,
@@ -97,8 +104,9 @@ class SwarmGenerator(OperationGenerator):
             keys = keys[:6]
         super().__init__(random, state, keys, random.sample(values, random.choice((2, 4, len(values)))))
         self._without = without
+        self._current = current
         self._option_factors = [random.choice(_OPTION_FACTORS) for _ in range(50)]
-        self.auth = AccountGenerator(random, state.accounts, accounts)
+        self.auth = AccountGenerator(random, state.accounts, lambda: current().accounts)
         self._other_services = ServiceGenerator(random, LEASE_IDS, with_member_changes=True, is_only_client=False)
         few, many = Keys(tuple(keys[:4]), keys[0], keys[3] + b"\0"), Keys(tuple(keys), keys[0], keys[-1] + b"\0")
         self._traffic = Traffic(random, few, many, lambda: state.revision, history=20, compactions=0)
@@ -118,10 +126,13 @@ class SwarmGenerator(OperationGenerator):
             "overlapping": partial(self._one, self._overlapping_operations),
             "poll": self.polls,
             "transaction": self.transactions,
+            "close transaction": partial(self._one, self._close_transaction),
+            "reading transaction": partial(self._one, self._reading_transaction),
             "range stream": self._range_stream,
             "compaction": lambda: [Operation("Compact", self._recent_compaction())],
             "grant": self.lease_grant,
             "leased put": partial(self._one, self._leased_put),
+            "lease and queries": self._lease_change_and_queries,
             "revoke": self.lease_revoke,
             "time to live": self.lease_time_to_live,
             "keep-alive": lambda: [Operation("LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=self.lease_id()))],
@@ -208,6 +219,47 @@ class SwarmGenerator(OperationGenerator):
         revision, limit = self.rng.choice((0, recent)), self.rng.choice((0, 1, 3, 3, 10))
         return pb.RangeRequest(**self._wide_range(), revision=revision, limit=limit, keys_only=self.chance(20))
 
+    def _close_comparison(self) -> Any:
+        """Return a comparison that only just holds or only just fails. Most random ones fail at the first key."""
+        rng, target = self.rng, self.rng.randrange(len(_COMPARED))
+        bounds = self._wide_range() if self.chance(60) else {"key": rng.choice(self.keys), "range_end": b""}
+        found = [kv for key, kv in self._current().keys.items() if is_in_range(key, *bounds.values())]
+        if not found:
+            return self.compare()
+        values = sorted(getattr(kv, _COMPARED[target]) for kv in found)
+        margin = rng.choice((0, 1, 1)) * (values[-1] < MAX_INT64) if isinstance(values[0], int) else None
+        result, value = rng.choice(
+            (
+                (pb.Compare.EQUAL, values[0]),
+                (pb.Compare.NOT_EQUAL, values[-1] if margin is None else values[-1] + margin),
+                (pb.Compare.GREATER, b"" if margin is None else values[0] - margin),
+                (pb.Compare.LESS, b"\xff\xff" if margin is None else values[-1] + margin),
+            )
+        )
+        return pb.Compare(**bounds, result=result, target=target, **{_COMPARED[target]: value})
+
+    def _close_transaction(self) -> Any:
+        """Return a transaction that writes a key, and then reads or branches again in a way that depends on it."""
+        put, later = self._leased_put(), pb.RequestOp(request_range=self._page())
+        if self.chance(50):
+            nested = pb.TxnRequest(compare=[self._close_comparison()], success=[later], failure=[later, later])
+            later = pb.RequestOp(request_txn=nested)
+        first = pb.RequestOp(request_put=put)
+        if self.chance(30):
+            first = pb.RequestOp(request_delete_range={"key": put.key, "prev_kv": self.chance(50)})
+        comparisons = [self._close_comparison() for _ in range(self.rng.choice((1, 1, 2)))]
+        return without_etcd_panics(pb.TxnRequest(compare=comparisons, success=[first, later], failure=[later]))
+
+    def _reading_transaction(self, depth: int = 0) -> Any:
+        request = pb.TxnRequest(compare=[self._close_comparison() for _ in range(self.rng.randrange(2))])
+        for branch in (request.success, request.failure):
+            for _ in range(self.rng.randrange(3)):
+                if depth < 2 and self.chance(40):
+                    branch.add(request_txn=self._reading_transaction(depth + 1))
+                else:
+                    branch.add(request_range=self._page()).request_range.serializable = self.chance(50)
+        return request
+
     def _count(self) -> Any:
         request = self._page()
         request.count_only = True
@@ -217,6 +269,13 @@ class SwarmGenerator(OperationGenerator):
     def _leased_put(self) -> Any:
         lease = self.rng.choice(sorted(self.state.leases) or (0,))
         return pb.PutRequest(key=self.key(), value=self.value(), lease=lease)
+
+    def _lease_change_and_queries(self) -> list[Operation]:
+        """Return a change to a lease, and queries that must see it although they go to the leader."""
+        put = self._leased_put()
+        revocation = Operation("LeaseRevoke", pb.LeaseRevokeRequest(ID=put.lease))
+        query = Operation("LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=put.lease, keys=True))
+        return [revocation if self.chance(25) else Operation("Put", put), query, query]
 
     def _range_stream(self) -> list[Operation]:
         request = self._page()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections import deque
 from collections.abc import Sequence
+from copy import copy
 from itertools import count
 from typing import Any
 
@@ -38,7 +39,7 @@ class RandomWatch(WatchCheck):
         low, high = sorted(rng.sample(keys, 2))
         ranges = ((b"\0", b"\0"), (low, b"\0"), (LEASED, b"l0"), *((low, b""), (low, high), (low, high)) * 2)
         now, compacted = oracle.revision, oracle.state.compacted
-        starts = (_FIRST_REVISION, compacted, compacted + 1, now - rng.randrange(30), now, now + 1, now + 3)
+        starts = (_FIRST_REVISION, compacted, compacted + 1, now - rng.randrange(30), now, now + 1, now + 10)
         # 0 stands for the member's next revision, which its response reveals.
         start = 0 if rng.random() < 0.3 else max(_FIRST_REVISION, rng.choice(starts))
         super().__init__(oracle, *rng.choice(ranges), start, rng.choice(_FILTERS))
@@ -46,6 +47,12 @@ class RandomWatch(WatchCheck):
         self._oracle = oracle
         self._wants_previous = rng.random() < 0.5
         self._received: list[bytes] = []
+
+    def twin(self, rng: random.Random) -> RandomWatch:
+        """Return an equal watch from a nearby revision. A member serves equal watches together."""
+        twin = copy(self)
+        twin.next_revision = max(_FIRST_REVISION, self._oracle.revision + rng.choice((-5, 0, 1, 1, 2, 10)))
+        return twin
 
     def request(self, watch_id: int) -> Any:
         """Return the request that resumes the watch."""
@@ -146,6 +153,9 @@ class WatchClient:
             elif choice < 0.75 and len(self._checks) < self._most_watches:
                 self._checks.append(RandomWatch(self._oracle, rng, self._keys))
                 self._watch(stream, self._checks[-1])
+                if rng.random() < 0.4:
+                    self._checks.append(rng.choice((self._checks[-1], rng.choice(self._checks))).twin(rng))
+                    self._watch(stream, self._checks[-1])
             elif len(staying := sorted(self._active.keys() - self._cancelled)) > 1:
                 self._cancelled.add(watch_id := rng.choice(staying))
                 self._checks.remove(self._active[watch_id])

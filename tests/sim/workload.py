@@ -47,9 +47,7 @@ class Workload:
         self._rng = rng = random.Random(f"workload {seed}")
         self._known = KnownState()
         values = _LIGHT_VALUES if is_light else VALUES
-        self.generator = SwarmGenerator(
-            rng, self._known, lambda: oracle.state.accounts, without | {"Snapshot"}, values, focus
-        )
+        self.generator = SwarmGenerator(rng, self._known, lambda: oracle.state, without | {"Snapshot"}, values, focus)
         self._uses_tokens = rng.random() < 0.6 or not has_certificates
         self._pause_seconds = 0.05 if is_light else rng.choice((0.003, 0.01, 0.03))
         #: The share of turns in which a client sends several requests together.

@@ -34,6 +34,8 @@ class Call:
     revision: int = 0
     #: The last entry that can carry the request.
     last_index: float = math.inf
+    #: The oldest entry whose state a TTL query may report. A leader that has just been replaced can be far behind.
+    leader_index: int = 0
     #: Whether only a log entry can explain the result.
     needs_entry: bool = False
 

@@ -264,6 +264,13 @@ class Oracle:
                 raise Violation(f"{call}: the same history had the hash {known} before")
 
 
+def is_linearizable_read(call: Call) -> bool:
+    """Return whether a call must see all earlier writes, although it has no log entry."""
+    if isinstance(call.request, pb.RangeRequest | pb.TxnRequest):
+        return not _is_logged(call) and not reads.is_serializable(call.request)
+    return call.method in reads.ACCOUNT_QUERIES
+
+
 def _is_logged(call: Call) -> bool:
     if call.method == "Txn":
         return any(isinstance(leaf, pb.PutRequest | pb.DeleteRangeRequest) for leaf in leaves(call.request))

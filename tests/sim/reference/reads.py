@@ -24,7 +24,7 @@ StatesSince = Callable[[int], Sequence[State]]
 
 def check_read(call: Call, model: Model, states_since: StatesSince) -> None:
     """Check a Range or a read-only Txn. Raises Violation."""
-    states = states_since(call.local_index if _is_serializable(call.request) else call.applied_index)
+    states = states_since(call.local_index if is_serializable(call.request) else call.applied_index)
     if not isinstance(call.result, RpcError):
         if call.revision < states[-1].revision:
             raise Violation(f"{call} is stale: it began after a member had applied revision {states[-1].revision}")
@@ -32,7 +32,8 @@ def check_read(call: Call, model: Model, states_since: StatesSince) -> None:
     _check(call, states, lambda state: without_header(model.read(state, call.request, call.identity)))
 
 
-def _is_serializable(request: Any) -> bool:
+def is_serializable(request: Any) -> bool:
+    """Return whether a Range or a read-only Txn may be served from the state of any member."""
     if isinstance(request, pb.RangeRequest):
         return bool(request.serializable)
     parts = map(operation_of, (*request.success, *request.failure))
@@ -70,7 +71,7 @@ def check_lease_query(call: Call, states_since: StatesSince) -> None:
         states = states_since(0 if result.TTL else call.applied_index)
         _check(call, states, lambda state: type(result)(ID=request.ID, TTL=state.leases.get(request.ID, 0)))
     else:
-        states = states_since(0 if result.grantedTTL else call.applied_index)
+        states = states_since(call.leader_index if result.grantedTTL else call.applied_index)
         _check(call, states, lambda state: _time_to_live(state, request, result.TTL))
         if not any(all(state.accounts.may(user, READ, key) for key in result.keys) for state in local):
             raise Violation(f"{call} reveals keys that the user may not read")
