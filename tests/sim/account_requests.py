@@ -44,6 +44,8 @@ class AccountGenerator(AuthGenerator):
         if role not in current.roles:
             return "RoleAdd", pb.AuthRoleAddRequest(name=role)
         granted, roll = current.roles[role], rng.random()
+        if rng.random() < 0.04:
+            return "AuthDisable", pb.AuthDisableRequest()
         if roll < 0.05:
             return "UserDelete", pb.AuthUserDeleteRequest(name=user)
         if roll < 0.1:

@@ -18,6 +18,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.api import v3electionpb, v3lockpb
 from dualmode.errors import RpcError
 from tests.sim.calls import PATIENT_SECONDS, call_member, checked_call
+from tests.sim.node import MemberProcess
 from tests.sim.reference.calls import brief
 from tests.sim.reference.oracle import Oracle
 from tests.sim.reference.validation import leaves
@@ -182,10 +183,27 @@ async def _observe_on_one_member(world: World, rng: random.Random) -> None:
                 raise Violation(f"an observer received {brief(kv)} after {brief(before)}")
         reported.append(kv)
 
-    stream = ClientStream(await world.any_voter(rng), check)
+    process = await world.any_voter(rng)
+    stream = ClientStream(process, check)
     stream.request(v3electionpb.LeaderRequest(name=_NAME))
     with trio.move_on_after(rng.choice((0.1, 3.0))):
-        await stream.serve("Observe")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_check_is_current, process, reported)
+            await stream.serve("Observe")
+            nursery.cancel_scope.cancel()
+
+
+async def _check_is_current(process: MemberProcess, reported: list[Any]) -> None:
+    """Raise Violation if a member names one leader several times in a row, but its observer has not heard of it."""
+    named: list[Any] = []
+    while True:
+        await trio.sleep(0.1)
+        try:
+            named.append((await call_member(process, "Leader", v3electionpb.LeaderRequest(name=_NAME))).kv)
+        except (RpcError, ConnectionError):
+            named.clear()
+        if named and named[-4:] == [named[-1]] * 4 and named[-1] not in reported:
+            raise Violation(f"an observer at {process.node.name} has not received the leader {brief(named[-1])}")
 
 
 def _oldest_at(oracle: Oracle, name: bytes, revision: int) -> Any:

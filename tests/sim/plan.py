@@ -201,7 +201,12 @@ def _emphasis(focus: str, plan: Plan, rng: random.Random) -> dict[str, Any]:
         case "watches":
             return snapshots | {"watchers": 3, "watcher_pause_seconds": 0.03, "seconds_between_faults": 1.0}
         case "accounts":
-            return snapshots | {"watchers": 1, "watcher_pause_seconds": 0.1, "has_jwts": rng.random() < 0.3}
+            return snapshots | {
+                "watchers": 1,
+                "watcher_pause_seconds": 0.1,
+                "has_jwts": rng.random() < 0.3,
+                "slow_syncs": 1.0,
+            }
         case "leases":
             changes = {"lease_holders": 6, "writers": 1, "etcd_members": plan.etcd_members, "seconds": plan.seconds + 2}
             slow_leader = {"faults": some_faults("stalled disk of the leader", "slow disk"), "slow_syncs": 1.0}

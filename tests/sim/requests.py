@@ -142,7 +142,7 @@ class SwarmGenerator(OperationGenerator):
             "other services": lambda: self._other_services.operations(lambda: "", ""),
             "alarm": lambda: self._other_services.alarm_group([])[:3],
             "account": self.auth.operations,
-            "account change": self.auth.change,
+            "account change": self._account_change,
         }
         if not self.uses_auth:
             del kinds["account"], kinds["account change"]
@@ -269,6 +269,14 @@ class SwarmGenerator(OperationGenerator):
     def _leased_put(self) -> Any:
         lease = self.rng.choice(sorted(self.state.leases) or (0,))
         return pb.PutRequest(key=self.key(), value=self.value(), lease=lease)
+
+    def _account_change(self) -> list[Operation]:
+        """Return a change to the accounts, often followed by reads that may reach a member before it does."""
+        operations = self.auth.change()
+        if len(operations) == 1 and self.chance(50):
+            for draw in self.rng.choices((self._page, self._several_gets, self._reading_transaction, self.range), k=2):
+                operations += self._one(draw)
+        return operations
 
     def _lease_change_and_queries(self) -> list[Operation]:
         """Return a change to a lease, and queries that must see it although they go to the leader."""
