@@ -28,9 +28,9 @@ PATIENCE_SECONDS = 45.0
 class Trial:
     """Three members of one kind, which are always started with the same command."""
 
-    def __init__(self, cluster: Cluster, kind: str) -> None:
+    def __init__(self, cluster: Cluster, kind: str, etcd: str) -> None:
         self._cluster, self._kind = cluster, kind
-        self.members = [cluster.prepare(f"m{n}", "etcd" if kind == "etcd" else "dualmode") for n in range(3)]
+        self.members = [cluster.prepare(f"m{n}", etcd if kind == "etcd" else "dualmode") for n in range(3)]
         hosts = ",".join(f"127.0.0.1:{member.listen_port}" for member in self.members)
         for member in self.members if kind == "unattended" else ():
             member.flags = (f"--cluster-hosts={hosts}", "--cluster-size=3", "--cluster-allow-insecure-peers")
@@ -122,10 +122,10 @@ ROWS: dict[str, Callable[[Trial], None]] = {
 }
 
 
-def measure(row: str, kind: str) -> str:
+def measure(row: str, kind: str, etcd: str) -> str:
     """Run one row on a new cluster of `kind`, and return its cell."""
     with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory), has_relays=False) as cluster:
-        trial = Trial(cluster, kind)
+        trial = Trial(cluster, kind, etcd)
         trial.start(0, 1, 2)
         trial.write(0, 1, 2)
         if kind == "unattended":
@@ -138,12 +138,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="*", help="run only the rows whose name contains one of these")
     parser.add_argument("--kind", action="append", choices=KINDS, help="run only this column; may be repeated")
+    parser.add_argument(
+        "--etcd", default="etcd", metavar="PATH", help="the etcd executable (default: the tests' 3.5.1)"
+    )
     arguments = parser.parse_args()
     kinds = arguments.kind or KINDS
     print(f"| Event | {' | '.join(kinds)} |\n|{' --- |' * (len(kinds) + 1)}")
     for row in ROWS:
         if not arguments.parts or any(part in row for part in arguments.parts):
-            print(f"| {row} | {' | '.join(measure(row, kind) for kind in kinds)} |", flush=True)
+            print(f"| {row} | {' | '.join(measure(row, kind, arguments.etcd) for kind in kinds)} |", flush=True)
 
 
 if __name__ == "__main__":
