@@ -184,10 +184,11 @@ class RemotePeer:
 
     # --- Data directory --------------------------------------------------------------------------------------
 
-    def has_data_dir_conflict(self, header: bytes | None, is_response: bool = False) -> bool:
+    def has_data_dir_conflict(self, header: bytes | None, is_response: bool = False, is_addressed: bool = True) -> bool:
         """Check the peer's data directory header, and return whether it conflicts. If not, store its ID.
 
         `is_response` means that the header came from the peer's own address, in response to a request.
+        `is_addressed` is False for a request that does not name the member for which it is meant.
         """
         data_dirs = self._identity.data_dirs
         conflict = data_dirs.conflict(self.member_id, header, self._run if self._reading and not is_response else "")
@@ -197,6 +198,8 @@ class RemotePeer:
             if is_response and run != self._run:
                 self._run, self._other_run_since = run, math.inf
             return False
+        if conflict is Conflict.SELF_REPLACED and not is_addressed:
+            return True  # It may be meant for this member's predecessor. After a restore, stream requests show it too.
         if conflict is Conflict.COPY:
             # A power cut leaves the previous process's streams open until they time out. Only a copy outlasts that.
             self._other_run_since = min(self._other_run_since, trio.current_time())

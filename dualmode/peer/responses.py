@@ -7,7 +7,7 @@ from typing import Final
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import Link
 from dualmode.peer.data_dir_identity import HEADER, MISMATCH
-from dualmode.peer.identity_headers import refusal_of, response_fields, sender_of
+from dualmode.peer.identity_headers import addressee_of, refusal_of, response_fields, sender_of
 from dualmode.peer.transport import PeerTransport
 
 TEXT: Final = "text/plain; charset=utf-8"
@@ -71,4 +71,4 @@ def has_data_dir_conflict(transport: PeerTransport, head: RequestHead, sender: i
     peer, received = transport.peers.get(sender), head.get(HEADER)
     if peer is None:
         return transport.identity.data_dirs.conflict(sender, received) is not None
-    return peer.has_data_dir_conflict(received)
+    return peer.has_data_dir_conflict(received, is_addressed=addressee_of(head) is not None)

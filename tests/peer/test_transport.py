@@ -11,12 +11,14 @@ from pathlib import Path
 
 import pytest
 import trio
+from structlog.testing import capture_logs
 
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
 from dualmode.edge.tls.self_signed import self_signed_pair
 from dualmode.errors import DualmodeError, StorageError
-from dualmode.peer.data_dir_identity import MISMATCH, DataDir
+from dualmode.peer.data_dir_identity import HEADER, MISMATCH, DataDir
 from dualmode.peer.pipeline import PEER_POSTS, PEER_WAITING_POSTS
+from dualmode.peer.responses import has_data_dir_conflict
 from dualmode.peer.transport import PEER_REMOTES
 from dualmode.raft import Entry, EntryType, Message, MessageType
 from tests.edge.certificates import Certificates, make
@@ -308,6 +310,18 @@ async def test_a_late_response_to_a_removed_peer_does_not_lock_out_its_replaceme
         a.transport.remove_peer(B)
         removed.refused(412, MISMATCH, new_header)
         assert data_dirs.conflict(B + 1, new_header) is None
+
+
+@pytest.mark.parametrize("is_stream", [False, True])
+async def test_only_a_request_that_names_this_member_shows_that_it_was_restored(tmp_path: Path, is_stream) -> None:
+    """A POST names no member, and may have been meant for the one that this member has replaced at its address."""
+    async with running_peer(A, tmp_path) as a:
+        a.transport.identity.data_dirs.own = DataDir("new")
+        a.transport.add_peer(B, ("http://127.0.0.1:1",))
+        head = {HEADER: b"b run - old", b"x-raft-to": b"%x" % A if is_stream else None}
+        with capture_logs() as lines:
+            assert has_data_dir_conflict(a.transport, head, B)
+        assert any("restored from a backup" in line["error"] for line in lines) is is_stream
 
 
 async def test_a_removed_member_is_notified_when_it_dials(tmp_path: Path) -> None:
