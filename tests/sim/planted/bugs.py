@@ -250,6 +250,21 @@ BUGS: Final = (
         "pending.wait_until_readable",
         missed="the fast mode does not require keep-alives to succeed while a disk is slow",
     ),
+    # --- Authentication -----------------------------------------------------------------------------------------
+    Bug(
+        "snapshot-keeps-invalidated-tokens",
+        "member/state/auth/management.py",
+        "if self.accounts.revision != revision:",
+        "if False:",
+        missed=_FOUND_IT,
+    ),
+    Bug(
+        "outdated-jwt-hides-leases",
+        _LEASE_SERVICE,
+        "if error != errors.PERMISSION_DENIED:",
+        "if False:",
+        missed=_FOUND_IT,
+    ),
     # --- Locks and elections ------------------------------------------------------------------------------------
     Bug(
         "timed-out-lock-call-releases-its-repetition",
@@ -348,6 +363,22 @@ BUGS: Final = (
         "http/httpx_clients.py",
         "None if unix_path else keepalive_options(_KEEPALIVE_SECONDS)",
         "None",
+        mode="program",
+        missed=_FOUND_IT,
+    ),
+    Bug(
+        "large-response-of-a-task-fails",
+        "rpc/unary.py",
+        "self._is_reply_queued = True",
+        "pass",
+        mode="program",
+        missed=_FOUND_IT,
+    ),
+    Bug(
+        "interrupted-replacement-is-not-resumed",
+        "member/cluster/joining.py",
+        "members.append(lost)",
+        "pass",
         mode="program",
         missed=_FOUND_IT,
     ),
