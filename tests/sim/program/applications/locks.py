@@ -136,6 +136,7 @@ async def _hold_by_recipe(app: Application, name: str, lock: Any, share: float) 
             await _use(app, name, lock, share)
         finally:
             await lock.release()
+        await _check_condition(app, name, lock)
         return True
     if (block := lock if way == 1 else await lock.hold()) is None:
         return False
@@ -143,7 +144,16 @@ async def _hold_by_recipe(app: Application, name: str, lock: Any, share: float) 
         await _use(app, name, held, share)
     if held.is_held:
         raise Violation(f"{app.name} holds the {name} after its block")
+    await _check_condition(app, name, held)
     return True
+
+
+async def _check_condition(app: Application, name: str, released: Any) -> None:
+    """Raise Violation if a late write could pass the condition of a released lock whose key is gone."""
+    if app.rng.random() < 0.3 and (result := await app.client.transact(released.condition)).succeeded:
+        await app.history.reach(result.revision)
+        if released.key not in [kv.key for kv in _queue_at(app, name, result.revision)]:
+            raise Violation(f"{app.name} has released the {name}, but its condition holds")
 
 
 async def _use(app: Application, name: str, held: Any, share: float) -> None:

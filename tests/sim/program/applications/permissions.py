@@ -56,6 +56,24 @@ async def trespass(app: Application) -> None:
         if "cached" in app.world.plan.applications:
             with app.may_fail("a change of permissions"):
                 await _lose_permission(app, limited)
+    with app.may_fail("a change of a password"):
+        await _lose_token(app)
+
+
+async def _lose_token(app: Application) -> None:
+    """Lose a token to a change of the password. Another login of the user must not keep it working for long."""
+    world, user, request = app.world, app.name, pb.WatchCreateRequest(key=FEW.keys[0])
+    async with world.client(*app.urls, user=user) as old, world.client(*app.urls, user=user) as new:
+        with world.disturbed():
+            async with world.client(world.members[0].url) as root:
+                await root.users.add(user, PASSWORD)
+                await root.users.grant_role(user, LIMITED)
+                await old.get(FEW.keys[0])
+                await root.users.change_password(user, PASSWORD)
+        async with new.watch(FEW.keys[0]):
+            await trio.sleep(_CACHE_SECONDS + 1)
+            if await _is_watch_served(old, request):
+                raise Violation(f"{app.name} can watch with a token that a new password has invalidated")
 
 
 async def _lose_permission(app: Application, limited: AsyncClient) -> None:
