@@ -56,7 +56,7 @@ class Operator:
                 return "update", pb.MemberUpdateRequest(ID=one.member_id, peerURLs=[one.peer_url, second_url])
             if rng.random() < 0.5:
                 return "promote", pb.MemberPromoteRequest(ID=one.member_id)
-            url = f"http://m{next(self._numbers)}:2380"
+            url = f"http://a{next(self._numbers)}:2380"  # It sorts first, in case `other` is removed meanwhile.
             return "add", pb.MemberAddRequest(peerURLs=[url, other.peer_urls[0]], isLearner=True)
         if learners and rng.random() < 0.6:
             return "promote", pb.MemberPromoteRequest(ID=learners[0].id)
