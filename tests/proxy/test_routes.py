@@ -17,6 +17,7 @@ from dualmode.proxy.routes import muxes
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
+from dualmode.rpc.access_guard import CorsRoute
 from dualmode.rpc.departed_clients import DepartedClients
 from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
@@ -52,7 +53,7 @@ def route(mux: Mux, path: str, *, is_grpc: bool = False) -> Any:
     """Return the route without its CORS wrapper."""
     fields = ((b"content-type", b"application/grpc"),) if is_grpc else ()
     found: Any = mux.resolve(RequestHead(b"POST", b"http", b"h", path.encode(), fields), PEER)
-    return getattr(found, "_route", found)
+    return found.inner if isinstance(found, CorsRoute) else found
 
 
 @pytest.mark.parametrize(
