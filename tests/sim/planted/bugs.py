@@ -389,7 +389,6 @@ BUGS: Final = (
         "if url not in self._trusted and",
         "if False and",
         mode="program",
-        missed=_NOT_TRIED,
         also=(
             ("member/unattended/surveyor.py", "if _is_foreign(report, own):", "if False:"),
             ("member/cluster/admission.py", "if applicant.token == self._token or", "if True or"),
@@ -401,7 +400,6 @@ BUGS: Final = (
         "(rival := find_rival(own, survey)):",
         "(rival := None):",
         mode="program",
-        missed=_NOT_TRIED,
     ),
     Bug(
         "two-intact-members-stay-down",
@@ -409,7 +407,6 @@ BUGS: Final = (
         "if any(vouches_for(witness, own, members) for witness in witnesses):",
         "if False:",
         mode="program",
-        missed=_NOT_TRIED,
     ),
     Bug(
         "flipped-progress-bit-replaces-healthy-member",
@@ -417,7 +414,6 @@ BUGS: Final = (
         "not has_valid_checksum(fields) or ",
         "",
         mode="program",
-        missed=_NOT_TRIED,
     ),
     Bug(
         "forcing-discards-newer-survivor",
@@ -425,7 +421,6 @@ BUGS: Final = (
         "if report.log_end > own.log_end or ",
         "if ",
         mode="program",
-        missed=_NOT_TRIED,
         also=((_DECISION, "and own.log_end > forcing.log_end", "and False"),),
     ),
     Bug(

@@ -36,7 +36,9 @@ from tests.sim.trace import Violation
 _EXISTING: Final = "--initial-cluster-state=existing"
 _FORCE: Final = "--force-new-cluster"
 _REPLACE: Final = "--replace-lost-member"
-#: The first digit of a number in JSON. A flip of one of its low bits often leaves the file well-formed.
+#: A member rightly refuses what looks like a newer format, so the number after this is never damaged.
+_FORMAT_FIELD: Final = b'{"format": '
+#: The first digit of a number in JSON. Another digit in its place leaves the file well-formed.
 _FIRST_DIGIT: Final = re.compile(rb'(?<=": )\d|(?<=":)\d')
 #: How long the operator watches a state in which a second cluster could appear.
 _OBSERVATION_SECONDS: Final = 10.0
@@ -387,22 +389,24 @@ class Operator:
         self._resume_faults()
 
     async def _damage(self) -> None:
-        """Flip one bit in one file of a stopped member."""
+        """Damage one file of a stopped member: flip one bit, or change the numbers in a file of JSON."""
         victim = self._victim()
         victim.crash(is_power_cut=True)
         files = [(path, file) for path, file in _files_under(victim.volume.files.root, "") if any(file.data[:64])]
         files = [one for one in files if "member.old" not in one[0]]
         texts = [one for one in files if one[0].endswith(".json") and _FIRST_DIGIT.search(one[1].data)]
+        texts = [one for one in texts if not one[1].data.startswith(_FORMAT_FIELD)]
         if texts and self._rng.random() < 0.5:
             path, file = self._rng.choice(texts)
-            at, bits = self._rng.choice([digit.start() for digit in _FIRST_DIGIT.finditer(file.data)]), 4
+            changes = {digit.start(): self._rng.choice(b"123456789") for digit in _FIRST_DIGIT.finditer(file.data)}
         else:
             path, file = self._rng.choice(files)
-            at, bits = self._rng.randrange(len(file.data.rstrip(b"\0"))), 8
-        if file.data[:at].endswith(b'{"format": '):  # A member rightly refuses what looks like a newer format.
-            at += 1
-        self._world.trace.note("damage", f"{victim.name} {path} at {at} of {bytes(file.data[:200])}")
-        file.disk[at] = file.data[at] = file.data[at] ^ 1 << self._rng.randrange(bits)
+            at = self._rng.randrange(len(file.data.rstrip(b"\0")))
+            at += file.data[:at].endswith(_FORMAT_FIELD)
+            changes = {at: file.data[at] ^ 1 << self._rng.randrange(8)}
+        self._world.trace.note("damage", f"{victim.name} {path} at {list(changes)} of {bytes(file.data[:200])}")
+        for at, byte in changes.items():
+            file.disk[at] = file.data[at] = byte
 
     async def _copy_volumes(self) -> None:
         """Run copies of all volumes as another environment, with its own names. It must leave the original alone."""
