@@ -20,7 +20,7 @@ from unittest.mock import patch
 import bcrypt
 import trio
 
-from dualmode.member.auth import passwords
+from dualmode.member.auth import assembly, passwords
 from dualmode.member.cluster import autopilot
 from dualmode.member.concurrency import local_client
 from tests.sim import loop
@@ -44,6 +44,8 @@ _REQUIRED_FREE_BYTES = 1 << 30
 #: The share of runs whose faults do not wait for the first election, which can take up half of a run.
 _FAULTS_FROM_THE_START = 0.2
 _FIRST_ELECTION_SECONDS = 3.0
+#: The date on every JWT. PyJWT compares it with the real one, so it is in the year 2096.
+_JWT_DATE_SECONDS = 4e9
 _RUNS_PER_COLLECTION = 10
 _COLLECTOR_THRESHOLD = 100_000
 _numbers = count()
@@ -158,6 +160,7 @@ def _without_threads_or_entropy(seed: int) -> Iterator[None]:
     with (
         patch.object(trio.to_thread, "run_sync", run_inline),
         patch.object(secrets, "choice", rng.choice),
+        patch.object(assembly, "time", SimpleNamespace(time=lambda: _JWT_DATE_SECONDS)),
         patch.object(passwords, "bcrypt", SimpleNamespace(**vars(bcrypt) | {"gensalt": make_salt})),
     ):
         yield

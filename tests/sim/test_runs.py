@@ -159,7 +159,9 @@ NO_ELECTIONS: dict[str, Any] = {"faults": {"slow disk": 1}, "delay_seconds": 0.0
     [
         pytest.param(syncs_persist_nothing, "", {}, id="syncs persist nothing"),
         pytest.param(in_every_member(votes_are_granted_twice), "votes twice", {}, id="votes are granted twice"),
-        pytest.param(in_every_member(reads_skip_the_read_index), "is stale", {}, id="reads skip the read index"),
+        pytest.param(
+            in_every_member(reads_skip_the_read_index), "without a confirmation", {}, id="reads skip the read index"
+        ),
         pytest.param(
             in_every_member(one_member_applies_differently), "the model has", {}, id="one member applies differently"
         ),
