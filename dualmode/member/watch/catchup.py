@@ -191,7 +191,7 @@ class CatchUp:
         if large.revision < self.history.compacted:
             self._large.popleft()
             for watcher in large.index.release():
-                self._end_compacted(watcher)
+                self._add_unless_compacted(watcher)
         elif large.step():
             self._large.popleft()
             large.deliver(self._delivery)
@@ -218,10 +218,7 @@ class CatchUp:
             return
         for watcher in list(islice(stream.paused, self._bounds.slice_watchers)):
             del stream.paused[watcher]
-            if watcher.from_revision < self.history.compacted:
-                self._end_compacted(watcher)
-            else:
-                self.add(watcher)
+            self._add_unless_compacted(watcher)
         if stream.paused:
             self._draining.rotate(-1)
         else:
@@ -233,15 +230,16 @@ class CatchUp:
 
     def _leave_compacted(self) -> None:
         """Cancel the watchers whose next revision has been compacted."""
-        compacted = self.history.compacted
-        while self._groups and self._groups[0].cursor < compacted:
-            group = self._groups.pop(0)
-            for watcher in group.index.release():
-                # The group's cursor has been compacted, but a watcher may start later than that.
-                if watcher.from_revision < compacted:
-                    self._end_compacted(watcher)
-                else:
-                    self.add(watcher)
+        while self._groups and self._groups[0].cursor < self.history.compacted:
+            for watcher in self._groups.pop(0).index.release():
+                self._add_unless_compacted(watcher)
+
+    def _add_unless_compacted(self, watcher: Watcher) -> None:
+        """Add a watcher again, or cancel it. It may start later than the compacted revision that its group was at."""
+        if watcher.from_revision < self.history.compacted:
+            self._end_compacted(watcher)
+        else:
+            self.add(watcher)
 
 
 def _cursor(group: CatchUpGroup) -> int:

@@ -238,3 +238,19 @@ def test_closing_a_drained_stream_clears_its_lagging_watchers() -> None:
     watches.hub.close_stream(stream)
     watches.catch_up()
     assert (watches.hub.slow_watchers, stream.lagging) == (0, 0)
+
+
+def test_a_compaction_during_a_large_revision_spares_a_watcher_that_starts_later() -> None:
+    """Revision 2 is large. Both watchers wait for it as one group, although the second starts at revision 4."""
+    watches = WatchHarness(bounds=WatchBounds(large_revision_changes=2, large_slice_changes=1))
+    watches.write(*[(b"k%d" % number, b"v") for number in range(10)])
+    for _ in range(3):
+        watches.write((b"k", b"v"))
+    (early, early_stream), (late, late_stream) = watches.open(), watches.open()
+    watches.create(early_stream, key=b"k", range_end=b"l", start_revision=2)
+    watches.create(late_stream, key=b"k", range_end=b"l", start_revision=4)
+    watches.hub.catch_up()
+    watches.history.compacted = 3
+    watches.catch_up()
+    assert early.take_responses()[-1].compact_revision == 3
+    assert received_revisions(late) == [4, 5]

@@ -206,6 +206,13 @@ BUGS: Final = (
         "keyvalue.CREATE_REVISION_TAG) == self.revision",
         "keyvalue.CREATE_REVISION_TAG) == 0",
     ),
+    Bug(
+        "compaction-of-a-large-revision-cancels-later-watches",
+        "member/watch/catchup.py",
+        "large.index.release():\n                self._add_unless_compacted(watcher)",
+        "large.index.release():\n                self._end_compacted(watcher)",
+        missed=_FOUND_IT,
+    ),
     # --- Leases -------------------------------------------------------------------------------------------------
     Bug(
         "renewal-shortens-a-new-leaders-extension",
