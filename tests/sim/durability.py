@@ -68,7 +68,7 @@ class SyncedLog:
             return must_sync
 
         def saved_snapshot(index: int, term: int, conf_state: bytes | None = None) -> None:
-            if self._receiver.is_installing:
+            if conf_state is not None:  # Only the leader's snapshot has one, and replaces the log.
                 self._terms, self._end = {index: term}, (index, term)
                 self._ends.add(self._end)
             save_snapshot(index, term, conf_state)
