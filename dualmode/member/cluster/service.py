@@ -273,7 +273,7 @@ class ClusterService:
         """Raise unless the member is a learner that has caught up. A lagging voter would delay commits."""
         node = self._replica.node
         progress = node.status().progress
-        if not progress:
+        if node.id not in progress:  # A leader that has been removed still leads for a moment.
             raise errors.NOT_LEADER
         member = self._replica.applier.membership.get(member_id)
         if member is None or member_id not in progress:

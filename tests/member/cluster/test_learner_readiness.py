@@ -15,7 +15,7 @@ from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.peer.member import Member
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.cluster.group import until
+from tests.member.cluster.group import running_group, until
 from tests.member.harness import running_member, submit
 
 LEARNER = 77
@@ -55,3 +55,14 @@ async def test_a_learner_is_promoted_only_once_it_has_90_percent_of_the_leaders_
             assert node.status().progress[node.id].match == 100
             await promote(leader)
             assert set(leader.replica.conf_state.voters) == voters
+
+
+@pytest.mark.slow
+async def test_a_leader_that_has_removed_itself_refuses_a_promotion(tmp_path: Path) -> None:
+    async with running_group(tmp_path) as group:
+        leader = await group.leader()
+        await leader.cluster.add_member(Member(LEARNER, ("http://learner:2380",), is_learner=True))
+        await leader.cluster.remove_member(leader.opened.member_id)
+        with pytest.raises(errors.RpcError) as raised:
+            await leader.cluster.promote_as_leader(LEARNER)
+        assert raised.value == errors.NOT_LEADER
