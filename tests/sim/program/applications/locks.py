@@ -150,9 +150,13 @@ async def _hold_by_recipe(app: Application, name: str, lock: Any, share: float) 
 
 async def _check_condition(app: Application, name: str, released: Any) -> None:
     """Raise Violation if a late write could pass the condition of a released lock whose key is gone."""
-    if app.rng.random() < 0.3 and (result := await app.client.transact(released.condition)).succeeded:
+    if app.rng.random() >= 0.3:
+        return
+    # A shared lock object may refer to another task's acquisition, and to yet another one after the call.
+    key, condition = released.key, released.condition
+    if (result := await app.client.transact(condition)).succeeded:
         await app.history.reach(result.revision)
-        if released.key not in [kv.key for kv in _queue_at(app, name, result.revision)]:
+        if key not in [kv.key for kv in _queue_at(app, name, result.revision)]:
             raise Violation(f"{app.name} has released the {name}, but its condition holds")
 
 
