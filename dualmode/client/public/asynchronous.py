@@ -363,7 +363,15 @@ class AsyncClient:
     ) -> Transaction:
         """Atomically run the operations in `then` if all conditions in `when` are true, else those in `otherwise`."""
         request = request_of(when, then, otherwise)
-        return transaction_of(await self._write(_KV + "Txn", request, pb.TxnResponse, timeout))
+        has_operations = bool(request.success or request.failure)
+        if request.compare and not has_operations:
+            # A member would evaluate the conditions on its own, possibly stale, state. A read in either branch makes
+            # the transaction linearizable, and this one needs no other permission than the comparison.
+            first = request.compare[0]
+            read = pb.RangeRequest(key=first.key, range_end=first.range_end, count_only=True)
+            request.failure.append(pb.RequestOp(request_range=read))
+        result = transaction_of(await self._write(_KV + "Txn", request, pb.TxnResponse, timeout))
+        return result if has_operations else result._replace(answers=[])
 
     async def run_transaction(
         self, function: Callable[[stm.AsyncSTM], Awaitable[Result]], *, timeout: float | None = None
