@@ -61,7 +61,7 @@ class SharedWatches:
         self.responses = UpstreamResponses(self._subscriptions, on_message)
         #: These operations are delegated unchanged.
         self.open, self.close = self._subscriptions.open, self._subscriptions.close
-        self.interrupt, self.resend = self._subscriptions.interrupt, self._subscriptions.resend
+        self.resend = self._subscriptions.resend
         self.note_progress = self._subscriptions.note_progress
         self.on_response = self.responses.on_response
 
@@ -179,6 +179,13 @@ class SharedWatches:
             self._subscriptions.restart_watch(watch)
         if paused or stream.is_progress_deferred:  # the paused watches may all have been cancelled
             self._subscriptions.progress.repeat_requests(stream)
+
+    def interrupt(self, error: RpcError) -> None:
+        """Handle the loss of the member. Each watch may then resume where its client would, even if it moves first."""
+        self._subscriptions.interrupt(error)
+        for stream in self._subscriptions.streams:
+            for watch in stream.watches.values():
+                watch.resumable_after = max(watch.resumable_after, watch.reported)
 
     def lost(self, error: RpcError) -> None:
         """End all client streams with `error`, because the upstream stream has ended permanently."""

@@ -5,9 +5,10 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.errors import COMPACTED
+from dualmode.errors import COMPACTED, Code, RpcError
 from dualmode.rpc.grpc.framing import frame
 from tests.proxy.sharing.fake_proxy import RANGE, WATCH, sharing_proxy
+from tests.proxy.sharing.test_shared_watches import Simulation, create
 
 
 class Member:
@@ -72,3 +73,23 @@ async def test_a_quiet_watch_survives_a_move_after_a_compaction(cause, autojump_
         keys = {pb.WatchRequest.FromString(message).create_request.key for message in moved.messages}
         assert keys - {b""} == {b"quiet", create["key"]}
         assert not any(pb.WatchResponse.FromString(message).canceled for message in response.messages)
+
+
+@pytest.mark.parametrize(("compacted", "is_cancelled"), [(21, False), (22, True)])
+def test_a_watch_that_moves_while_its_member_is_lost_resumes_where_its_client_would(compacted, is_cancelled):
+    """The quiet watch starts at revision 10, and its client has received a progress response at 20."""
+    sim, private = Simulation(), Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create(b"a"))
+    sim.deliver()
+    sim.put_elsewhere(10)
+    sim.shared.request_progress(stream)
+    sim.deliver()
+    sim.shared.interrupt(RpcError(Code.UNAVAILABLE, "lost"))
+    private.member.revision, private.member.compacted = 25, compacted
+    private.shared.take_over(sim.shared, stream)
+    private.deliver()
+    private.member.put(b"a")
+    private.deliver()
+    assert any(response.canceled for response in client.received) == is_cancelled
+    assert client.revisions(0) == ([] if is_cancelled else [26])
