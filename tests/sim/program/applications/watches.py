@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import trio
 
+from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
 from tests.judge.operations import brief
@@ -25,6 +26,8 @@ _FILTERS: Final = ((), (), (), (pb.WatchCreateRequest.NOPUT,), (pb.WatchCreateRe
 _FLAGS: Final = ("prev_kv", "fragment", "progress_notify")
 _MOST_WATCHES: Final = 4
 _ALL: Final = -1
+_RANGE: Final = "/etcdserverpb.KV/Range"
+_PROBE_SECONDS: Final = 5.0
 
 
 async def watch_on_one_stream(app: Application) -> None:
@@ -148,9 +151,25 @@ class _Watches:
             needs_token_check = app.world.has_auth and self._unanswered_creations  # That fails without a member.
             if any(watch.created_at for watch in self._watches.values()) and not needs_token_check:
                 app.check_break("a watch", error)
+            app.client.cluster.note_failure(stream.server, stream.metadata, error)
+            if app.uses_proxy and app.history.is_settled(KERNEL.now) and await self._has_stale_token(error):
+                app.client.cluster.forget_token(stream.metadata)
+                return False
             raise
         finally:
             stream.cancel()
+
+    async def _has_stale_token(self, error: CallError) -> bool:
+        """Return whether `error` rightly rejects the client's own token, which a proxy needs to move its watches."""
+        stream, refusal = self._stream, errors.INVALID_AUTH_TOKEN.message
+        if refusal not in error.message:
+            return False
+        link, request = self._app.client.cluster.link, pb.RangeRequest(key=_QUIET_KEY).SerializeToString()
+        try:
+            await link.unary(stream.server, _RANGE, request, stream.metadata, _PROBE_SECONDS, _PROBE_SECONDS, True)
+        except CallError as probe_error:
+            return probe_error.message == refusal
+        return False
 
     def _send(self, request: Any) -> None:
         self._app.world.trace.note("watch request", f"{self._app.name} {brief(request)[:200]}")
