@@ -71,6 +71,7 @@ class Subscriptions:
         upstream = self.upstream.create(watch.kind, watch.request, start_revision)
         upstream.take(watch)
         watch.upstream = upstream
+        watch.known_events = watch.sent_events  # an incomplete fragmented response is sent again from its start
         if watch.is_cancel_requested:
             self.upstream.send_cancel(upstream)
 

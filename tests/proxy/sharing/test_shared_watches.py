@@ -292,10 +292,24 @@ def test_historical_watches_share_future_events() -> None:
     assert all(client.revisions(0) == [3, 5, 7, 9, 11] for client, _ in clients)
 
 
-def test_an_interrupted_fragmented_response_is_completed_by_the_next_member() -> None:
-    """The watch, created at revision 10, loses its member after one fragment.
+def lose_member_twice(sim: Simulation) -> None:
+    """Lose the next member too, before it has confirmed the watch."""
+    sim.lose_member()
+    sim.lose_member()
 
-    The next member sends the events again, and the client receives each only once.
+
+def move_to_another_stream(sim: Simulation) -> None:
+    before, sim.member = sim.shared, FakeMember()
+    sim.shared = SharedWatches(sim.member.receive)
+    for _, stream in sim.clients:
+        sim.shared.take_over(before, stream)
+
+
+@pytest.mark.parametrize("interrupt", [Simulation.lose_member, lose_member_twice, move_to_another_stream])
+def test_an_interrupted_fragmented_response_is_completed_by_the_next_stream(interrupt) -> None:
+    """The watch, created at revision 10, loses its upstream stream after one fragment.
+
+    The next stream sends the events again, and the client receives each only once.
     """
     sim = Simulation()
     client, stream = sim.client()
@@ -309,7 +323,7 @@ def test_an_interrupted_fragmented_response_is_completed_by_the_next_member() ->
         sim.shared.on_response(response.SerializeToString())
 
     send(11, 12, fragment=True)
-    sim.lose_member()
+    interrupt(sim)
     sim.deliver()
     (watch_id,) = sim.member.watches
     assert sim.member.watches[watch_id].start_revision == 10

@@ -302,6 +302,13 @@ BUGS: Final = (
         missed=_NOT_TRIED,
     ),
     Bug(
+        "moved-watch-repeats-fragments",
+        "proxy/sharing/subscriptions.py",
+        "watch.known_events = watch.sent_events",
+        "pass",
+        "program",
+    ),
+    Bug(
         "shared-watch-skips-its-history",
         "proxy/sharing/upstream_responses.py",
         "upstream.position = start - 1",
