@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sys
 from functools import partial
 
@@ -11,7 +12,7 @@ import trio
 from dualmode import limits
 from dualmode.edge.connection import LARGE_RESPONSE_BYTES, PIPELINED_PER_SEND
 from dualmode.edge.mux import MuxBuilder
-from dualmode.edge.options import ServerOptions
+from dualmode.edge.options import INPUT_CHUNK_BYTES, ServerOptions
 from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link
@@ -19,6 +20,7 @@ from tests.edge.fakes import OK, BufferedRoute
 from tests.edge.peers import dial, serving, until
 
 REQUEST = b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n"
+MAX_HEAD_BYTES = 256
 
 
 class LargeResponder:
@@ -70,7 +72,10 @@ async def test_responses_pause_while_the_client_does_not_read(size_bytes: int) -
         for _ in range(50):
             connection.tick(trio.current_time())
             server.flusher.flush()
-        max_bytes = limits.CONNECTION_UNSENT_BYTES + (1 + PIPELINED_PER_SEND) * LARGE_RESPONSE_BYTES
+        # Each chunk of input that has already been read may start one more request, whether or not there is room.
+        chunks = math.ceil(len(REQUEST) * count / INPUT_CHUNK_BYTES)
+        response_bytes = size_bytes + MAX_HEAD_BYTES
+        max_bytes = limits.CONNECTION_UNSENT_BYTES + (1 + PIPELINED_PER_SEND + chunks) * response_bytes
         assert connection._socket_stream.unsent_bytes <= max_bytes
         assert await received(client, count * size_bytes) >= count * size_bytes
     assert responder.count == count
