@@ -99,7 +99,6 @@ class SnapshotSender:
         def describe() -> ConfState:
             nonlocal snapshot
             snapshot = self._describe()
-            # Retain the log from now on: writing the file takes time, and the peer needs the entries that follow it.
             self._wanted.begin(peer, snapshot.metadata.index)
             return snapshot.metadata.conf_state
 

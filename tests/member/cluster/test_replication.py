@@ -335,6 +335,34 @@ async def test_a_returning_member_needs_only_one_snapshot_under_write_load(tmp_p
         assert group.snapshots_sent == 1
 
 
+async def test_a_probe_that_precedes_the_acknowledgement_causes_no_second_snapshot(tmp_path: Path) -> None:
+    """The log is compacted between Raft's request for a snapshot and the moment that the snapshot shows."""
+    async with running_group(tmp_path, snapshot_count=2, snapshot_catch_up_entries=1) as group:
+        follower = await group.follower()
+        name, follower_id = group.name_of(follower), follower.replica.node.id
+        await group.stop(name)
+        leader = await group.leader()
+        await write_and_compact_log(group, leader, 10)
+        lost: list[Message] = []
+
+        def should_deliver(message: Message) -> bool:
+            is_acknowledgement = message.type is MessageType.APPEND_RESPONSE and not message.reject
+            if is_acknowledgement and message.sender == follower_id and not lost:
+                lost.append(message)
+                return False
+            return True
+
+        group.should_deliver = should_deliver
+        async with leader.snapshot_files._lock:  # As while another snapshot is being written.
+            await group.start(name)
+            await until(lambda: leader.wanted_snapshots.messages)
+            await write_and_compact_log(group, leader, 10)
+        await until(lambda: lost)
+        await submit(leader, put(b"after"))
+        await group.assert_converged()
+        assert group.snapshots_sent == 1
+
+
 async def test_writes_abandoned_without_a_leader_are_not_applied_later(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()

@@ -39,7 +39,8 @@ async def make_snapshot(member: MemberServer, file: Path) -> Message:
     index = member.store.applied_index
     async with trio.open_nursery() as nursery:
         nursery.start_soon(sender.run)
-        wanted.want(Message(MessageType.SNAPSHOT, to=PEER, sender=1, snapshot=Snapshot()))
+        requested = Snapshot(b"", SnapshotMetadata(ConfState(), index, 1))
+        wanted.want(Message(MessageType.SNAPSHOT, to=PEER, sender=1, snapshot=requested))
         wake.set()
         with trio.fail_after(20):
             while not sent:  # noqa: ASYNC110  # there is no event to wait for
