@@ -306,7 +306,7 @@ BUGS: Final = (
         "proxy/sharing/subscriptions.py",
         "watch.known_events = watch.sent_events",
         "pass",
-        "program",
+        mode="program",
     ),
     Bug(
         "shared-watch-skips-its-history",
