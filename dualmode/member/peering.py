@@ -6,7 +6,6 @@ It exists only if there are peer listeners. Tools and single-member tests run wi
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +14,7 @@ import trio
 from dualmode import limits
 from dualmode.errors import OtherHistoryError, RpcError
 from dualmode.http.routing import Mux, Route
+from dualmode.member.cluster.announcing import RETRY_SECONDS
 from dualmode.member.cluster.autopilot import AUTOPILOT_SECONDS, AutopilotTask
 from dualmode.member.cluster.corruption import CorruptionChecks
 from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor
@@ -129,8 +129,10 @@ class Peering:
         await self.announcer.publish(name, client_urls)
         membership = self._replica.applier.membership
         while membership.cluster_version is None and len(membership) == 1:
-            with suppress(RpcError):
+            try:
                 await self.announcer.announce_version(f"{self._member.settings.highest_cluster_version}.0")
+            except RpcError:
+                await trio.sleep(RETRY_SECONDS)
         await self.etcd_members.settle()
         _log.info("enabled capabilities for version", cluster_version=membership.cluster_version)
 
