@@ -14,7 +14,6 @@ import trio
 from dualmode import limits
 from dualmode.errors import OtherHistoryError, RpcError
 from dualmode.http.routing import Mux, Route
-from dualmode.member.cluster.announcing import RETRY_SECONDS
 from dualmode.member.cluster.autopilot import AUTOPILOT_SECONDS, AutopilotTask
 from dualmode.member.cluster.corruption import CorruptionChecks
 from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor
@@ -127,14 +126,9 @@ class Peering:
         Client listeners open afterwards, so the cluster knows every member that serves clients.
         """
         await self.announcer.publish(name, client_urls)
-        membership = self._replica.applier.membership
-        while membership.cluster_version is None and len(membership) == 1:
-            try:
-                await self.announcer.announce_version(f"{self._member.settings.highest_cluster_version}.0")
-            except RpcError:
-                await trio.sleep(RETRY_SECONDS)
+        await self.announcer.set_version_if_alone(f"{self._member.settings.highest_cluster_version}.0")
         await self.etcd_members.settle()
-        _log.info("enabled capabilities for version", cluster_version=membership.cluster_version)
+        _log.info("enabled capabilities for version", cluster_version=self._replica.applier.membership.cluster_version)
 
     async def become_voter(self) -> None:
         """Wait until this member is a voter, requesting its promotion while it is a learner."""

@@ -79,6 +79,15 @@ class Announcer:
         await self._announce(request, "/0/version", version)
         _log.info("updated cluster version", cluster_version=version)
 
+    async def set_version_if_alone(self, version: str) -> None:
+        """Set the cluster version if there is none and this is the only member, retrying until it is applied."""
+        membership = self._replica.applier.membership
+        while membership.cluster_version is None and len(membership) == 1:
+            try:
+                await self.announce_version(version)
+            except RpcError:
+                await trio.sleep(RETRY_SECONDS)
+
     async def end_downgrade(self) -> None:
         """Mark the downgrade as finished. Raises `RpcError` if the proposal fails."""
         request = membershippb.DowngradeInfoSetRequest(enabled=False)

@@ -22,7 +22,7 @@ from dualmode.member.server import MemberServer
 from dualmode.member.state.legacy_requests import is_legacy
 from dualmode.peer.client import PeerClient
 from tests.member.cluster.group import running_group, until
-from tests.member.harness import submit
+from tests.member.harness import running_member, submit
 
 
 def put(key: bytes) -> pb.PutRequest:
@@ -47,6 +47,25 @@ async def test_members_announce_themselves_in_a_format_that_all_support(tmp_path
             found = {other.name: other.client_urls for other in member.replica.applier.membership.members()}
             assert found == {name: (f"http://{name}:2379",) for name in group.members}
             assert member.replica.applier.membership.cluster_version == version
+
+
+async def test_the_only_member_waits_before_it_proposes_the_cluster_version_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A proposal can be refused without a checkpoint, so an immediate retry would block the event loop."""
+    async with running_member(tmp_path) as member:
+        announce_version, attempted_at = member.announcer.announce_version, []
+
+        async def refuse_once(version: str) -> None:
+            attempted_at.append(trio.current_time())
+            if len(attempted_at) == 1:
+                raise errors.STOPPED
+            await announce_version(version)
+
+        monkeypatch.setattr(member.announcer, "announce_version", refuse_once)
+        await member.announcer.set_version_if_alone("3.5.0")
+        assert member.replica.applier.membership.cluster_version == "3.5.0"
+        assert attempted_at[1] - attempted_at[0] >= announcing.RETRY_SECONDS
 
 
 def delayed_announcer(member: MemberServer, peer_release: str | None) -> Announcer:
