@@ -54,7 +54,8 @@ class AutopilotCheck:
     def _check(self, process: MemberProcess, verb: str, member_id: int, is_connected: bool, seconds: float) -> None:
         world, own_id, began_at = self._world, process.node.member_id, trio.current_time() - seconds
         world.trace.note("automatic change", f"{process.node.name} {verb} {member_id:x}")
-        voters = world.oracle.members.since(process.member.store.applied_index)[0].voters - {member_id}
+        voters = world.oracle.members.since(process.member.store.applied_index)[0].voters
+        is_voter, voters = member_id in voters, voters - {member_id}
         connected = [one for one in voters if world.network.connected_since(own_id, one) is not None]
         contradicted_at = self._lasted_at.get((own_id, member_id, not is_connected), 0.0)
         elected_at = world.ledger.led_since.get(process.member.replica.node.term, 0.0)
@@ -63,7 +64,7 @@ class AutopilotCheck:
             "it is new as the leader": len(voters) > 1 and elected_at > began_at + INTERVAL_SECONDS,
             "their link is not in that state": is_up != is_connected,
             "their link has not been in that state for long": contradicted_at > began_at + 2 * INTERVAL_SECONDS,
-            "the others have no quorum": not is_connected and 2 * len(connected) <= len(voters),
+            "the others have no quorum": is_voter and not is_connected and 2 * len(connected) <= len(voters),
         }
         if reasons := [reason for reason, applies in objections.items() if applies]:
             raise Violation(f"{process.node.name} {verb} {member_id:x}, although {' and '.join(reasons)}")
