@@ -22,6 +22,7 @@ from dualmode.peer.interface import KvHash, PeerIdentity
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import MemberState
 from dualmode.raft import Message, MessageType
+from dualmode.runtime.task_owner import TaskOwner
 from tests.sim.loop import Clock
 from tests.sim.trace import Trace
 
@@ -208,8 +209,7 @@ class SimulatedTransport:
         self._process = process
         self._snapshot_dir = snapshot_dir
         self.peers: dict[int, _Link] = {}
-        self._nursery: trio.Nursery | None = None
-        self._waiting: list[Callable[[], None]] = []
+        self._tasks = TaskOwner()
 
     def add_peer(self, member_id: int, peer_urls: Sequence[str]) -> None:
         """See PeerTransport."""
@@ -255,25 +255,21 @@ class SimulatedTransport:
     async def run(self, receiver: Any, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """See PeerTransport."""
         self.receiver = receiver
-        async with trio.open_nursery() as self._nursery:
-            for start in self._waiting:
-                start()
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self._tasks.run, nursery)
             task_status.started()
-            await trio.sleep_forever()
 
-    def start_soon(self, function: Callable[..., Any], *args: Any) -> None:
+    def start_soon(self, function: Callable[..., Any], *args: Any) -> bool:
         """See PeerTransport."""
-        if self._nursery is None:
-            self._waiting.append(lambda: self.start_soon(function, *args))
-        else:
-            self._nursery.start_soon(function, *args)
+        return self._tasks.start(function, *args)
 
     # --- Snapshots ----------------------------------------------------------------------------------------------
 
     def send_snapshot(self, message: Message, source: Any) -> None:
         """See PeerTransport."""
         self._network.on_sent(message)
-        self.start_soon(self._send_snapshot, message, source)
+        if not self.start_soon(self._send_snapshot, message, source):
+            source.close()
 
     async def _send_snapshot(self, message: Message, source: Any) -> None:
         is_accepted = False
@@ -298,7 +294,8 @@ class SimulatedTransport:
             outcome.append(await receiving.transport.receive_snapshot(decode_message(body), database))
             done.set()
 
-        receiving.transport.start_soon(receive)
+        if not receiving.transport.start_soon(receive):
+            return False
         with trio.move_on_after(20):
             await done.wait()
         await trio.sleep(network.delay())
