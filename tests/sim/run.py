@@ -6,6 +6,7 @@ import gc
 import random
 import secrets
 import shutil
+import signal
 import tempfile
 import traceback
 from collections.abc import Callable, Iterator
@@ -48,6 +49,8 @@ _FIRST_ELECTION_SECONDS = 3.0
 _JWT_DATE_SECONDS = 4e9
 _RUNS_PER_COLLECTION = 10
 _COLLECTOR_THRESHOLD = 100_000
+#: A run that takes longer is reported with its stack. Most take about a second.
+_CPU_LIMIT_SECONDS = 120
 _numbers = count()
 
 
@@ -128,6 +131,7 @@ def run_plan(
     _collect_garbage_occasionally()
     try:
         with (
+            _limited_cpu_time(),
             simulated(),
             in_place_of_rocksdb(MeteredDatabase if plan.has_large_store else Database),
             _without_threads_or_entropy(plan.seed),
@@ -143,6 +147,22 @@ def run_plan(
     finally:
         shutil.rmtree(directory, ignore_errors=True)
     return Outcome(plan.seed, trace.digest, seconds, dict(trace.counts), violation, tuple(trace.last_lines))
+
+
+@contextmanager
+def _limited_cpu_time() -> Iterator[None]:
+    """Raise an error in a run that has used too much CPU time. `WorkMeter` cannot see a loop without a checkpoint."""
+
+    def give_up(*_: object) -> None:
+        raise RuntimeError(f"the run has used {_CPU_LIMIT_SECONDS} s of CPU time")
+
+    previous = signal.signal(signal.SIGVTALRM, give_up)
+    signal.setitimer(signal.ITIMER_VIRTUAL, _CPU_LIMIT_SECONDS, 1)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        signal.signal(signal.SIGVTALRM, previous)
 
 
 @contextmanager
