@@ -23,7 +23,7 @@ from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
 
 _log = log.get("member")
-RETRY_SECONDS: Final = 0.1
+_RETRY_SECONDS: Final = 0.1
 #: How long a member of a new cluster waits to learn the releases of its peers.
 PEER_VERSIONS_TIMEOUT_SECONDS: Final = 2.0
 
@@ -55,7 +55,7 @@ class Announcer:
                 _log.warning(
                     "failed to publish local member to cluster through raft, trying again", error=error.message
                 )
-                await trio.sleep(RETRY_SECONDS)
+                await trio.sleep(_RETRY_SECONDS)
         _log.info(
             "published local member to cluster through raft",
             local_member_id=f"{headers.member_id:x}",
@@ -86,7 +86,7 @@ class Announcer:
             try:
                 await self.announce_version(version)
             except RpcError:
-                await trio.sleep(RETRY_SECONDS)
+                await trio.sleep(_RETRY_SECONDS)
 
     async def end_downgrade(self) -> None:
         """Mark the downgrade as finished. Raises `RpcError` if the proposal fails."""
@@ -117,7 +117,7 @@ class Announcer:
         membership, own_id = self._replica.applier.membership, self._replica.node.id
         # A member that has just joined learns the cluster version from the log, so wait for that.
         while membership.get(own_id) is None:  # noqa: ASYNC110  # there is no event for it
-            await trio.sleep(RETRY_SECONDS)
+            await trio.sleep(_RETRY_SECONDS)
         return await self.has_old_members()
 
 
@@ -151,5 +151,5 @@ async def is_any_before_3_5(membership: Membership, own_id: int, server_version:
             versions = [server_version(member.id) for member in membership.members() if member.id != own_id]
             if None not in versions:
                 break
-            await trio.sleep(RETRY_SECONDS)
+            await trio.sleep(_RETRY_SECONDS)
     return any(version is not None and is_before(version, 3, 5, 0) for version in versions)

@@ -65,7 +65,7 @@ async def test_the_only_member_waits_before_it_proposes_the_cluster_version_agai
         monkeypatch.setattr(member.announcer, "announce_version", refuse_once)
         await member.announcer.set_version_if_alone("3.5.0")
         assert member.replica.applier.membership.cluster_version == "3.5.0"
-        assert attempted_at[1] - attempted_at[0] >= announcing.RETRY_SECONDS
+        assert attempted_at[1] - attempted_at[0] >= 0.05
 
 
 def delayed_announcer(member: MemberServer, peer_release: str | None) -> Announcer:

@@ -105,6 +105,20 @@ BUGS: Final = (
         "while False:",
         missed="it only lengthens a failover, which the fast mode does not time",
     ),
+    Bug(
+        "first-cluster-version-is-retried-without-waiting",
+        "member/cluster/announcing.py",
+        "except RpcError:\n                await trio.sleep(_RETRY_SECONDS)",
+        "except RpcError:\n                pass",
+        missed=_FOUND_IT,
+    ),
+    Bug(
+        "compaction-forces-a-second-snapshot",
+        "member/replica/wanted_snapshots.py",
+        "index if hold is None else hold.needed_index",
+        "index",
+        missed="no check counts snapshots",
+    ),
     # --- The log and the disk -----------------------------------------------------------------------------------
     Bug(
         "shutdown-logs-an-older-hard-state",
@@ -307,6 +321,22 @@ BUGS: Final = (
         "watch.known_events = watch.sent_events",
         "pass",
         mode="program",
+    ),
+    Bug(
+        "outage-cancels-a-moved-quiet-watch",
+        "proxy/sharing/shared_watches.py",
+        "watch.resumable_after = max(watch.resumable_after, watch.reported)",
+        "pass",
+        mode="program",
+        missed=_FOUND_IT,
+    ),
+    Bug(
+        "transaction-without-operations-is-stale",
+        "client/public/asynchronous.py",
+        "if request.compare and not has_operations:",
+        "if False:",
+        mode="program",
+        missed=_FOUND_IT,
     ),
     Bug(
         "shared-watch-skips-its-history",
