@@ -416,6 +416,7 @@ class MemberServer:
             leader,
             self._keep_alive_streams,
             flusher=self.flusher,
+            scheduler=self.step_scheduler,
             propose=self.prechecks.propose,
             header_field=lambda: self.headers.field(self.store.revision),
             next_lease_id=self.request_ids.next_lease,

@@ -17,6 +17,7 @@ from dualmode.storage.mvcc import rows
 
 if TYPE_CHECKING:
     from dualmode.storage.mvcc.pending_writes import PendingRows
+    from dualmode.storage.view import View
 
 _UINT64 = (1 << 64) - 1
 
@@ -73,6 +74,36 @@ class Leases:
         """Return the first `limit` keys (0: all) from `start` on that are attached to the lease."""
         prefix = rows.attachment_prefix(lease_id)
         return [row[len(prefix) :] for row, _ in first(self._pending.rows(prefix + start, prefix_end(prefix)), limit)]
+
+    def view(self) -> AttachmentView:
+        """Return the attachments as they are now, for reading them in steps. Only valid between batches."""
+        return AttachmentView(self._pending.backend.view())
+
+
+class AttachmentView:
+    """The keys that were attached to each lease at one moment. Close it soon, because it keeps old data alive."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+
+    def keys_from(self, lease_id: int, start: bytes, limit: int) -> list[bytes]:
+        """Return the first `limit` keys from `start` on that are attached to the lease."""
+        prefix = rows.attachment_prefix(lease_id)
+        return [row[len(prefix) :] for row, _ in self._view.rows(prefix + start, prefix_end(prefix), limit)]
+
+    def first_from(self, lease_id: int, start: bytes | None) -> tuple[int, bytes] | None:
+        """Return the first lease ID and key from this lease's key `start` on, in the order of unsigned IDs, if any.
+
+        A `start` of None skips all keys of this lease.
+        """
+        prefix = rows.attachment_prefix(lease_id)
+        for row, _ in self._view.rows(prefix_end(prefix) if start is None else prefix + start, rows.BUCKET, 1):
+            return int.from_bytes(row[len(rows.ATTACHMENT) : len(prefix)], "big", signed=True), row[len(prefix) :]
+        return None
+
+    def close(self) -> None:
+        """Release the view."""
+        self._view.close()
 
 
 def lease_row(lease_id: int) -> bytes:

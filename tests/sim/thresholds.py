@@ -68,6 +68,7 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
         "large_slice_changes": _KEYS,
     },
     "member.lease.expiry": {"LEASE_CHECKPOINTS_PER_BATCH": (1, 2), "LEASE_REVOKES_IN_FLIGHT": (2, 4)},
+    "member.lease.listing": {"STEP_ITEMS": _KEYS, "STEP_SEEKS": _KEYS},
     "member.lease.lessor": {"LEASE_DEAD_ENTRIES": (0, 2)},
     # The log.
     "member.replica.log_writer": {"MERGED_WRITE_BYTES": _BYTES, "BACKLOG_BYTES": _CACHE_BYTES},

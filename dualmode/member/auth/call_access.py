@@ -6,7 +6,6 @@ certificates are required. While authentication is disabled, every check passes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any
 
 from dualmode import errors
@@ -16,6 +15,7 @@ from dualmode.member.state.auth.authorization import AttachedKeys, Authorizer
 from dualmode.member.state.auth.caller import ANONYMOUS, ROOT, Caller
 from dualmode.member.state.auth.management import Tokens
 from dualmode.member.state.auth.permissions import Permissions
+from dualmode.member.state.auth.user_permissions import KeySet
 from dualmode.member.state.kv.transaction import Transaction
 from dualmode.rpc.calls import ClientCall
 from dualmode.rpc.fair_queue import Party
@@ -138,13 +138,9 @@ class Access:
 
     # --- lease.interface.Guard ----------------------------------------------------------------------------------
 
-    def check_readable(self, call: ClientCall, keys: Iterable[bytes]) -> None:
-        """Require permission to read all of `keys`."""
-        if self._accounts.is_enabled:
-            caller = self.caller_of(call)
-            if not self._permissions.is_root(caller):
-                for key in keys:
-                    self._permissions.check_read(caller, key, b"")
+    def readable_keys(self, call: ClientCall) -> KeySet | None:
+        """Return the keys that the call may read now, or None if it may read all. Raises if its token is outdated."""
+        return None if self.sees_every_lease(call) else self._permissions.readable_keys(self.caller_of(call))
 
     @property
     def auth_revision(self) -> int:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Protocol
 
 from dualmode.api import etcdserverpb
 from dualmode.member.state.auth.caller import ANONYMOUS, Caller
+from dualmode.member.state.auth.user_permissions import KeySet
 from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Reply, ServerStream, UnaryCall
+from dualmode.rpc.fair_queue import Party
 
 #: Propose (serialized request, decoded request, reply). Raises `RpcError` if the proposal is refused.
 Propose = Callable[[bytes, Request, Reply], None]
@@ -69,8 +71,11 @@ class Guard(Protocol):
     def check_renewal(self, stream: ServerStream, lease_id: int) -> None:
         """Require write permission for every key attached to the lease."""
 
-    def check_readable(self, call: UnaryCall, keys: Iterable[bytes]) -> None:
-        """Require read permission for all of `keys`."""
+    def readable_keys(self, call: UnaryCall) -> KeySet | None:
+        """Return the keys that the caller may read now, or None if it may read all. Raises if its token is outdated."""
+
+    def party_of(self, call: UnaryCall) -> Party:
+        """Return the party that the call's incremental work is queued under."""
 
     def sees_every_lease(self, call: UnaryCall) -> bool:
         """Return whether the caller may list all leases, regardless of their keys."""
@@ -88,8 +93,11 @@ class NoGuard:
     def check_renewal(self, stream: ServerStream, lease_id: int) -> None:
         pass
 
-    def check_readable(self, call: UnaryCall, keys: Iterable[bytes]) -> None:
-        pass
+    def readable_keys(self, call: UnaryCall) -> KeySet | None:
+        return None
+
+    def party_of(self, call: UnaryCall) -> Party:
+        return Party("", "")
 
     def sees_every_lease(self, call: UnaryCall) -> bool:
         return True

@@ -6,7 +6,9 @@ expiry times.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
 from typing import Any, Final, Protocol
 
 import trio
@@ -15,6 +17,7 @@ from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import RpcError, copy_of
+from dualmode.member.lease import listing
 from dualmode.member.lease.interface import Guard, Leader, NoGuard, ProposeFor
 from dualmode.member.lease.keep_alive_responses import KeepAliveResponses
 from dualmode.member.lease.lessor import Lease, Lessor
@@ -30,8 +33,10 @@ from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
+from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.reserve import Reserve
+from dualmode.rpc.step_scheduler import StepScheduler
 
 #: How long the leader waits for a quorum before it asks for a retry (etcd: 1 s). It waits for pending entries until the
 #: request times out, because a slow disk would be just as far behind at the next attempt.
@@ -44,6 +49,8 @@ CONCURRENT_TTL_QUERIES: Final = 8
 WAITING_TTL_QUERIES: Final = 10_000
 
 _SERVICE: Final = "etcdserverpb.Lease"
+#: The leader reads keys for its followers too, and does not know their clients.
+_TTL_PARTY: Final = Party("", "lease keys")
 
 
 class AttachedKeys(Protocol):
@@ -51,8 +58,11 @@ class AttachedKeys(Protocol):
 
     on_attach: Callable[[int], None]
 
-    def keys_of(self, lease_id: int) -> Iterable[bytes]:
-        """Return the lease's keys in ascending order."""
+    def keys_from(self, lease_id: int, start: bytes, limit: int) -> list[bytes]:
+        """Return the lease's first `limit` keys from `start` on, in ascending order."""
+
+    def view(self) -> listing.Attachments:
+        """Return the attachments as they are now, for reading them in steps."""
 
 
 class LeaseService:
@@ -70,6 +80,7 @@ class LeaseService:
         leader_streams: LeaderStreams,
         *,
         flusher: Flusher,
+        scheduler: StepScheduler,
         propose: ProposeFor,
         header_field: Callable[[], bytes],
         next_lease_id: Callable[[], int],
@@ -85,6 +96,7 @@ class LeaseService:
         attached.on_attach = lessor.note_attachment  # `_authorize_renewal` caches permissions for the attached keys.
         self._leader = leader
         self._leader_streams = leader_streams
+        self._scheduler = scheduler
         self._propose = propose
         self._header_field = header_field
         self._next_lease_id = next_lease_id
@@ -284,10 +296,13 @@ class LeaseService:
         request = decode(etcdserverpb.LeaseTimeToLiveRequest, message)
         self._guard.check_user(call)
         lease = self._current_lease(request.ID)
-        if lease is not None:
-            self._send_time_to_live(call, self._describe(lease, request.keys), self._header_field())
-        else:
+        response = None if lease is None else self._describe(lease, request.keys)
+        if response is None:
             call.spawn(self._query_leader, call, request)
+            return
+        if response.keys:
+            listing.check_readable(self._guard.readable_keys(call), response.keys[:])
+        call.reply(self._header_field() + response.SerializeToString())
 
     async def time_to_live_as_leader(self, lease_id: int, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
         """Return a lease's remaining TTL, without a header, for a client or a follower.
@@ -304,7 +319,12 @@ class LeaseService:
         lease = self._lessor.get(lease_id)
         if lease is None:
             raise errors.LEASE_NOT_FOUND
-        return self._describe(lease, with_keys)
+        response = self._describe(lease, with_keys)
+        if response is None:
+            response = self._remaining_time(lease)
+            with closing(self._attached.view()) as attachments:
+                await listing.add_keys(response, attachments, partial(self._scheduler.step, _TTL_PARTY))
+        return response
 
     def _current_lease(self, lease_id: int) -> Lease | None:
         """Return the lease if this member is the leader and may describe it without asking a quorum first.
@@ -318,12 +338,16 @@ class LeaseService:
         lease = lessor.get(lease_id)
         return lease if lease is not None and self._now() < lessor.expiry(lease) else None
 
-    def _describe(self, lease: Lease, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
+    def _describe(self, lease: Lease, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse | None:
+        """Return the response to a TTL query without its header, or None if the keys have to be read in steps."""
+        response = self._remaining_time(lease)
+        if with_keys:
+            response.keys.extend(self._attached.keys_from(lease.lease_id, b"", listing.STEP_ITEMS + 1))
+        return response if len(response.keys) <= listing.STEP_ITEMS else None
+
+    def _remaining_time(self, lease: Lease) -> etcdserverpb.LeaseTimeToLiveResponse:
         return etcdserverpb.LeaseTimeToLiveResponse(
-            ID=lease.lease_id,
-            TTL=self._lessor.remaining_seconds(lease, self._now()),
-            grantedTTL=lease.ttl_seconds,
-            keys=self._attached.keys_of(lease.lease_id) if with_keys else (),
+            ID=lease.lease_id, TTL=self._lessor.remaining_seconds(lease, self._now()), grantedTTL=lease.ttl_seconds
         )
 
     async def _query_leader(self, call: UnaryCall, request: etcdserverpb.LeaseTimeToLiveRequest) -> None:
@@ -343,7 +367,14 @@ class LeaseService:
             self._ttl_capacity += 1
         if response is None:
             raise errors.TIMEOUT
-        self._send_time_to_live(call, response, header_field)
+        readable = self._guard.readable_keys(call) if response.keys else None
+        if readable is not None:
+            party = self._guard.party_of(call)
+            for start in range(0, len(response.keys), listing.STEP_ITEMS):
+                if start:
+                    await self._scheduler.step(party)
+                listing.check_readable(readable, response.keys[start : start + listing.STEP_ITEMS])
+        call.reply(header_field + response.SerializeToString())
 
     async def _try_query(
         self, request: etcdserverpb.LeaseTimeToLiveRequest
@@ -357,30 +388,33 @@ class LeaseService:
             is_missing = error == errors.LEASE_NOT_FOUND
         return etcdserverpb.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1) if is_missing else None
 
-    def _send_time_to_live(
-        self, call: UnaryCall, response: etcdserverpb.LeaseTimeToLiveResponse, header_field: bytes
-    ) -> None:
-        self._guard.check_readable(call, response.keys)
-        call.reply(header_field + response.SerializeToString())
-
     def leases(self, call: UnaryCall, message: bytes) -> None:
         """List the leases known to this member, soonest expiry first. The read is not linearizable."""
         decode(etcdserverpb.LeaseLeasesRequest, message)
         self._guard.check_user(call)
-        leases = self._lessor.by_expiry()
-        if not self._guard.sees_every_lease(call):
-            leases = [lease for lease in leases if self._may_see(call, lease)]
-        statuses = [etcdserverpb.LeaseStatus(ID=lease.lease_id) for lease in leases]
-        call.reply(self._header_field() + etcdserverpb.LeaseLeasesResponse(leases=statuses).SerializeToString())
+        if len(self._lessor) <= listing.STEP_ITEMS and self._guard.sees_every_lease(call):
+            call.reply(self._header_field() + listing.encode_leases(self._lessor.by_expiry(), set()))
+        else:
+            call.spawn(self._list_in_steps, call)
 
-    def _may_see(self, call: UnaryCall, lease: Lease) -> bool:
-        try:
-            self._guard.check_readable(call, self._attached.keys_of(lease.lease_id))
-        except RpcError as error:
-            if error != errors.PERMISSION_DENIED:  # An outdated token says nothing about what its user may see.
-                raise
-            return False
-        return True
+    async def _list_in_steps(self, call: UnaryCall) -> None:
+        """List the leases whose keys the caller may all read. Leases, keys and permissions belong to one moment."""
+        party = self._guard.party_of(call)
+        turn = partial(self._scheduler.step, party)
+        async with self._scheduler.place(party):
+            await turn()
+            self._guard.check_user(call)
+            chunks, leases = [self._header_field()], self._lessor.by_expiry()
+            hidden: set[int] = set()
+            with closing(self._attached.view()) as attachments:
+                # An outdated token is only refused if there is a key to check.
+                readable = self._guard.readable_keys(call) if attachments.first_from(0, b"") else None
+                if readable is not None:
+                    hidden = await listing.hidden_leases(attachments, readable, turn)
+            for start in range(0, len(leases), listing.STEP_ITEMS):
+                await turn()
+                chunks.append(listing.encode_leases(leases[start : start + listing.STEP_ITEMS], hidden))
+        call.reply(b"".join(chunks))
 
 
 def _messages(method: str) -> tuple[Any, Any]:

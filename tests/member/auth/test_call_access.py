@@ -107,7 +107,7 @@ def test_nothing_is_checked_while_authentication_is_disabled(auth: AuthHarness) 
         (access.check_root,),
         (access.check_read, b"x", b"\0"),
         (access.check_txn, parse_transaction(pb.TxnRequest())),
-        (access.check_readable, [b"x"]),
+        (access.readable_keys,),
         (access.check_renewal, 5),
         (access.check_user_get, "x"),
         (access.check_role_get, "x"),
@@ -186,9 +186,8 @@ def test_lease_requests_require_permission_on_attached_keys(auth: AuthHarness) -
     assert error_of(access.check_renewal, make_call("alice"), 9) is None
     assert error_of(access.check_renewal, make_call("root"), 7) is None
     assert error_of(access.check_renewal, make_call(), 9) == errors.USER_EMPTY
-    assert error_of(access.check_readable, make_call("alice"), [b"r"]) is None
-    assert error_of(access.check_readable, make_call("alice"), [b"r", b"w"]) == DENIED
-    assert error_of(access.check_readable, make_call("root"), [b"r", b"w"]) is None
+    assert access.readable_keys(make_call("alice")).intervals == [(b"r", b"s")]
+    assert access.readable_keys(make_call("root")) is None
     assert (access.sees_every_lease(make_call("root")), access.sees_every_lease(make_call("alice"))) == (True, False)
     assert access.root() == auth.as_user("root")
 

@@ -22,6 +22,7 @@ from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.state.leases import apply_checkpoint, apply_grant, apply_revoke
 from dualmode.rpc.calls import Reply
 from dualmode.rpc.grpc.framing import unframed
+from dualmode.rpc.step_scheduler import StepScheduler
 
 HEADERS = ResponseHeaders(0xC0FFEE, 0xBEEF)
 
@@ -129,6 +130,9 @@ class FakeRows:
     def keys_of(self, lease_id: int) -> list[bytes]:
         return self.keys.get(lease_id, [])
 
+    def keys_from(self, lease_id: int, start: bytes, limit: int) -> list[bytes]:
+        return [key for key in self.keys_of(lease_id) if key >= start][:limit]
+
     def begin_transaction(self) -> None: ...
 
     def commit_transaction(self) -> None: ...
@@ -191,10 +195,11 @@ class LeaseHarness:
         self.revision = 5
         self.service = LeaseService(
             self.lessor,
-            self.rows,
+            options.pop("attached", self.rows),
             self.leader,
             self.leader_streams,
             flusher=Flusher(),
+            scheduler=StepScheduler(),
             propose=self.propose,
             header_field=self.header_field,
             next_lease_id=lambda: self.next_ids.pop(0),

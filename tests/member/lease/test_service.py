@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any
 
 import pytest
@@ -12,7 +11,6 @@ import trio.testing
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code, RpcError
-from dualmode.member.state.auth.caller import Caller
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.lease.fakes import FakeCall, FakeStream, LeaseHarness
 
@@ -378,33 +376,6 @@ async def test_leases_are_listed_in_expiry_order(autojump_clock: Any) -> None:
     response = leases.call(leases.service.leases, pb.LeaseLeasesRequest())
     assert [lease.ID for lease in response.leases] == [2, 1, 3]
     assert response.header.revision == 5
-
-
-class ReaderAccess:
-    """Access checks with authentication enabled, for a caller that may read keys that begin with "a"."""
-
-    def check_user(self, call: Any) -> Caller:
-        return Caller("reader", 1)
-
-    def check_readable(self, call: Any, keys: Iterable[bytes]) -> None:
-        if not all(key.startswith(b"a") for key in keys):
-            raise errors.PERMISSION_DENIED
-
-    def sees_every_lease(self, call: Any) -> bool:
-        return False
-
-
-async def test_listing_attached_keys_requires_read_permission(autojump_clock: Any) -> None:
-    """The caller may read only keys that begin with "a". A lease with any other key is also hidden from the list."""
-    leases = LeaseHarness(guard=ReaderAccess())
-    for lease_id in (1, 2, 3):
-        grant(leases, lease_id, 60)
-    leases.rows.keys = {1: [b"a1"], 2: [b"a2", b"b"]}
-    assert list(time_to_live(leases, 1, keys=True).keys) == [b"a1"]
-    assert time_to_live(leases, 2, keys=True) == errors.PERMISSION_DENIED
-    assert time_to_live(leases, 2).TTL == 60
-    response = leases.call(leases.service.leases, pb.LeaseLeasesRequest())
-    assert [lease.ID for lease in response.leases] == [1, 3]
 
 
 async def test_the_service_exposes_the_five_lease_methods(autojump_clock: Any) -> None:

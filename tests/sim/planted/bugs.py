@@ -282,8 +282,9 @@ BUGS: Final = (
     Bug(
         "outdated-jwt-hides-leases",
         _LEASE_SERVICE,
-        "if error != errors.PERMISSION_DENIED:",
-        "if False:",
+        'readable = self._guard.readable_keys(call) if attachments.first_from(0, b"") else None',
+        "try: readable = self._guard.readable_keys(call)\n"
+        "                except RpcError: readable = listing.KeySet(())",
         missed=_FOUND_IT,
     ),
     # --- Locks and elections ------------------------------------------------------------------------------------

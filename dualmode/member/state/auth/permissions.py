@@ -8,7 +8,7 @@ from __future__ import annotations
 from dualmode import errors
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import Caller
-from dualmode.member.state.auth.user_permissions import UserPermissions
+from dualmode.member.state.auth.user_permissions import KeySet, UserPermissions
 from dualmode.storage.mvcc.interval import interval
 
 
@@ -40,6 +40,10 @@ class Permissions:
         permissions = self._permissions_of(caller)
         if not permissions.is_root and not permissions.writable.covers(*interval(key, range_end)):
             raise errors.PERMISSION_DENIED
+
+    def readable_keys(self, caller: Caller) -> KeySet:
+        """Return the keys that a caller without the root role may read."""
+        return self._permissions_of(caller).readable
 
     def writable_until(self, caller: Caller, key: bytes) -> bytes | None:
         """Return the first key after the writable `key` that a caller without the root role may not write, if any."""
