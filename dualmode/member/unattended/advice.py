@@ -64,10 +64,10 @@ def in_other_cluster(own: Report, other: Report) -> str:
     )
 
 
-def newer_than_forced(own: Report, forced: Report, accepted: LogEnd) -> str:
-    """Explain that joining would discard entries that the cluster forced on `forced` lacks."""
+def newer_than_forced(own: Report, other: Report, accepted: LogEnd) -> str:
+    """Explain that joining would discard entries that the forced cluster of `other` lacks."""
     return (
-        f"a new cluster was forced on {forced.name} without the entries after {_position(accepted)}, but this "
+        f"the cluster of {other.name} was forced without the entries after {_position(accepted)}, but this "
         f"member's log reaches {_position(own.log_end)} and may have acknowledged writes. To save them, stop this "
         f"member and run `dualmode snapshot export`. To join without them, create the file {Override.JOIN} in this "
         "member's data directory"

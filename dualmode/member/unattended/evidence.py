@@ -21,6 +21,7 @@ class Evidence:
         self._owner = own.data_identity
         self._saved = read_progress(member_dir, self._owner)
         self._reached = self._saved.reached
+        self._forcing = self._saved.forcing
         self._ignored_id = self._saved.pair.absent_id if self._saved.pair else 0
         self.floor: VoteFloor = NO_FLOOR
 
@@ -33,15 +34,22 @@ class Evidence:
         reached = dict(self._reached)
         for member_id, index in report.reached.items():
             reached[member_id] = max(index, reached.get(member_id, 0))
-        return replace(report, reached=reached, pair=self._saved.pair, forcing=self._saved.forcing)
+        return replace(report, reached=reached, pair=self._saved.pair, forcing=self._forcing)
 
     def learn(self, own: Report, survey: Survey) -> None:
-        """Note how far the other members have got. It is saved with the next change or by `save`."""
-        self._reached = merge_progress(own, survey.peers_of(own))
+        """Note how far the other members have got, and whether the cluster was forced.
+
+        Both are saved with the next change or by `save`.
+        """
+        peers = survey.peers_of(own)
+        self._reached = merge_progress(own, peers)
+        # A member that was left behind may return while the forced one is absent. Forcing removes all other members, so
+        # a record that this member already has is never older than a peer's.
+        self._forcing = self._forcing or next((report.forcing for report in peers if report.forcing), None)
 
     async def save(self) -> bool:
-        """Save the other members' progress, and return whether it had changed."""
-        has_changed = self._reached != self._saved.reached
+        """Save what `learn` has noted, and return whether it had changed."""
+        has_changed = (self._reached, self._forcing) != (self._saved.reached, self._saved.forcing)
         await self._write(self._saved)
         return has_changed
 
@@ -56,11 +64,12 @@ class Evidence:
 
     async def set_forcing(self, forcing: Forcing) -> None:
         """Save what --force-new-cluster has just discarded."""
-        await self._write(replace(self._saved, pair=None, forcing=forcing))
+        self._forcing = forcing
+        await self._write(replace(self._saved, pair=None))
         self._ignored_id = 0
 
     async def _write(self, progress: Progress) -> None:
-        progress = replace(progress, reached=self._reached)
+        progress = replace(progress, reached=self._reached, forcing=self._forcing)
         if progress == self._saved:
             return
         if await trio.to_thread.run_sync(write_progress, self._member_dir, self._owner, progress):

@@ -125,7 +125,7 @@ class Report:
     is_forcing: bool = False
     #: Whether it was started with --force-new-cluster, which a restart with the same options would ignore.
     has_force_flag: bool = False
-    #: Set if the cluster was forced on this member.
+    #: Set if the cluster was forced, on this member or on one that it has joined.
     forcing: Forcing | None = None
 
     @property

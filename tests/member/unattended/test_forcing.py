@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
-from dualmode.member.unattended.decision import Join, decide
+from dualmode.member.unattended.decision import Join, Wait, decide
+from dualmode.member.unattended.evidence import Evidence
 from dualmode.member.unattended.forcing import better_survivor
 from dualmode.member.unattended.reports import Forcing, LogEnd, State, Survey
 from tests.member.unattended.reports import restarting_report, running_report
@@ -36,3 +39,31 @@ def test_a_member_with_entries_that_the_forced_cluster_lacks_joins_only_when_tol
     assert decide(running_report(0, state=State.REMOVED), survey) == Join(leader)
     assert "join-anyway" in decide(ahead, survey).reason
     assert decide(ahead, survey, discards_newer=True) == Join(leader)
+
+
+async def test_the_other_members_protect_those_entries_while_the_forced_one_is_absent(tmp_path: Path) -> None:
+    """The cluster was forced on m1 and m2 has joined it. Then m2 restarts and leads, and m0 returns."""
+    forced = running_report(1, term=3, removed=frozenset({1}), forcing=Forcing(frozenset({1}), LogEnd(2, 50)))
+    joined = running_report(2, term=3, removed=frozenset({1}), is_leader=True)
+    evidence = Evidence(tmp_path, joined)
+    evidence.learn(joined, Survey((forced,)))
+    await evidence.save()
+    ahead = running_report(0, state=State.REMOVED, log_end=LogEnd(2, 51))
+    for known in (evidence, Evidence(tmp_path, joined)):
+        decision = decide(ahead, Survey((known.added_to(joined),)))
+        assert isinstance(decision, Wait)
+        assert "join-anyway" in decision.reason
+
+
+async def test_a_member_keeps_its_own_later_record_of_forcing(tmp_path: Path) -> None:
+    own, earlier, later = (
+        running_report(2),
+        Forcing(frozenset({8}), LogEnd(1, 9)),
+        Forcing(frozenset({9}), LogEnd(2, 50)),
+    )
+    evidence, survey = Evidence(tmp_path, own), Survey((running_report(1, forcing=earlier),))
+    evidence.learn(own, survey)
+    await evidence.set_forcing(later)
+    evidence.learn(own, survey)
+    await evidence.save()
+    assert Evidence(tmp_path, own).added_to(own).forcing == later
