@@ -90,7 +90,7 @@ RELEASES: Final = {
             ),
             "client/public/test_compatibility.py::test_the_api_reference_is_generated": "compares the old manual",
             "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
-            "client/recipes/test_contention.py": "a long campaign, which the current suite runs",
+            "client/recipes/test_contention.py": "a long campaign, which the simulation and a shorter test replace",
         },
         replaced={"dualmode.client.public.environment import": "dualmode.client.core.endpoints import"},
     ),
@@ -102,7 +102,7 @@ RELEASES: Final = {
         excluded={
             "client/public/test_compatibility.py::test_the_api_reference_is_generated": "compares the old manual",
             "client/public/test_compatibility.py::test_the_manual_names_every_public_name": "compares the old manual",
-            "client/recipes/test_contention.py": "a long campaign, which the current suite runs",
+            "client/recipes/test_contention.py": "a long campaign, which the simulation and a shorter test replace",
             f"{_HOLDERS}::test_a_pool_job_cannot_use_or_release_the_lock_of_a_successor": (
                 "conflicts with b7e8cec, where a periodic pool job can lead again after a loss"
             ),

@@ -28,11 +28,10 @@ import grpc
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
 from tests.formats.facts import ROOT, MemberConnection, all_facts, local_facts
-from tests.interop import crash
 from tests.interop.clusters.cluster import PROGRAMS, Cluster, eventually
 from tests.interop.processes import is_http_ok
 from tests.interop.servers import Server, start_member
-from tests.interop.writer import ConcurrentWriters
+from tests.interop.writer import PAIRS_AND_NEW_KEYS, ConcurrentWriters
 
 #: RocksDB's info log is left out: it holds no data, and contains paths of the machine that wrote it.
 _PACK: Final = ("tar", "--sparse", "--owner=0", "--group=0", "--numeric-owner", "--exclude=LOG", "--exclude=LOG.old.*")
@@ -94,7 +93,9 @@ def past_revisions(connection: MemberConnection) -> list[int]:
 
 def write_load(server: Server, seconds: float) -> None:
     """Write from several clients, and kill the server after `seconds`."""
-    crash.kill_under_load(server, ConcurrentWriters(crash.MIX), seconds)
+    with ConcurrentWriters(PAIRS_AND_NEW_KEYS).running([server.target], timeout_seconds=10.0):
+        time.sleep(seconds)  # the duration of the load, not a wait for a condition
+        server.kill()
 
 
 # --- Intact directories ------------------------------------------------------------------------------------------

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import grpc
 import httpx
 import pytest
 
-from tests.interop import proxy_faults
+from tests.interop import proxy_crowd
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.grpc_client import Client, error_of, try_put
 from tests.interop.proxy_process import DualmodeProxy
 from tests.interop.servers import start_proxy
+from tests.interop.writer import PREFIX, PREFIX_END, ConcurrentWriters, check_server
 
 pytestmark = pytest.mark.interop
 
@@ -111,12 +115,54 @@ def test_a_stopping_proxy_cancels_watches_without_waiting(tmp_path: Path) -> Non
             client.close()
 
 
+def _watch_writes(target: str, events: list[tuple[int, bytes]], stop: threading.Event) -> None:
+    """Record the revision and key of each write. The short timeout makes the watch resume even without faults."""
+    with Client(target, timeout_seconds=2.0) as client:
+        while not stop.wait(0.02):
+            create = {"key": PREFIX, "range_end": PREFIX_END, "start_revision": events[-1][0] + 1 if events else 1}
+            with suppress(grpc.RpcError):
+                for response in client.stream("etcdserverpb.Watch/Watch", {"create_request": create}):
+                    events += [(event.kv.mod_revision, event.kv.key) for event in response.events]
+
+
 @pytest.mark.parametrize("program", ["etcd", "dualmode"])
 def test_writes_and_watches_through_a_proxy_survive_member_faults(tmp_path: Path, program: str) -> None:
-    """One round; `python -m tests.interop.proxy_faults` runs more."""
-    counts = proxy_faults.run(tmp_path, program, 1)
-    assert counts["acknowledged"] > 100
-    assert counts["watches resumed"] > 0
+    """Unlike the simulation, this puts a proxy before etcd, and accepts only errors that etcd's clients expect."""
+    writers, events, stop = ConcurrentWriters(), [], threading.Event()
+    with ExitStack() as stack:
+        cluster = stack.enter_context(Cluster(tmp_path, ("--heartbeat-interval=50", "--election-timeout=500")))
+        cluster.start_new(dict.fromkeys("abc", program))
+        endpoints = ",".join(member.url for member in cluster.members.values())
+        proxy = stack.enter_context(start_proxy(tmp_path, endpoints, flags=("--endpoints-auto-sync-interval=500ms",)))
+        watching = stack.enter_context(ThreadPoolExecutor()).submit(_watch_writes, proxy.target, events, stop)
+        stack.callback(stop.set)
+        with writers.running([proxy.target], timeout_seconds=3.0):
+            for fault in (cluster.paused, cluster.partitioned):
+                with fault(leader := cluster.wait_for_leader()):
+                    cluster.wait_for_leader_without(leader)
+                    writers.wait_for(50)
+            for victims in ("a", "abc"):
+                for name in victims:
+                    cluster.kill(name)
+                cluster.restart(*victims)
+                writers.wait_for(50)
+            cluster.add("d", program)
+            cluster.remove("a")
+            writers.wait_for(50)
+        cluster.wait_until_equal()
+        history = sorted((kv.mod_revision, kv.key) for kv in check_server(writers.ledger, cluster.root))
+        eventually(lambda: watching.done() or history[-1] in events[-1:], "the watch catches up")
+    watching.result()
+    assert events == history
+    expected = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
+    # A proxy passes on the error of a removed etcd member, because the write may have been applied.
+    allowed = {(grpc.StatusCode.UNKNOWN, "raft: stopped")} if program == "etcd" else set()
+    assert {error for error in writers.errors if error[0] not in expected} <= allowed
+
+
+def test_the_streams_of_many_clients_survive_failovers(tmp_path: Path) -> None:
+    """`run` raises if a stream fails. `python -m tests.interop.proxy_crowd` runs long enough to check memory too."""
+    assert len(proxy_crowd.run(tmp_path, failovers=3, size=100)) == 3
 
 
 @pytest.mark.slow

@@ -28,6 +28,8 @@ PREFIX_END: Final = b"writes0"
 Mix = Mapping[str, float]
 #: Every write puts a key of its own.
 NEW_KEYS: Final[Mix] = {"create": 1}
+#: Transactions that a crash must not split, with new keys, their deletion, and leases.
+PAIRS_AND_NEW_KEYS: Final[Mix] = {"put_pair": 60, "create": 30, "delete_created": 8, "grant_lease": 2}
 #: Overwrites, reads and compactions of a few hundred keys, with leases.
 KEY_CHURN: Final[Mix] = {
     "overwrite": 50,

@@ -11,11 +11,14 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
+from dualmode.http.interface import ErrorCode
+from dualmode.http.routing import Route
 from dualmode.member.server import MemberServer
+from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.method_table import MethodTable
 from tests.rpc.calling import call_unary
-from tests.soak.link import Stream
+from tests.rpc.fake_link import FakeLink, grpc_head, present
 
 GRANTS: Final = 30
 LEASE_TTL_SECONDS: Final = (30, 60, 120, 600, 1800)
@@ -29,6 +32,31 @@ WATCHES_PER_STREAM: Final = (1, 2, 30)
 PERMANENT_WATCHES: Final = 1000
 _WATCH: Final = b"/etcdserverpb.Watch/Watch"
 _KEEP_ALIVE: Final = b"/etcdserverpb.Lease/LeaseKeepAlive"
+
+
+class Stream(FakeLink):
+    """One streaming gRPC call, whose client counts and discards the responses, and can stop reading."""
+
+    def __init__(self, nursery: trio.Nursery, route: Route, path: bytes) -> None:
+        super().__init__(nursery)
+        self.received_bytes = 0
+        self.is_stalled = False
+        self._sink = present(route.serve(self, 1, grpc_head(path), b""))
+
+    def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
+        self.received_bytes += len(data)
+        self.unsent += len(data) if self.is_stalled else 0
+
+    def send(self, message: bytes) -> None:
+        data = frame(message)
+        self._sink.on_data(data, len(data))
+
+    def resume_reading(self) -> None:
+        self.is_stalled, self.unsent = False, 0
+        self._sink.on_drained()
+
+    def disconnect(self) -> None:
+        self._sink.on_reset(ErrorCode.CANCEL)
 
 
 class Load:

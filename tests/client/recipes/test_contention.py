@@ -1,52 +1,83 @@
-"""A short sample of the contention campaign, and proof that its history check can fail."""
+"""Workers contend for a lock while real members fail. The simulation runs neither asyncio nor the blocking client."""
 
 from __future__ import annotations
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from typing import Any
 
 import pytest
 
 import dualmode
-from tests.client import contention
-from tests.client.contention import History, Hold, check
+from tests.client.programs import OpenClient, blocking, on_asyncio, on_trio, run_concurrently
+from tests.interop.clusters.cluster import eventually
+
+#: Long enough for a lease to outlast an election, and short enough to wait for one whose revocation has failed.
+TTL_SECONDS = 5
+#: Several calls in a row may time out at a failed member, after 10 s each, and each election extends the leases.
+RECOVERY_SECONDS = 120
+
+
+async def count_under_lock(endpoints: list[str], done: list[int], stop: threading.Event, connect: OpenClient) -> None:
+    """Let two workers share a lock object. Each passes its handle to new tasks or threads, which use and release it."""
+
+    async def increment(held: Any, previous: Any) -> None:
+        if previous is not None:
+            assert not await client.transact(previous.condition), "a released handle passes for a holder"
+            await previous.release()
+        value = int((await client.get("counter")).value) + 1
+        if await client.transact(held.condition, then=[dualmode.Put("counter", str(value))]):
+            done.append(value)
+
+    async def attempt(step: Any, *arguments: Any) -> None:
+        with suppress(dualmode.EtcdError):
+            await step(*arguments)
+
+    async def work() -> None:
+        previous = None
+        while not stop.is_set():
+            with suppress(dualmode.EtcdError):
+                if (held := await lock.hold()) is not None:
+                    await run_concurrently(partial(attempt, increment, held, previous))
+                    await run_concurrently(partial(attempt, held.release))
+                    previous = held if await client.get(held.key) is None else None
+
+    async with connect(*endpoints) as client:
+        lock = client.lock("lock", ttl=TTL_SECONDS, timeout=TTL_SECONDS)
+        await run_concurrently(work, work)
 
 
 @pytest.mark.slow
-def test_processes_that_contend_under_injected_faults_keep_mutual_exclusion() -> None:
-    """Four processes compete for locks while each fault is injected. `run` returns whether the history is valid."""
-    faults = ("delete", "kill", "partition", "kill member")
-    assert contention.run(processes=4, seconds=0, faults=faults, allowance_seconds=30)
+def test_workers_on_every_driver_exclude_each_other_while_members_fail() -> None:
+    """Holders increment a counter, so an overlap would leave its value behind its version."""
+    stop, done = threading.Event(), {driver: [] for driver in (blocking, on_asyncio, on_trio)}
+    with dualmode.Cluster() as cluster, cluster.client(timeout=60) as client, ThreadPoolExecutor(len(done)) as pool:
+        client.put("counter", "1")
+        runs = [pool.submit(run, partial(count_under_lock, cluster.endpoints, done[run], stop)) for run in done]
 
+        def wait_for_every_driver() -> None:
+            before = {run: len(values) for run, values in done.items()}
+            eventually(
+                lambda: any(run.done() for run in runs) or all(len(done[run]) > before[run] + 3 for run in done),
+                "every driver holds the lock",
+                RECOVERY_SECONDS,
+            )
 
-def history_of(*changes: tuple[str, str | None], **holds: Hold) -> History:
-    """Return a history in which one key changes each second. A value of None is a deletion."""
-    events = [
-        (
-            dualmode.Event(
-                value is None, dualmode.KeyValue(key.encode(), (value or "").encode(), 0, second, 0, 0), None
-            ),
-            second,
-        )
-        for second, (key, value) in enumerate(changes)
-    ]
-    return History(events, {f"lock/{name}": hold for name, hold in holds.items()})
-
-
-@pytest.mark.parametrize(
-    ("history", "violation"),
-    [
-        (history_of(("lock/a", ""), ("lock/a", None), ("writes/lock", "lock/a")), "without being a holder"),
-        (history_of(("lock/a", ""), ("lock/b", ""), ("writes/lock", "lock/b")), "without being a holder"),
-        (history_of(("lock/a", ""), ("lock/a", None), a=Hold(1, last_held_at=1.5, lost_at=2)), "after its deletion"),
-        (history_of(("lock/a", ""), ("lock/a", None), a=Hold(1, lost_at=9)), "was reported after"),
-        (history_of(("lock/a", ""), ("lock/a", None), a=Hold(1)), "was reported after"),
-        (history_of(("lock/a", ""), ("lock/a", None), a=Hold(1, released_at=2)), "freed by another"),
-        (history_of(("lock/a", ""), a=Hold(1, released_at=0, kept_at=1)), "stayed held"),
-        (history_of(("lock/a", ""), ("end", ""), a=Hold(1, released_at=-30)), "stayed held"),
-    ],
-)
-def test_the_lock_history_checker_detects_each_kind_of_violation(history: History, violation: str) -> None:
-    """A history lists one `(key, value)` change per second, where None deletes. `writes/lock` names its writer.
-
-    A `Hold` records when a process last believed that it held the lock, and when it noticed the loss.
-    """
-    (found,) = check(history, allowance_seconds=0.5)[0]
-    assert violation in found
+        try:
+            for fault in (dualmode.Member.kill, cluster.isolate):
+                wait_for_every_driver()
+                client.delete_prefix("lock/")
+                wait_for_every_driver()
+                fault(leader := cluster.leader)
+                wait_for_every_driver()
+                cluster.heal()
+                leader.start()
+        finally:
+            stop.set()
+        for run in runs:
+            run.result()
+        counter = client.get("counter")
+        assert int(counter.value) == counter.version
+        eventually(lambda: client.count("lock/") == 0, "the queue is empty", RECOVERY_SECONDS)
