@@ -137,8 +137,9 @@ class Network:
         """Send a Raft message from one member to another."""
         if not process.is_alive:
             return
-        self.on_sent(message)
-        rng, link = self._rng, (message.sender, message.to)
+        rng, link = self._rng, (process.node.member_id, message.to)
+        if message.sender == process.node.member_id:  # A forwarded request names its origin, which may be down.
+            self.on_sent(message)
         if link in self._cut or rng.random() < self.loss:
             self.trace.note("lost", f"{message.type.name} {_describe(message)}")
             if rng.random() < 0.3:
