@@ -167,9 +167,12 @@ async def checked_call(
     call = oracle.begin(method, request, identity, process.member.store.applied_index)
     network = process.node.network
     leadership = _leadership(network) if method == "LeaseTimeToLive" else None
+    # A leader counts the voters that it has applied, and may be behind its followers in that.
+    leaders = [one.member for one in network.processes.values() if one.member.replica.is_leader]
+    first_index = min(member.store.applied_index for member in (process.member, *leaders))
 
     def on_response() -> None:
-        _check_confirmed(oracle, process, call)
+        _check_confirmed(oracle, process, call, first_index)
         if leadership is not None and leadership == _leadership(network):
             call.leader_index = call.applied_index
 
@@ -184,14 +187,15 @@ def _leadership(network: Network) -> tuple[int, int] | None:
     return next((view for view in views if len(views) == 1 and view[1] not in (0, *network.etcd_ids)), None)
 
 
-def _check_confirmed(oracle: Oracle, process: MemberProcess, call: Call) -> None:
+def _check_confirmed(oracle: Oracle, process: MemberProcess, call: Call, first_index: int) -> None:
     """Raise Violation if a linearizable read is served although no quorum has been heard from since it arrived.
 
-    Such a read is stale only if the leader has just been replaced, which few runs achieve.
+    Such a read is stale only if the leader has just been replaced, which few runs achieve. The quorum may be one of any
+    membership since the entry `first_index`.
     """
     if is_linearizable_read(call):
         network = process.node.network
         heard = {one for one, sent_at in network.heard_at.items() if sent_at >= call.began_at}
         heard.add(process.node.member_id)
-        if not any(2 * len(heard & one.voters) > len(one.voters) for one in oracle.members.since(call.local_index)):
+        if not any(2 * len(heard & one.voters) > len(one.voters) for one in oracle.members.since(first_index)):
             raise Violation(f"{process.node.name} served {call} without a confirmation by a quorum")
