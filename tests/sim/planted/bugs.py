@@ -19,9 +19,7 @@ _DECISION: Final = "member/unattended/decision.py"
 _PAIRING: Final = "member/unattended/pairing.py"
 _LEASE_SERVICE: Final = "member/lease/service.py"
 
-_RARE: Final = "the simulation can reach it, but the few hundred seeds tried so far did not"
-_FOUND_IT: Final = "random seeds found the original, but have not been tried on this reversal"
-_NOT_TRIED: Final = "no seeds have been tried"
+_RARE: Final = "more than 1,000 seeds did not expose it"
 
 BUGS: Final = (
     # --- Raft and the replica -----------------------------------------------------------------------------------
@@ -75,7 +73,6 @@ BUGS: Final = (
         _REPLICA,
         "writer.settles_change(ready) or ",
         "",
-        missed=_RARE,
     ),
     Bug(
         "restart-forgets-applied-membership",
@@ -110,7 +107,7 @@ BUGS: Final = (
         "member/cluster/announcing.py",
         "except RpcError:\n                await trio.sleep(_RETRY_SECONDS)",
         "except RpcError:\n                pass",
-        missed=_FOUND_IT,
+        missed=_RARE,
     ),
     Bug(
         "compaction-forces-a-second-snapshot",
@@ -139,7 +136,6 @@ BUGS: Final = (
         "storage/wal/replay.py",
         "self._restart_after(index, term)",
         "pass",
-        missed=_RARE,
     ),
     Bug(
         "old-snapshot-record-looks-like-a-gap",
@@ -179,7 +175,6 @@ BUGS: Final = (
         "storage/mvcc/large_records.py",
         "sum(map(len, heads)) >= limit_bytes",
         "False",
-        missed="it needs keys of 2 KiB, and a page that ends within a few bytes of its limit",
     ),
     Bug(
         "range-stream-reports-its-last-revision",
@@ -198,14 +193,12 @@ BUGS: Final = (
         "member/kv/service.py",
         "while pending is not None:",
         "if pending:",
-        missed=_RARE,
     ),
     Bug(
         "overtaken-compaction-leaves-a-deletion",
         "storage/mvcc/store.py",
         "state.compaction_sub = 0",
         "pass",
-        missed=_RARE,
     ),
     Bug(
         "watch-reports-a-value-from-inside-a-transaction",
@@ -225,7 +218,6 @@ BUGS: Final = (
         "member/watch/catchup.py",
         "large.index.release():\n                self._add_unless_compacted(watcher)",
         "large.index.release():\n                self._end_compacted(watcher)",
-        missed=_FOUND_IT,
     ),
     # --- Leases -------------------------------------------------------------------------------------------------
     Bug(
@@ -277,7 +269,6 @@ BUGS: Final = (
         "member/state/auth/management.py",
         "if self.accounts.revision != revision:",
         "if False:",
-        missed=_FOUND_IT,
     ),
     Bug(
         "outdated-jwt-hides-leases",
@@ -285,7 +276,6 @@ BUGS: Final = (
         'readable = self._guard.readable_keys(call) if attachments.first_from(0, b"") else None',
         "try: readable = self._guard.readable_keys(call)\n"
         "                except RpcError: readable = listing.KeySet(())",
-        missed=_FOUND_IT,
     ),
     # --- Locks and elections ------------------------------------------------------------------------------------
     Bug(
@@ -299,7 +289,6 @@ BUGS: Final = (
         "member/concurrency/queue.py",
         "concurrency.leave_unless_oldest(self._name, ",
         "concurrency.leave(",
-        missed=_RARE,
     ),
     Bug(
         "campaign-wins-without-its-key",
@@ -314,7 +303,7 @@ BUGS: Final = (
         "self.progress.revision > upstream.made_at",
         "True",
         mode="program",
-        missed=_NOT_TRIED,
+        missed=_RARE,
     ),
     Bug(
         "moved-watch-repeats-fragments",
@@ -329,7 +318,6 @@ BUGS: Final = (
         "watch.resumable_after = max(watch.resumable_after, watch.reported)",
         "pass",
         mode="program",
-        missed=_FOUND_IT,
     ),
     Bug(
         "transaction-without-operations-is-stale",
@@ -337,7 +325,6 @@ BUGS: Final = (
         "if request.compare and not has_operations:",
         "if False:",
         mode="program",
-        missed=_FOUND_IT,
     ),
     Bug(
         "shared-watch-skips-its-history",
@@ -345,7 +332,6 @@ BUGS: Final = (
         "upstream.position = start - 1",
         "pass",
         mode="program",
-        missed=_NOT_TRIED,
     ),
     Bug(
         "progress-overtakes-missed-events",
@@ -353,7 +339,7 @@ BUGS: Final = (
         "self._subscriptions.progress.repeat_requests(stream)",
         "pass",
         mode="program",
-        missed=_NOT_TRIED,
+        missed=_RARE,
     ),
     Bug(
         "cache-keeps-a-response-without-a-watch",
@@ -361,7 +347,7 @@ BUGS: Final = (
         " or not shared.call.connection.is_open",
         "",
         mode="program",
-        missed=_NOT_TRIED,
+        missed=_RARE,
     ),
     Bug(
         "interrupted-deletion-survives-recovery",
@@ -369,7 +355,7 @@ BUGS: Final = (
         "remove_rows_above(backend, store.revision)",
         "0",
         mode="program",
-        missed=_NOT_TRIED,
+        missed=_RARE,
     ),
     Bug(
         "founder-never-expires-leases",
@@ -377,7 +363,6 @@ BUGS: Final = (
         "expiry.on_term_begun()",
         "pass",
         mode="program",
-        missed=_NOT_TRIED,
     ),
     Bug(
         "large-put-goes-to-old-cluster",
@@ -393,7 +378,7 @@ BUGS: Final = (
         "for connection in pool.connections():",
         "for connection in self._upstreams.connections():",
         mode="program",
-        missed=_NOT_TRIED,
+        missed=_RARE,
     ),
     Bug(
         "spare-connections-are-never-closed",
@@ -409,7 +394,6 @@ BUGS: Final = (
         "None if unix_path else keepalive_options(_KEEPALIVE_SECONDS)",
         "None",
         mode="program",
-        missed=_FOUND_IT,
     ),
     Bug(
         "large-response-of-a-task-fails",
@@ -417,7 +401,6 @@ BUGS: Final = (
         "self._is_reply_queued = True",
         "pass",
         mode="program",
-        missed=_FOUND_IT,
     ),
     Bug(
         "interrupted-replacement-is-not-resumed",
@@ -425,7 +408,6 @@ BUGS: Final = (
         "members.append(lost)",
         "pass",
         mode="program",
-        missed=_FOUND_IT,
     ),
     # --- Unattended members -------------------------------------------------------------------------------------
     Bug(
@@ -474,7 +456,6 @@ BUGS: Final = (
         " or log_end_of(node) >= self.log_end\n            return message.term > self.term and is_safe",
         "\n            return message.term > self.term and is_safe",
         mode="program",
-        missed=_FOUND_IT,
     ),
     Bug(
         "pair-does-not-ignore-the-absent-member",
@@ -482,7 +463,6 @@ BUGS: Final = (
         "message.sender != self._ignored_id and ",
         "",
         mode="program",
-        missed=_NOT_TRIED,
     ),
     Bug(
         "pair-is-offered-below-the-vote-floor",
@@ -490,6 +470,6 @@ BUGS: Final = (
         " and has_caught_up else",
         " else",
         mode="program",
-        missed=_NOT_TRIED,
+        missed=_RARE,
     ),
 )
