@@ -23,8 +23,7 @@ from dualmode.runtime.waking import WakeUp, next_multiple
 
 #: Maximum number of checkpoints in one log entry, as in etcd.
 LEASE_CHECKPOINTS_PER_BATCH: Final = 1000
-#: Revocations that are proposed but not yet applied. Applying this many takes about 5 ms, and more are proposed when
-#: half of them are done.
+#: Revocations that are proposed but not yet applied. More are proposed when half of them are done.
 LEASE_REVOKES_IN_FLIGHT: Final = 256
 #: Leases added to the expiry heap per step after an election: about 5 ms of work.
 LEASE_ENQUEUE_STEP: Final = 2000
