@@ -23,7 +23,6 @@ class SyncedLog:
         self._name = process.node.name
         self._node = process.member.replica.node
         self._wal: Any = process.opened.wal
-        self._receiver = process.member.snapshot_receiver
         storage = process.opened.raft_storage
         #: The synced hard state, last index and term of each entry. A start syncs all that it has read.
         self._state = storage.hard_state
@@ -34,6 +33,8 @@ class SyncedLog:
         #: The last entries, and the terms with their votes, that the log has had since its last sync.
         self._ends = {self._end}
         self._votes = {(self._state.term, self._state.vote)}
+        #: The index of the last snapshot from the leader that this process has recorded.
+        self._snapshot_index = 0
         #: The index of the last membership change that the member has begun to apply.
         self.change_index = 0
         self._follow_log()
@@ -71,6 +72,7 @@ class SyncedLog:
             if conf_state is not None:  # Only the leader's snapshot has one, and replaces the log.
                 self._terms, self._end = {index: term}, (index, term)
                 self._ends.add(self._end)
+                self._snapshot_index = index
             save_snapshot(index, term, conf_state)
 
         def synced() -> None:
@@ -79,8 +81,8 @@ class SyncedLog:
             self._appended_terms.clear()
             self._state, self.last_index = HardState(*wal._state or ()), wal.last_index
             self._votes = {(self._state.term, self._state.vote)}
-            # A snapshot replaces the log only once a hard state commits it.
-            if not self._receiver.is_installing or self._state.commit >= self._end[0]:
+            # A snapshot replaces the log only once a hard state commits it, which a shutdown can prevent.
+            if self._state.commit >= self._snapshot_index:
                 self._ends = {self._end}
 
         wal.append, wal.save_snapshot, wal._mark_synced = appended, saved_snapshot, synced
