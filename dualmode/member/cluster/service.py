@@ -184,6 +184,8 @@ class ClusterService:
 
     async def remove_member(self, member_id: int) -> None:
         """Propose a member's removal and wait until it is applied. Raises `RpcError` if the change is refused."""
+        if self._replica.applier.membership.is_only_voter(member_id):  # The entry would crash etcd learners.
+            raise errors.NOT_ENOUGH_STARTED
         await self._change(conf_changes.remove_change(self._next_change_id(), member_id))
         _log.info("removed member", member_id=f"{member_id:x}")
 

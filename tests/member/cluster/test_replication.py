@@ -20,7 +20,7 @@ from dualmode.peer.member import Member
 from dualmode.raft import ConfChange, ConfChangeType, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import Group, outcome, running_group, until
-from tests.member.harness import submit
+from tests.member.harness import running_member, submit
 
 pytestmark = pytest.mark.slow
 
@@ -223,6 +223,15 @@ async def test_concurrent_membership_changes_are_serialized(tmp_path: Path) -> N
                     )
         assert leader.replica.conf_state.learners == tuple(range(70, 76))
         await group.assert_converged()
+
+
+async def test_the_last_voter_survives_a_committed_removal_and_a_restart(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
+        with pytest.raises(RpcError) as caught:
+            await change_membership(member, remove_change(1, member.headers.member_id))
+        assert caught.value == errors.NOT_ENOUGH_STARTED
+    async with running_member(tmp_path) as member:
+        await submit(member, put(b"a"))
 
 
 async def test_a_refused_membership_change_is_not_applied_after_a_restart(tmp_path: Path) -> None:

@@ -31,6 +31,16 @@ async def test_member_not_found_takes_precedence_over_invalid_urls(tmp_path: Pat
         assert await expect_error(member, "MemberAdd", peerURLs=["nonsense"]) == errors.BAD_MEMBER_URLS
 
 
+async def test_removing_the_last_voter_is_not_proposed_even_without_strict_checks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The entry would crash an etcd learner."""
+    async with running_member(tmp_path) as member:
+        monkeypatch.setattr(member.cluster, "_is_strict", False)
+        monkeypatch.setattr(member.replica, "_propose_change", lambda: pytest.fail("the removal was proposed"))
+        assert await expect_error(member, "MemberRemove", ID=member.headers.member_id) == errors.NOT_ENOUGH_STARTED
+
+
 async def test_rejected_promotions_are_counted_by_reason(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         own_id = member.headers.member_id

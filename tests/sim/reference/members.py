@@ -36,7 +36,7 @@ class Members:
         member_id, known = change.node_id, self.listed.get(change.node_id)
         others = {other_id: one for other_id, one in self.listed.items() if other_id != member_id}
         if change.type == ConfChangeType.REMOVE_NODE:
-            return Members(others, self.removed | {member_id}) if known else self
+            return Members(others, self.removed | {member_id}) if known and self.voters != {member_id} else self
         context = json.loads(change.context)
         urls = tuple(context["peerURLs"] or ())
         if member_id in self.removed or any(url in one.peer_urls for one in others.values() for url in urls):

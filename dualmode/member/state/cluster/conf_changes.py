@@ -82,10 +82,7 @@ def change_members(membership: Membership, change: ConfChange) -> RpcError | Non
     if membership.is_removed(member_id):
         return errors.MEMBER_NOT_FOUND()
     if change.type == ConfChangeType.REMOVE_NODE:
-        if membership.get(member_id) is None:
-            return errors.MEMBER_NOT_FOUND()
-        membership.remove(member_id)
-        return None
+        return _remove(membership, member_id)
     described = _context_of(change)
     if described is None:
         return errors.BAD_MEMBER_URLS()
@@ -118,6 +115,17 @@ def _add(membership: Membership, known: Member | None, member: Member) -> RpcErr
     if member.is_learner and membership.learners >= membership.max_learners:
         return errors.TOO_MANY_LEARNERS()
     membership.put(member)
+    return None
+
+
+def _remove(membership: Membership, member_id: int) -> RpcError | None:
+    if membership.get(member_id) is None:
+        return errors.MEMBER_NOT_FOUND()
+    # Concurrent removals can each pass the checks before the log. etcd panics on this entry, also at every restart,
+    # so no member continues with another result.
+    if membership.is_only_voter(member_id):
+        return errors.NOT_ENOUGH_STARTED()
+    membership.remove(member_id)
     return None
 
 

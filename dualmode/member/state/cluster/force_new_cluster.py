@@ -50,6 +50,8 @@ def _follow(voters: set[int], learners: set[int], change: AnyConfChange) -> None
     for one in change.as_v2().changes:
         if one.type == ConfChangeType.UPDATE_NODE:
             continue
+        if one.type == ConfChangeType.REMOVE_NODE and voters == {one.node_id}:  # It is rejected when it is applied.
+            continue
         voters.discard(one.node_id)
         learners.discard(one.node_id)
         if one.type == ConfChangeType.ADD_NODE:

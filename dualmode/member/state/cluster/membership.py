@@ -113,6 +113,10 @@ class Membership:
         """Return whether this ID belonged to a removed member. Such an ID is never reused."""
         return member_id in self._removed
 
+    def is_only_voter(self, member_id: int) -> bool:
+        """Return whether this member is a voter and no other member is."""
+        return self.conf_state().voters == (member_id,)
+
     def uses_any(self, peer_urls: Iterable[str], but: int = 0) -> bool:
         """Return whether a member other than `but` has one of these peer URLs."""
         taken = {url for member in self._members.values() if member.id != but for url in member.peer_urls}

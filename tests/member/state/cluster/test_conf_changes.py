@@ -167,6 +167,15 @@ def test_the_id_of_a_removed_member_cannot_be_added_again(cluster: MembershipHar
     assert cluster.apply(add_change(2, TWO)) == (errors.MEMBER_NOT_FOUND, ((1,), ()))
 
 
+def test_the_last_voter_is_not_removed(cluster: MembershipHarness) -> None:
+    """Each of two concurrent requests may remove one of voters 1 and 2. A learner does not count as a voter."""
+    cluster.apply(add_change(1, LEARNER))
+    assert cluster.apply(remove_change(2, 2)) == (None, ((1,), (3,)))  # request ID, member ID
+    assert cluster.apply(remove_change(3, 1)) == (errors.NOT_ENOUGH_STARTED, ((1,), (3,)))
+    assert cluster.apply(remove_change(4, 3)) == (None, ((1,), ()))
+    assert cluster.membership.removed == [2, 3]
+
+
 def test_the_number_of_learners_is_limited(cluster: MembershipHarness) -> None:
     assert cluster.apply(add_change(1, LEARNER))[0] is None
     second_learner = Member(4, ("http://four:2380",), is_learner=True)

@@ -67,6 +67,13 @@ def test_membership_changes_after_the_snapshot_are_included() -> None:
     assert entries[0].index == 26
 
 
+def test_a_voter_whose_removal_is_rejected_is_removed_again() -> None:
+    """The log removes 2, the last voter, which has no effect. Learner 1 survives."""
+    log = [Entry(EntryType.CONF_CHANGE, 7, 21, remove_change(1, 2).encode())]
+    entries = single_member_entries(1, URLS, ConfState((2,), (1,)), log, 7, 21)
+    assert decoded_changes(entries) == [(ConfChangeType.ADD_NODE, 1), (ConfChangeType.REMOVE_NODE, 2)]
+
+
 ids = st.lists(st.integers(1, 6), unique=True, max_size=4)
 
 
