@@ -222,6 +222,18 @@ def test_a_response_waits_for_the_window_and_reports_when_it_has_drained(engine:
     assert decode_blocks(wire.frames)[-1] == list(TRAILERS.pairs)
 
 
+def test_a_larger_initial_window_is_acknowledged_before_it_is_used(engine: str) -> None:
+    """gRPC's C core raises its window during a large response, and resets the stream if DATA comes first."""
+    wire = Wire(engine, auto_respond=False)
+    wire.feed(settings((4, 10)), headers(1))  # setting 4 is INITIAL_WINDOW_SIZE
+    wire.server.start_response(1, HEAD)
+    wire.server.send_data(1, bytes(20))
+    wire.collect()
+    before = len(wire.frames)
+    wire.feed(settings((4, 20)))
+    assert [(sent.kind, sent.flags) for sent in wire.frames[before:]] == [(SETTINGS, ACK), (DATA, 0)]
+
+
 def test_a_window_update_and_a_reset_in_one_read_do_not_break_other_streams(engine: str) -> None:
     """The second of two blocked streams is reset before the window update for both is processed."""
     wire = Wire(engine, auto_respond=False)

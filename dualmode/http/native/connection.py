@@ -474,9 +474,10 @@ class Connection:
             self._outgoing.frame_bytes = min(values[settings.MAX_FRAME_SIZE], HTTP2_SENT_FRAME_BYTES)
         if settings.MAX_CONCURRENT_STREAMS in values:
             self._peer_allows_streams(values[settings.MAX_CONCURRENT_STREAMS])
+        # gRPC's C core resets a stream whose DATA uses a larger window before the acknowledgement.
+        self._outgoing.parts.append(build(SETTINGS, ACK, 0))
         if settings.INITIAL_WINDOW_SIZE in values:
             self._move_send_windows(values[settings.INITIAL_WINDOW_SIZE])
-        self._outgoing.parts.append(build(SETTINGS, ACK, 0))
 
     def _on_settings_ack(self, payload: bytes) -> None:
         """Apply the local settings now that the peer has acknowledged them. A small initial window shrinks streams."""
