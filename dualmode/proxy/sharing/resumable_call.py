@@ -114,6 +114,11 @@ class ResumableCall:
             call.on_reset(ErrorCode.REFUSED_STREAM, False, "its connection has no free stream")
         return call
 
+    @property
+    def is_cluster_left(self) -> bool:
+        """Whether the proxy has switched to another cluster since the call began. The call is then about to end."""
+        return self._upstreams.cluster_generation != self._cluster_generation
+
     def send(self, message: bytes) -> None:
         """Queue a message. Callers apply back-pressure with `wait_for_capacity`."""
         self._unsent.append(message)
@@ -252,7 +257,7 @@ class ResumableCall:
                     if error.code is Code.PERMISSION_DENIED:
                         return False
                     continue
-                if self._upstreams.cluster_generation != self._cluster_generation:
+                if self.is_cluster_left:
                     return False
                 self._unsent, self._unsent_bytes = [], 0
                 self._capacity.set()

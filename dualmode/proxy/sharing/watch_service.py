@@ -161,14 +161,15 @@ class SharedWatchService:
     def _isolate(self, client: ClientStream) -> None:
         """Give a client a private upstream stream.
 
-        If the client is alone on its stream, that stream becomes private. Otherwise the client moves to a new one.
+        If the client is alone on its stream, that stream becomes private. Otherwise the client moves to a new one,
+        unless that would take its watches to another cluster.
         """
         attachment = self._attachments.get(client)
         if attachment is None or client.is_gone:  # its task may not have noticed the end yet
             return
         attachment.is_isolated = True
         shared = attachment.shared
-        if shared.watches.has_one_client:
+        if shared.watches.has_one_client or shared.call.is_cluster_left:
             self._make_private(shared)
         else:
             private = attachment.shared = self._open_private(attachment.identity, shared.call.connection)
@@ -243,7 +244,7 @@ class SharedWatchService:
         self._make_private(old)
         await attachment.until_movable(client)
         new = await self._for(attachment.identity, is_isolated=attachment.is_isolated)
-        if attachment.shared is old and not client.is_gone:
+        if attachment.shared is old and not client.is_gone and not old.call.is_cluster_left:
             attachment.shared = new
             new.watches.take_over(old.watches, client)
         for stream in (old, new):

@@ -31,8 +31,9 @@ RANGE = b"/etcdserverpb.KV/Range"
 class SharingProxy:
     """The clients of one proxy, and the calls that its members have received."""
 
-    def __init__(self, nursery: trio.Nursery, upstreams: FakeUpstreams, methods: list[Any]) -> None:
+    def __init__(self, nursery: trio.Nursery, upstreams: FakeUpstreams, users: TokenUsers, methods: list[Any]) -> None:
         self.upstreams = upstreams
+        self.users = users
         self._routes = grpc_routes(MethodTable(methods))
         self.link = FakeLink(nursery)
         self._newest = -1
@@ -83,5 +84,5 @@ async def sharing_proxy() -> AsyncIterator[SharingProxy]:
             *keep_alives.methods(),
             *ObserveService(upstreams, users).methods(),
         ]
-        yield SharingProxy(nursery, upstreams, methods)
+        yield SharingProxy(nursery, upstreams, users, methods)
         nursery.cancel_scope.cancel()

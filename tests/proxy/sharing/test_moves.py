@@ -16,6 +16,7 @@ class Member:
 
     def __init__(self, upstreams):
         self.revision = 5
+        self.expired_token = None
         self._upstreams = upstreams
         self._handled = {}
 
@@ -29,7 +30,9 @@ class Member:
             await trio.sleep(0.1)
 
     def _read(self, call, message):
-        if 0 < pb.RangeRequest.FromString(message).revision < self.revision:
+        if self.expired_token and call.head.get(b"token") == self.expired_token:
+            call.fail(Code.UNAUTHENTICATED, b"etcdserver: invalid auth token")
+        elif 0 < pb.RangeRequest.FromString(message).revision < self.revision:
             call.fail(COMPACTED.code, COMPACTED.message.encode())
         else:
             call.respond(b"")
@@ -73,6 +76,32 @@ async def test_a_quiet_watch_survives_a_move_after_a_compaction(cause, autojump_
         keys = {pb.WatchRequest.FromString(message).create_request.key for message in moved.messages}
         assert keys - {b""} == {b"quiet", create["key"]}
         assert not any(pb.WatchResponse.FromString(message).canceled for message in response.messages)
+
+
+@pytest.mark.parametrize("cause", ["long key", "expired token"])
+async def test_a_watch_is_not_moved_to_another_cluster(cause, autojump_clock):
+    """The client must move just after the switch, before its stream has noticed. Its revisions mean nothing there."""
+    async with sharing_proxy() as proxy, trio.open_nursery() as nursery:
+        member, upstreams = Member(proxy.upstreams), proxy.upstreams
+        nursery.start_soon(member.run)
+        tokens = ("old", "new") if cause == "expired token" else ("old", "old")
+        for token in tokens:
+            proxy.users.note("alice", token)
+            fields = ((b"token", token.encode()),)
+            sink, response = proxy.open(WATCH, pb.WatchRequest(create_request={"key": b"quiet"}), fields=fields)
+            await trio.sleep(0.5)
+        await trio.sleep(5)
+        (shared,) = (call for call in upstreams.received if call.head.get(b":path") == WATCH)
+        upstreams.cluster_generation += 1
+        member.expired_token = b"old" if cause == "expired token" else None
+        data = frame(pb.WatchRequest(create_request={"key": bytes(20_000)}).SerializeToString())
+        sink.on_data(data, len(data))
+        await trio.sleep(1)
+        shared.lose(may_have_left=True)
+        await trio.sleep(1)
+        nursery.cancel_scope.cancel()
+        assert response.is_ended
+        assert response.grpc_status[0] == Code.UNAVAILABLE
 
 
 @pytest.mark.parametrize(("compacted", "is_cancelled"), [(21, False), (22, True)])
