@@ -5,6 +5,7 @@ The shared parts are serialized once. Each client's message is the header, its o
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from dualmode.api import etcdserverpb
@@ -20,7 +21,7 @@ NO_WATCH: Final = -1
 class Response:
     """A parsed WatchResponse. `oldest` and `newest` are the revisions of its events, or 0 if it has none."""
 
-    __slots__ = ("_head", "_message", "_shared", "compacted", "newest", "oldest", "revision")
+    __slots__ = ("_head", "_message", "_shared", "compacted", "fragments", "newest", "oldest", "revision")
 
     def __init__(self, message: etcdserverpb.WatchResponse) -> None:
         self.revision: int = message.header.revision
@@ -33,6 +34,13 @@ class Response:
         self._head: bytes = b"\x0a" + varint(len(header)) + header
         self._message = message
         self._shared: SharedMessage | None = None
+        #: The earlier fragments of the response, if this is its last one.
+        self.fragments: Sequence[Response] = ()
+
+    def complete(self, fragments: Sequence[Response]) -> None:
+        """Make this last fragment stand for the whole response, which began with `fragments`."""
+        self.fragments = fragments
+        self.oldest = fragments[0].oldest
 
     @property
     def shared(self) -> SharedMessage:
@@ -49,24 +57,18 @@ class Response:
         """Return the serialized response with the given `watch_id`."""
         return self._head + id_field(watch_id) + self.shared.tail
 
-    def events_above(self, floor: int) -> int:
-        """Return the number of events with a revision above `floor`."""
-        return sum(event.kv.mod_revision > floor for event in self._message.events)
+    def addressed_above(self, watch_id: int, floor: int) -> list[bytes]:
+        """Return the response's messages, one per fragment, with only the events above `floor`."""
+        return [part._above(watch_id, floor) for part in (*self.fragments, self) if part.newest > floor]
 
-    def addressed_above(self, watch_id: int, floor: int, known_events: int = 0) -> bytes:
-        """Return the response without events up to `floor` and the next `known_events`; empty if none remain."""
-        if floor >= self.newest:
-            return b""
-        if floor < self.oldest and not known_events:
+    def _above(self, watch_id: int, floor: int) -> bytes:
+        if floor < self.oldest:
             return self.addressed(watch_id)
         kept = etcdserverpb.WatchResponse()
         kept.CopyFrom(self._message)
         kept.watch_id = watch_id
-        events = [event for event in self._message.events if event.kv.mod_revision > floor][known_events:]
-        if not events:
-            return b""
         del kept.events[:]
-        kept.events.extend(events)
+        kept.events.extend(event for event in self._message.events if event.kv.mod_revision > floor)
         return bytes(kept.SerializeToString())
 
     @property

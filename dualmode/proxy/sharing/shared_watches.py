@@ -18,6 +18,9 @@ A move recreates the client's watches, so it waits while their last known revisi
 Responses that the proxy generates itself, such as the cancellation of a shared watch or a duplicate ID error, need the
 current revision in their header. The proxy obtains it by creating a watch and cancelling it immediately.
 
+A fragmented response is delivered only once it is complete, with nothing between its fragments. etcd's Go client
+reassembles one response per stream, and silently discards events if any other response interrupts it.
+
 A client that is not reading is *paused*: its watches leave their groups, and are recreated after the last delivered
 revision when it reads again. No client delays another, and no event is lost, duplicated or reordered.
 
@@ -61,7 +64,7 @@ class SharedWatches:
         self.responses = UpstreamResponses(self._subscriptions, on_message)
         #: These operations are delegated unchanged.
         self.open, self.close = self._subscriptions.open, self._subscriptions.close
-        self.resend = self._subscriptions.resend
+        self.interrupt, self.resend = self._subscriptions.interrupt, self._subscriptions.resend
         self.note_progress = self._subscriptions.note_progress
         self.on_response = self.responses.on_response
 
@@ -179,13 +182,6 @@ class SharedWatches:
             self._subscriptions.restart_watch(watch)
         if paused or stream.is_progress_deferred:  # the paused watches may all have been cancelled
             self._subscriptions.progress.repeat_requests(stream)
-
-    def interrupt(self, error: RpcError) -> None:
-        """Handle the loss of the member. Each watch may then resume where its client would, even if it moves first."""
-        self._subscriptions.interrupt(error)
-        for stream in self._subscriptions.streams:
-            for watch in stream.watches.values():
-                watch.resumable_after = max(watch.resumable_after, watch.reported)
 
     def lost(self, error: RpcError) -> None:
         """End all client streams with `error`, because the upstream stream has ended permanently."""

@@ -38,7 +38,7 @@ class Delivery:
         oldest, newest = response.oldest, response.newest
         shared = response.shared
         size_bytes = (len(shared.head) + _ID_FIELD_BYTES + len(shared.tail)) * len(watches)
-        if stream.outgoing or any(watch.floor >= oldest or watch.sent_events for watch in watches):
+        if stream.outgoing or response.fragments or any(watch.floor >= oldest for watch in watches):
             return False
         stream.capacity = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
         if size_bytes > stream.capacity:
@@ -51,31 +51,23 @@ class Delivery:
             watch.floor = newest
         return True
 
-    def hand(self, watch: ClientWatch, response: Response, is_whole: bool = True) -> None:
-        """Queue `response` for one watch, or pause the watch if its client is not reading.
-
-        A fragmented response is never interrupted by a pause. If its member is lost, the next one resends it from the
-        start, and the watch's `known_events` are skipped.
-        """
+    def hand(self, watch: ClientWatch, response: Response) -> None:
+        """Queue `response` for one watch, or pause the watch if its client is not reading."""
         stream = watch.stream
         if not stream.outgoing or stream.capacity < 0:
             stream.send_outgoing()  # queued output counts as unsent only once it is written
             stream.capacity = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
-        if stream.capacity < 0 and not watch.sent_events:
+        if stream.capacity < 0:
             watch.floor = max(watch.floor, response.oldest - 1)  # it has missed nothing before this response
             self._pause(watch)
             return
-        message = response.addressed_above(watch.watch_id, watch.floor, watch.known_events)
-        if message:
+        for message in response.addressed_above(watch.watch_id, watch.floor):
             if not stream.outgoing:
                 self._addressed.append(stream)
             stream.outgoing.append(frame(message))
             stream.outgoing_count += 1
             stream.capacity -= len(message)
-        if watch.sent_events or not is_whole:
-            watch.note_part(response.events_above(watch.floor), is_whole=is_whole)
-        if is_whole and response.newest > watch.floor:
-            watch.floor = response.newest
+        watch.floor = max(watch.floor, response.newest)
 
     def send_all(self) -> None:
         """Write the queued output of all clients."""
@@ -115,8 +107,10 @@ class UpstreamResponses:
         elif (upstream := self._subscriptions.upstream.by_id.get(message.watch_id)) is not None:
             if message.canceled:
                 self._on_canceled(upstream, response)
+            elif message.fragment:
+                upstream.fragments.append(response)
             else:
-                self._on_events(upstream, response, is_whole=not message.fragment)
+                self._on_events(upstream, response)
         self._delivery.send_all()
 
     def _on_created(self, message: etcdserverpb.WatchResponse, response: Response) -> None:
@@ -190,8 +184,10 @@ class UpstreamResponses:
         watch.upstream = group
         for response in group.recent:
             self._delivery.hand(watch, response)
+            if watch in watch.stream.paused:  # it must resume before this response
+                break
 
-    def _on_events(self, upstream: UpstreamWatch, response: Response, is_whole: bool) -> None:
+    def _on_events(self, upstream: UpstreamWatch, response: Response) -> None:
         if not response.newest:
             upstream.position = max(upstream.position, response.revision)
             for watch in upstream.members:  # a progress notification
@@ -200,17 +196,19 @@ class UpstreamResponses:
                     client.send_now(response.addressed(watch.watch_id))
                     watch.reported = max(watch.reported, response.revision)
             return
+        if upstream.fragments:
+            response.complete(upstream.fragments)
+            upstream.fragments = []
         kind = upstream.kind
         is_group = self._subscriptions.upstream.groups.get(kind) is upstream
         if is_group and self._subscriptions.upstream.is_awaited(kind):
             self._subscriptions.upstream.keep_recent(upstream, response)
         for batch in upstream.batches():
-            if not is_whole or not self._delivery.deliver_to_all(batch, response):
+            if not self._delivery.deliver_to_all(batch, response):
                 for watch in batch.watches:
-                    self._delivery.hand(watch, response, is_whole)
-        if is_whole:
-            upstream.position = response.newest
-            self._subscriptions.upstream.meet(upstream)
+                    self._delivery.hand(watch, response)
+        upstream.position = response.newest
+        self._subscriptions.upstream.meet(upstream)
 
     def _on_canceled(self, upstream: UpstreamWatch, response: Response) -> None:
         self._subscriptions.upstream.forget(upstream)

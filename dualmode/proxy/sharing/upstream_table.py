@@ -140,7 +140,6 @@ class UpstreamTable:
         upstream.position = upstream.resumed_after = position
         for watch in watches:
             watch.is_silent = True
-            watch.known_events = watch.sent_events
             watch.resumable_after = max(watch.reported, position)
             watch.upstream = upstream
             upstream.take(watch)

@@ -38,11 +38,9 @@ class ClientWatch:
         "is_ended",
         "is_silent",
         "kind",
-        "known_events",
         "reported",
         "request",
         "resumable_after",
-        "sent_events",
         "stream",
         "upstream",
         "watch_id",
@@ -70,17 +68,6 @@ class ClientWatch:
         self.is_cancel_requested = False
         #: Whether the watch is being recreated, in which case its client must not get a second confirmation.
         self.is_silent = False
-        #: For an incomplete fragmented response: how many events above the floor were sent, and how many of those a new
-        #: member has yet to resend.
-        self.sent_events = self.known_events = 0
-
-    def note_part(self, events: int, *, is_whole: bool) -> None:
-        """Record a fragment with `events` events above the floor. `is_whole` is true for the last fragment."""
-        again = min(events, self.known_events)
-        self.known_events -= again
-        self.sent_events += events - again
-        if is_whole:  # the floor now moves past these events
-            self.sent_events = self.known_events
 
 
 class ClientStream:
@@ -154,6 +141,7 @@ class UpstreamWatch:
     __slots__ = (
         "_batches",
         "canceled_for",
+        "fragments",
         "head_for",
         "id",
         "is_created",
@@ -196,6 +184,8 @@ class UpstreamWatch:
         self.is_created = False
         #: The revision up to which all events are known to have arrived.
         self.position = 0
+        #: The fragments of an incomplete response. They are held until its last one arrives.
+        self.fragments: list[Response] = []
         #: A group's responses, buffered while another watch may be about to join.
         self.recent: list[Response] = []
 

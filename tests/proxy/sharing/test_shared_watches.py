@@ -305,33 +305,105 @@ def move_to_another_stream(sim: Simulation) -> None:
         sim.shared.take_over(before, stream)
 
 
-@pytest.mark.parametrize("interrupt", [Simulation.lose_member, lose_member_twice, move_to_another_stream])
-def test_an_interrupted_fragmented_response_is_completed_by_the_next_stream(interrupt) -> None:
-    """The watch, created at revision 10, loses its upstream stream after one fragment.
+def send_events(sim: Simulation, watch_id: int, *revisions: int, fragment: bool = False) -> None:
+    events = [mvccpb.Event(kv=mvccpb.KeyValue(key=b"a", mod_revision=number)) for number in revisions]
+    response = pb.WatchResponse(header={"revision": 13}, watch_id=watch_id, events=events, fragment=fragment)
+    sim.shared.on_response(response.SerializeToString())
 
-    The next stream sends the events again, and the client receives each only once.
+
+def event_responses(client: FakeClient) -> list[tuple[int, list[int], bool]]:
+    """Return the watch ID, the revisions and the `fragment` flag of each response with events, in order."""
+    return [
+        (response.watch_id, [event.kv.mod_revision for event in response.events], response.fragment)
+        for response in client.received
+        if response.events
+    ]
+
+
+def test_the_fragments_for_equal_watches_of_one_client_are_not_interleaved() -> None:
+    """While a fragmented response is incomplete, etcd's Go client discards the responses of other watches."""
+    sim = Simulation()
+    client, stream = sim.client()
+    for _ in range(2):
+        sim.shared.create(stream, create(fragment=True))
+    sim.deliver()
+    (watch_id,) = sim.member.watches
+    send_events(sim, watch_id, 11, fragment=True)
+    send_events(sim, watch_id, 11, 12)
+    assert event_responses(client) == [(0, [11], True), (0, [11, 12], False), (1, [11], True), (1, [11, 12], False)]
+
+
+@pytest.mark.parametrize("interrupt", [Simulation.lose_member, lose_member_twice, move_to_another_stream])
+def test_an_interrupted_fragmented_response_is_replaced_by_that_of_the_next_stream(interrupt) -> None:
+    """The first of two watches, created at revision 10, loses its upstream stream after one fragment.
+
+    The next stream sends an event of the other watch first, which must not arrive between fragments.
     """
+    sim = Simulation()
+    client, stream = sim.client()
+    sim.shared.create(stream, create(fragment=True))
+    sim.shared.create(stream, create())
+    sim.deliver()
+    fragmented, _ = sim.member.watches
+    send_events(sim, fragmented, 11, 12, fragment=True)
+    interrupt(sim)
+    sim.deliver()
+    fragmented, other = sim.member.watches
+    assert sim.member.watches[fragmented].start_revision == 10
+    send_events(sim, other, 11)
+    send_events(sim, fragmented, 10, fragment=True)
+    send_events(sim, fragmented, 10, 11, fragment=True)
+    send_events(sim, fragmented, 12, 13)
+    send_events(sim, fragmented, 14)
+    assert event_responses(client) == [(1, [11], False), (0, [11], True), (0, [12, 13], False), (0, [14], False)]
+
+
+@pytest.mark.parametrize("overtaking", [1, 2])
+def test_a_joining_watch_receives_every_fragment_of_a_revision(overtaking: int) -> None:
+    """One or both fragments of revision 11 overtake the confirmation of the second watch, created at revision 10."""
+    sim = Simulation()
+    (_, first), (client, second) = sim.client(), sim.client()
+    sim.shared.create(first, create(fragment=True))
+    sim.deliver()
+    (watch_id,) = sim.member.watches
+    sim.shared.create(second, create(fragment=True))
+    for number in (1, 2):
+        send_events(sim, watch_id, 11, fragment=number == 1)
+        if number == overtaking:
+            sim.deliver()
+    assert event_responses(client) == [(0, [11], True), (0, [11], False)]
+
+
+def test_a_slow_client_resumes_before_the_first_fragment_that_it_missed() -> None:
     sim = Simulation()
     client, stream = sim.client()
     sim.shared.create(stream, create(fragment=True))
     sim.deliver()
     (watch_id,) = sim.member.watches
+    client.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+    send_events(sim, watch_id, 11, fragment=True)
+    send_events(sim, watch_id, 13)
+    sim.settle()
+    assert [watch.start_revision for watch in sim.member.watches.values()] == [10]
 
-    def send(*revisions: int, fragment: bool) -> None:
-        events = [mvccpb.Event(kv=mvccpb.KeyValue(key=b"a", mod_revision=number)) for number in revisions]
-        response = pb.WatchResponse(header={"revision": 13}, watch_id=watch_id, events=events, fragment=fragment)
-        sim.shared.on_response(response.SerializeToString())
 
-    send(11, 12, fragment=True)
-    interrupt(sim)
+def test_a_watch_that_is_paused_as_it_joins_a_group_loses_no_events() -> None:
+    """Revisions 11 and 12 overtake the confirmation of a watch, created at 10, whose client is not reading."""
+    sim = Simulation()
+    (_, first), (client, second) = sim.client(), sim.client()
+    sim.shared.create(first, create())
     sim.deliver()
-    (watch_id,) = sim.member.watches
-    assert sim.member.watches[watch_id].start_revision == 10
-    send(11, fragment=True)
-    send(12, 13, fragment=False)
-    send(14, fragment=False)
-    assert client.revisions(0) == [11, 12, 13, 14]
-    assert [response.fragment for response in client.received if response.events] == [True, False, False]
+    client.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+    sim.shared.create(second, create())
+    confirmations, sim.member.control = sim.member.control, deque()
+    group, _ = sim.member.watches
+    for _ in range(2):
+        sim.member.put(b"a")
+        send_events(sim, group, sim.member.revision)
+    sim.member.events.clear()
+    sim.member.control = confirmations
+    sim.settle()
+    assert client.revisions(0) == [11, 12]
 
 
 def test_a_watch_resumes_from_the_last_progress_notification() -> None:

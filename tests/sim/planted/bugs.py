@@ -307,9 +307,10 @@ BUGS: Final = (
     ),
     Bug(
         "moved-watch-repeats-fragments",
-        "proxy/sharing/subscriptions.py",
-        "watch.known_events = watch.sent_events",
-        "pass",
+        "proxy/sharing/upstream_responses.py",
+        "upstream.fragments.append(response)",
+        "[watch.stream.client.send_now(part) for watch in upstream.members"
+        " for part in response.addressed_above(watch.watch_id, watch.floor)]",
         mode="program",
     ),
     Bug(
