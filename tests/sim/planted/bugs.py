@@ -315,7 +315,7 @@ BUGS: Final = (
     ),
     Bug(
         "outage-cancels-a-moved-quiet-watch",
-        "proxy/sharing/shared_watches.py",
+        "proxy/sharing/subscriptions.py",
         "watch.resumable_after = max(watch.resumable_after, watch.reported)",
         "pass",
         mode="program",
