@@ -312,6 +312,7 @@ BUGS: Final = (
         "[watch.stream.client.send_now(part) for watch in upstream.members"
         " for part in response.addressed_above(watch.watch_id, watch.floor)]",
         mode="program",
+        missed="no seeds have been tried",
     ),
     Bug(
         "outage-cancels-a-moved-quiet-watch",
