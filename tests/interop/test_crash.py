@@ -5,6 +5,7 @@ The page cache survives a kill, so `tests/storage` and the simulation cover torn
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,8 @@ from tests.interop.clusters.cluster import Cluster, ClusterMember, eventually
 from tests.interop.clusters.scenarios import DUALMODE_SNAPSHOTS_OFTEN, check_all, targets
 from tests.interop.grpc_client import connect
 from tests.interop.server_under_test import start_server_under_test
-from tests.interop.writer import PAIRS_AND_NEW_KEYS, ConcurrentWriters, check_server
+from tests.interop.servers import start_dualmode
+from tests.interop.writer import NEW_KEYS, PAIRS_AND_NEW_KEYS, ConcurrentWriters, check_server
 
 pytestmark = pytest.mark.interop
 
@@ -29,6 +31,22 @@ def test_nothing_acknowledged_is_lost_in_a_crash(tmp_path: Path) -> None:
             server.restart_after_kill()
             with connect(server) as client:
                 writers.ledger.settle(check_server(writers.ledger, client))
+
+
+def test_the_check_detects_a_server_that_restarts_with_older_data(tmp_path: Path) -> None:
+    writers = ConcurrentWriters(NEW_KEYS)
+    with start_dualmode(tmp_path) as server:
+        server.stop()
+        shutil.copytree(server.data_directory, tmp_path / "older")
+        server.start()
+        with writers.running([server.target], timeout_seconds=10.0):
+            writers.wait_for(30)
+            server.kill()
+        shutil.rmtree(server.data_directory)
+        shutil.copytree(tmp_path / "older", server.data_directory)
+        server.start()
+        with connect(server) as client, pytest.raises(AssertionError, match="has lost the write"):
+            check_server(writers.ledger, client)
 
 
 def test_a_growing_cluster_survives_the_crash_of_all_members(tmp_path: Path) -> None:
