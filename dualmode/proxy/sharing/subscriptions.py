@@ -68,6 +68,7 @@ class Subscriptions:
 
     def begin(self, watch: ClientWatch, start_revision: int) -> None:
         """Create a separate upstream watch for `watch`."""
+        watch.resumable_after = max(watch.resumable_after, watch.reported)
         upstream = self.upstream.create(watch.kind, watch.request, start_revision)
         upstream.take(watch)
         watch.upstream = upstream
@@ -134,15 +135,9 @@ class Subscriptions:
         self.respond(stream, request, lambda head: head + id_field(watch_id) + CANCELED)
 
     def interrupt(self, error: RpcError) -> None:
-        """Handle the loss of the member: end the streams of clients that must know about any gap in delivery.
-
-        Each remaining watch may then resume where its client would, even if it moves to another stream first.
-        """
+        """Handle the loss of the member: end the streams of clients that must know about any gap in delivery."""
         for stream in [client for client in self.streams if client.ends_with_member]:
             self.end_stream(stream, error)
-        for stream in self.streams:
-            for watch in stream.watches.values():
-                watch.resumable_after = max(watch.resumable_after, watch.reported)
 
     def note_progress(self) -> None:
         """Advance each watch's known progress and request more. Call this every few seconds."""

@@ -59,7 +59,7 @@ class ClientWatch:
         #: The newest revision of a progress response that the client has received. It does not raise the floor, because
         #: etcd before 3.5.8 may send events after a progress response that covers them.
         self.reported = 0
-        #: The revision after which the client would itself have resumed, when the watch last lost its member.
+        #: The revision after which the client would itself have resumed, when the watch was last recreated.
         self.resumable_after = 0
         self.upstream: UpstreamWatch | None = None
         #: Whether the client has received the confirmation, and whether the member has cancelled the watch.

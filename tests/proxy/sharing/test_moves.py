@@ -104,8 +104,9 @@ async def test_a_watch_is_not_moved_to_another_cluster(cause, autojump_clock):
         assert response.grpc_status[0] == Code.UNAVAILABLE
 
 
+@pytest.mark.parametrize("is_member_lost", [False, True])
 @pytest.mark.parametrize(("compacted", "is_cancelled"), [(21, False), (22, True)])
-def test_a_watch_that_moves_while_its_member_is_lost_resumes_where_its_client_would(compacted, is_cancelled):
+def test_a_moved_watch_resumes_where_its_client_would(compacted, is_cancelled, is_member_lost):
     """The quiet watch starts at revision 10, and its client has received a progress response at 20."""
     sim, private = Simulation(), Simulation()
     client, stream = sim.client()
@@ -114,7 +115,8 @@ def test_a_watch_that_moves_while_its_member_is_lost_resumes_where_its_client_wo
     sim.put_elsewhere(10)
     sim.shared.request_progress(stream)
     sim.deliver()
-    sim.shared.interrupt(RpcError(Code.UNAVAILABLE, "lost"))
+    if is_member_lost:
+        sim.shared.interrupt(RpcError(Code.UNAVAILABLE, "lost"))
     private.member.revision, private.member.compacted = 25, compacted
     private.shared.take_over(sim.shared, stream)
     private.deliver()

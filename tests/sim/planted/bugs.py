@@ -315,7 +315,7 @@ BUGS: Final = (
         missed="no seeds have been tried",
     ),
     Bug(
-        "outage-cancels-a-moved-quiet-watch",
+        "compaction-cancels-a-moved-quiet-watch",
         "proxy/sharing/subscriptions.py",
         "watch.resumable_after = max(watch.resumable_after, watch.reported)",
         "pass",
