@@ -12,6 +12,7 @@ from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.member.server import MemberServer
 from dualmode.peer.member import Member
+from dualmode.raft.types import EntryType
 from tests.member.harness import running_member
 from tests.rpc.calling import call_unary
 
@@ -37,8 +38,10 @@ async def test_removing_the_last_voter_is_not_proposed_even_without_strict_check
     """The entry would crash an etcd learner."""
     async with running_member(tmp_path) as member:
         monkeypatch.setattr(member.cluster, "_is_strict", False)
-        monkeypatch.setattr(member.replica, "_propose_change", lambda: pytest.fail("the removal was proposed"))
+        log = member.replica.node.core.log
+        first_index = log.last_index() + 1
         assert await expect_error(member, "MemberRemove", ID=member.headers.member_id) == errors.NOT_ENOUGH_STARTED
+        assert all(entry.type == EntryType.NORMAL for entry in log.scan(first_index, log.last_index() + 1))
 
 
 async def test_rejected_promotions_are_counted_by_reason(tmp_path: Path) -> None:

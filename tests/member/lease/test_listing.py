@@ -23,6 +23,8 @@ from tests.member.state.harness import ApplierHarness
 MANY = 1500
 #: The rows that one event-loop iteration may read.
 MAX_ROWS = 1100
+#: Rows are counted by replacing methods of the store, which compiled code does not allow.
+counts_rows = pytest.mark.plain
 
 
 class Member:
@@ -109,12 +111,14 @@ async def test_a_lease_with_an_unreadable_key_is_hidden(member: Member) -> None:
     assert (await member.call("alice", pb.LeaseTimeToLiveRequest(ID=2))).grantedTTL == 900
 
 
+@counts_rows
 async def test_listing_leases_skips_the_keys_that_one_permission_covers(member: Member) -> None:
     member.grant(1, *many_keys(b"a"))
     assert await member.listed("alice") == [1]
     assert member.rows_by_iteration.total() <= 2
 
 
+@counts_rows
 async def test_many_leases_are_listed_in_steps_as_of_one_moment(member: Member) -> None:
     for lease_id in range(1, MANY + 1):
         member.grant(lease_id, b"%b%d" % (b"a" if lease_id % 2 else b"b", lease_id))
@@ -126,6 +130,7 @@ async def test_many_leases_are_listed_in_steps_as_of_one_moment(member: Member) 
     assert max(member.rows_by_iteration.values()) <= MAX_ROWS
 
 
+@counts_rows
 @pytest.mark.parametrize("user", ["alice", "root"])
 async def test_many_keys_are_listed_in_steps_as_of_one_moment(member: Member, user: str) -> None:
     keys = many_keys(b"a")
