@@ -92,8 +92,6 @@ class _Watch:
         if response.fragment:
             self._fragments += response.events
             return
-        if self._fragments and not response.events and not response.canceled:
-            return  # The rest follows.
         if response.events:
             response = pb.WatchResponse(header=response.header, events=[*self._fragments, *response.events])
             self._fragments = []
@@ -119,13 +117,15 @@ class _Watches:
         #: The watches that a compaction has ended on the current stream. A cancellation may still be confirmed.
         self._compacted: set[int] = set()
         self._unanswered_creations = 0
+        #: The watch whose response on the current stream lacks its last fragment.
+        self._incomplete: int | None = None
         self._is_slow = app.rng.random() < 0.6
 
     async def follow(self, stream: Any) -> bool:
         """Return True once the run is over and every watch has caught up and ended, or False to reconnect."""
         app, self._stream, goal, next_change_at = self._app, stream, 0, 0.0
         self._watches = {watch_id: one for watch_id, one in self._watches.items() if not one.is_cancelled}
-        self._unanswered_creations = 0
+        self._unanswered_creations, self._incomplete = 0, None
         try:
             for watch_id, watch in self._watches.items():
                 self._send(watch.request(watch_id))
@@ -219,6 +219,10 @@ class _Watches:
         kind = "created" if response.created else "canceled" if response.canceled else f"{len(response.events)} events"
         app.world.trace.note("watch response", f"{app.name} {watch_id} at {response.header.revision}: {kind}")
         self._unanswered_creations -= response.created
+        # etcd's Go client joins fragments per stream, so it would mix up or drop their events.
+        if self._incomplete is not None and (watch_id != self._incomplete or not response.events):
+            raise Violation(f"{app.name}: between the fragments for watch {self._incomplete}: {brief(response)}")
+        self._incomplete = watch_id if response.fragment else None
         if response.canceled and "invalid auth token" in response.cancel_reason:
             app.client.cluster.forget_token(self._stream.metadata)
             return False
