@@ -357,7 +357,6 @@ BUGS: Final = (
         "remove_rows_above(backend, store.revision)",
         "0",
         mode="program",
-        missed=_RARE,
     ),
     Bug(
         "founder-never-expires-leases",
@@ -388,7 +387,6 @@ BUGS: Final = (
         "pool.close_idle(self._upstreams.connections())",
         "pass",
         mode="program",
-        missed="no check counts connections, and no seed limits them",
     ),
     Bug(
         "snapshot-waits-on-a-dead-connection",

@@ -38,7 +38,7 @@ class Faults:
 
     def begin(self) -> None:
         self._is_active, self._world.on_log = True, self._aim
-        self._world.on_paused_entry = lambda: self._aim("paused entry")
+        self._world.on_paused_entry = lambda _: self._aim("paused entry")
 
     def end(self) -> None:
         """Inject no further faults, and make the current ones last until they are repaired."""

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import errors
+from dualmode import AsyncClient, errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.client.status import CallError
@@ -31,6 +31,7 @@ CHECKED: Final = b"k"
 WATCH: Final = "/etcdserverpb.Watch/Watch"
 #: After this long without a fault, every request must succeed.
 SETTLING_SECONDS: Final = 20.0
+_REREAD_REVISIONS: Final = 3
 _REFUSALS: Final = (Code.NOT_FOUND, Code.INVALID_ARGUMENT, Code.OUT_OF_RANGE, Code.RESOURCE_EXHAUSTED)
 #: The errors that a valid request can get from a healthy cluster.
 _ORDINARY: Final = (errors.COMPACTED.message, errors.FUTURE_REVISION.message)
@@ -111,9 +112,24 @@ class History:
         while True:
             await until(lambda: machine.is_ready)
             with suppress(CallError):
-                async with self._world.client(machine.url) as client:
-                    await self._follow(await client.cluster.stream(WATCH))
+                async with self._world.client(machine.url) as client, trio.open_nursery() as nursery:
+                    nursery.start_soon(self._reread, machine, client, self.store.revision + 1)
+                    with suppress(CallError):
+                        await self._follow(await client.cluster.stream(WATCH))
+                    nursery.cancel_scope.cancel()
             await trio.sleep(0.5)
+
+    async def _reread(self, machine: Machine, client: AsyncClient, first: int) -> None:
+        """Check the keys at the first revisions after an outage, once they are historical.
+
+        Whatever a crash has left in the store above its revision would become part of those.
+        """
+        for revision in range(first, first + _REREAD_REVISIONS):
+            await self.reach(revision + 1)
+            request = pb.RangeRequest(key=b"\0", range_end=b"\0", revision=revision, serializable=True)
+            with suppress(CallError):  # The member may lag, or have compacted the revision.
+                response = await client.call("/etcdserverpb.KV/Range", request, pb.RangeResponse)
+                self.check_list(f"the list of {machine.name}", response.kvs, b"", b"\xff", revision)
 
     async def _follow(self, stream: Any) -> None:
         create = pb.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=self.store.revision + 1)

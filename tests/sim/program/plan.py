@@ -190,17 +190,17 @@ def _whole_api(plan: Plan, rng: random.Random, has_namespace: bool = False, is_r
     return replace(plan, proxy_command=command, fault_seconds=4.0, seconds_between_faults=0.8, calm_seconds=0.0)
 
 
-def _recipes(plan: Plan, rng: random.Random, applications: tuple[str, ...], lock_names: tuple[str, ...]) -> Plan:
+def _recipes(plan: Plan, rng: random.Random, applications: tuple[str, ...], **changes: Any) -> Plan:
     """Focus on the client's recipes, whose connections fail."""
     return replace(
         plan,
         applications=applications,
-        lock_names=lock_names,
         pause_seconds=0.05,
         calm_seconds=3.0,
         faults=(*_PROMPT_FAULTS, "pause_application", "isolate_application"),
         seconds_between_faults=0.7,
         fault_durations_seconds=(0.3, 1.0, 4.0),
+        **changes,
     )
 
 
@@ -276,7 +276,12 @@ _ROTATION: Final = (
     _focus(_recipes, applications=("locks", "observers", "compactions"), lock_names=("election", "lock")),
     _focus(_forwarding, applications=("locks", "observers", "registration"), namespace=b"team/"),
     _focus(_watches, has_auth=True, namespace=b"team/"),
-    _focus(_recipes, applications=("writer", "readers", "counters", "leases", "compactions"), lock_names=()),
+    _focus(
+        _recipes,
+        applications=("writer", "readers", "counters", "leases", "compactions"),
+        lock_names=(),
+        procedures=("lose_log_end",),
+    ),
     _focus(_forwarding, applications=("watches", "cached", "keep_alives", "json"), **_CERTIFICATES),
     _focus(_life_cycle, procedures=("damage", "force", "restore")),
     _focus(_forwarding, applications=("json", "keep_alives", "observers", "locks", "monitoring"), size=3),

@@ -19,6 +19,7 @@ from dualmode import AsyncClient
 from dualmode.client.status import CallError
 from dualmode.member.replica import store_directories
 from dualmode.member.replica.start_checks import StoredState
+from dualmode.member.state.paused_entry import PausedEntry
 from tests.sim.files import Directory, File
 from tests.sim.program.faults import Faults
 from tests.sim.program.history import CHECKED, History
@@ -466,14 +467,14 @@ class Operator:
         world = self._world
 
         def cut() -> None:
-            world.on_paused_entry = lambda: None
+            world.on_paused_entry = lambda _: None
             for machine in world.members:
                 machine.is_wanted = False
             running = KERNEL.running.process
             for machine in sorted(world.members, key=lambda one: one.process is running):  # That one ends this call.
                 machine.crash(is_power_cut=True)
 
-        def cut_during_entry() -> None:
+        def cut_during_entry(_: PausedEntry) -> None:
             world.trace.note("power cut during a paused entry")
             cut()
 
@@ -481,6 +482,38 @@ class Operator:
         world.on_paused_entry = cut_during_entry
         if not await until(lambda: not world.members[0].is_wanted, 2):
             cut()
+
+    async def _lose_log_end(self) -> None:
+        """Cut a single member's power while it writes a revision in steps, lose the log's end, and force it to start.
+
+        The store has just flushed, so it holds every acknowledged write, and a part of that revision.
+        """
+        world = self._world
+        (member,) = world.members
+        await self._suspend_faults()
+        parent = ["data", "member"]
+        older_log = member.volume.files.after_kill().after_power_cut().directory([*parent, "wal"])
+
+        def cut(entry: PausedEntry) -> None:
+            if entry.staged.count:
+                world.on_paused_entry = lambda _: None
+                entry.staged._backend.flush()
+                world.trace.note("power cut during a paused entry")
+                member.is_wanted = False
+                member.crash(is_power_cut=True)
+
+        world.on_paused_entry = cut
+        await until(lambda: not member.is_wanted, 2)
+        was_cut, world.on_paused_entry = world.on_paused_entry is not cut, lambda _: None
+        if was_cut:
+            await until(lambda: member.process is None)
+            directory = member.volume.files.directory(parent)
+            directory.names["wal"] = directory.disk["wal"] = older_log
+            member.flags.append(_FORCE)
+            member.is_wanted = True
+            await self._wait_until_whole()
+            member.flags.remove(_FORCE)
+        self._resume_faults()
 
     async def _is_forced_beside(self, machine: Machine, other: Machine) -> bool:
         """Try to force a new cluster on `machine` while `other` waits. If that is refused, stop it again."""

@@ -13,6 +13,7 @@ import trio
 
 from tests.sim.program.applications import Applications, prepare
 from tests.sim.program.certificates import with_certificates
+from tests.sim.program.connections import ProxyConnections
 from tests.sim.program.faults import Faults
 from tests.sim.program.history import SETTLING_SECONDS, History
 from tests.sim.program.plan import make_plan
@@ -57,16 +58,18 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
 
 
 async def _run(world: World) -> None:
-    with trio.fail_after(_LONGEST_RUN_SECONDS), with_certificates(world):
+    connections = ProxyConnections(world)
+    with trio.fail_after(_LONGEST_RUN_SECONDS), with_certificates(world), connections.observed():
         operator, faults = Operator(world), Faults(world)
         if world.plan.uses_whole_api:
             with observed(world) as oracle:
                 await operator.form_cluster(faults)
                 await use_whole_api(world, oracle, faults)
-            return
-        await operator.form_cluster(faults)
-        if await operator.replace_cluster(await _use(world, operator, faults)):
-            await _use(world, operator, None)
+        else:
+            await operator.form_cluster(faults)
+            if await operator.replace_cluster(await _use(world, operator, faults)):
+                await _use(world, operator, None)
+        await connections.check_idle()
 
 
 async def _use(world: World, operator: Operator, faults: Faults | None) -> History:

@@ -24,6 +24,7 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "client.recipes.mirror": {"_PAGE_KEYS": (2, 7)},
     "proxy.cache.ranges": {"PROXY_CACHED_RESPONSES": (2, 4), "PROXY_CACHED_RESPONSE_BYTES": (1000, 6000)},
     "proxy.cache.route": {"PROXY_CACHE_LISTENERS": (1, 2)},
+    "proxy.endpoints.pool": {"_CANCELLATION_BUDGET": (6, 12)},  # It limits the streams of a connection.
     "proxy.forwarding.call_turns:CallTurns.__init__": {"turns": (2, 4)},
     "proxy.forwarding.grpc_messages": {"LARGE_MESSAGE_BYTES": _BYTES},
     "proxy.forwarding.grpc_route": {"SMALL_RESPONSE_BYTES": (50, 500)},

@@ -183,7 +183,7 @@ class World:
         #: Called in a server's own thread with each message that it logs.
         self.on_log: Callable[[str], None] = lambda _: None
         #: Called in a member's own thread after each step of a paused entry but the last.
-        self.on_paused_entry: Callable[[], None] = lambda: None
+        self.on_paused_entry: Callable[[PausedEntry], None] = lambda _: None
         self._disturbed_until = 0.0
         self._disturbances = 0
         if plan.balancer_idle_seconds:
@@ -262,7 +262,7 @@ class World:
         def observe_step(entry: PausedEntry) -> bool:
             if not (is_done := step(entry)):
                 self.trace.note("paused entry", KERNEL.running.process.name)
-                self.on_paused_entry()
+                self.on_paused_entry(entry)
             return is_done
 
         with patch.object(PausedEntry, "step", observe_step), with_apply_budget(self.plan.apply_budget_keys):
