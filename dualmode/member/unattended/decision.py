@@ -258,14 +258,9 @@ def _keep_newer_log(own: Report, survey: Survey) -> Wait | None:
     if own.state is not State.REMOVED and not own.has_lost_log_end:
         return None
     for report in survey.reports:
-        forcing = report.forcing
-        if (
-            forcing
-            and report.shares_history(own)
-            and own.member_id in forcing.removed
-            and own.log_end > forcing.log_end
-        ):
-            return Wait(advice.newer_than_forced(own, report, forcing.log_end))
+        accepted = report.forcing.accepted_from(own.member_id) if report.forcing else None
+        if accepted is not None and report.shares_history(own) and own.log_end > accepted:
+            return Wait(advice.newer_than_forced(own, report, accepted))
     return None
 
 

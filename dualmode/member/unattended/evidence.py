@@ -63,8 +63,8 @@ class Evidence:
         self._ignored_id = self._saved.pair.absent_id if self._saved.pair else 0
 
     async def set_forcing(self, forcing: Forcing) -> None:
-        """Save what --force-new-cluster has just discarded."""
-        self._forcing = forcing
+        """Save what --force-new-cluster has just discarded, together with the record of any earlier forcing."""
+        self._forcing = replace(forcing, earlier=self._forcing)
         await self._write(replace(self._saved, pair=None))
         self._ignored_id = 0
 

@@ -69,15 +69,25 @@ class Forcing:
 
     removed: frozenset[int]
     log_end: LogEnd
+    #: The record of the previous time that this cluster was forced.
+    earlier: Forcing | None = None
+
+    def accepted_from(self, member_id: int) -> LogEnd | None:
+        """Return `log_end` of the forcing that left this member behind, or None if none did."""
+        accepted = self.earlier.accepted_from(member_id) if self.earlier else None
+        return self.log_end if accepted is None and member_id in self.removed else accepted
 
     def to_json(self) -> list[Any]:
         """Return the form in which the record is sent and saved."""
-        return [sorted(self.removed), list(self.log_end)]
+        return [sorted(self.removed), list(self.log_end), self.earlier and self.earlier.to_json()]
 
     @classmethod
     def from_json(cls, fields: Any) -> Forcing | None:
         """Create a record from the result of `to_json`, unless `fields` is None."""
-        return None if fields is None else cls(frozenset(map(int, fields[0])), LogEnd(*map(int, fields[1])))
+        if fields is None:
+            return None
+        earlier = cls.from_json(fields[2]) if len(fields) > 2 else None  # An older record has two fields.
+        return cls(frozenset(map(int, fields[0])), LogEnd(*map(int, fields[1])), earlier)
 
 
 @frozen

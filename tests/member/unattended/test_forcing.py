@@ -66,4 +66,16 @@ async def test_a_member_keeps_its_own_later_record_of_forcing(tmp_path: Path) ->
     await evidence.set_forcing(later)
     evidence.learn(own, survey)
     await evidence.save()
-    assert Evidence(tmp_path, own).added_to(own).forcing == later
+    assert Evidence(tmp_path, own).added_to(own).forcing == Forcing(later.removed, later.log_end, earlier)
+
+
+async def test_forcing_again_still_protects_the_entries_that_the_first_forcing_lacked(tmp_path: Path) -> None:
+    """The first forcing left m0 behind and the second m2, at a later term than any in m0's log."""
+    forced = running_report(1, term=4, removed=frozenset({1, 3}), is_leader=True)
+    await Evidence(tmp_path, forced).set_forcing(Forcing(frozenset({1}), LogEnd(2, 50)))
+    await Evidence(tmp_path, forced).set_forcing(Forcing(frozenset({1, 3}), LogEnd(3, 60)))
+    survey = Survey((Evidence(tmp_path, forced).added_to(forced),))
+    for number, accepted in ((0, LogEnd(2, 50)), (2, LogEnd(3, 60))):
+        ahead = LogEnd(accepted.term, accepted.last_index + 1)
+        assert isinstance(decide(running_report(number, state=State.REMOVED, log_end=accepted), survey), Join)
+        assert isinstance(decide(running_report(number, state=State.REMOVED, log_end=ahead), survey), Wait)

@@ -448,7 +448,7 @@ BUGS: Final = (
         "if report.log_end > own.log_end or ",
         "if ",
         mode="program",
-        also=((_DECISION, "and own.log_end > forcing.log_end", "and False"),),
+        also=((_DECISION, "and own.log_end > accepted", "and False"),),
     ),
     Bug(
         "longest-log-never-learns-the-term",
