@@ -59,6 +59,7 @@ class SyncedLog:
         append, save_snapshot, mark_synced = wal.append, wal.save_snapshot, wal._mark_synced
 
         def appended(entries: Sequence[Any], hard_state: HardState | None = None) -> bool:
+            wal._check()  # This repeats a failed sync, which does not cover the new records.
             self._ends.update((entry.index, entry.term) for entry in entries)
             if hard_state is not None:
                 self._votes.add((hard_state.term, hard_state.vote))
@@ -69,6 +70,7 @@ class SyncedLog:
             return must_sync
 
         def saved_snapshot(index: int, term: int, conf_state: bytes | None = None) -> None:
+            wal._check()
             if conf_state is not None:  # Only the leader's snapshot has one, and replaces the log.
                 self._terms, self._end = {index: term}, (index, term)
                 self._ends.add(self._end)

@@ -1,15 +1,18 @@
-"""The logs that the simulation lets a member recover after a shutdown during the installation of a snapshot."""
+"""The logs that the simulation lets a member recover after a failed sync or an interrupted snapshot."""
 
 from __future__ import annotations
 
+import errno
 from contextlib import closing
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
+from dualmode.errors import NoSpaceError
 from dualmode.raft import ConfState, Entry, HardState, MemoryStorage, Snapshot, SnapshotMetadata
 from dualmode.storage.wal import WriteAheadLog
+from dualmode.storage.wal.disk_calls import KERNEL
 from tests.sim.durability import SyncedLog
 from tests.sim.trace import Violation
 
@@ -50,6 +53,18 @@ def test_a_snapshot_that_was_never_committed_leaves_all_of_the_old_log(tmp_path:
     synced_log.check_recovered("m0", log_ending_at(OLD_END))
     with pytest.raises(Violation, match="recovers a log that ends with"):
         synced_log.check_recovered("m0", log_ending_at(OLD_END - 1))
+
+
+def test_an_entry_may_be_recovered_if_its_append_first_repeated_a_failed_sync(tmp_path: Path) -> None:
+    process = Mock()
+    with closing(WriteAheadLog.create(tmp_path / "wal", b"metadata", 10_000)) as wal:
+        process.opened.wal, process.opened.raft_storage = wal, MemoryStorage()
+        synced_log = SyncedLog(process)
+        wal.append([Entry(term=TERM, index=1)], HardState(TERM, 0, 1))
+        with patch.object(KERNEL, "sync", side_effect=OSError(errno.ENOSPC, "full")), pytest.raises(NoSpaceError):
+            wal.sync()
+        wal.append([Entry(term=TERM, index=2)])
+        synced_log.check_recovered("m0", log_ending_at(2))
 
 
 def test_the_loss_of_a_committed_snapshot_is_detected(tmp_path: Path) -> None:
