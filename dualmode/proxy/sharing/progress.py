@@ -5,8 +5,9 @@ keep their order: the n-th response answers the n-th request or a later one. A c
 certain to answer its own request or a later one. A request that is unanswered after a second counts as dropped;
 otherwise each dropped request would delay all later ones.
 
-A response covers only the watches that the member had confirmed before it. A client with an unconfirmed watch therefore
-waits for a later response.
+A response covers only the watches that the member had created before it, and etcd's confirmation of a watch can
+overtake an earlier response. A client therefore waits for a response that certainly covers all its watches. That
+decision does not rely on the guess that a request was dropped.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from collections.abc import Callable, Iterable
 
 from dualmode.api import etcdserverpb
 from dualmode.proxy.sharing.responses import NO_WATCH, Response
-from dualmode.proxy.sharing.watches import ClientStream
+from dualmode.proxy.sharing.watches import ClientStream, ClientWatch
 
 
 class Progress:
@@ -23,7 +24,9 @@ class Progress:
 
     def __init__(self, send: Callable[[bytes], None]) -> None:
         self._send = send
-        self._requests_sent = self._responses_received = 0
+        self.requests_sent = self._responses_received = 0
+        #: The number of requests that count as answered or dropped.
+        self._requests_settled = 0
         #: The number of the last request that had been sent at the previous `retry_progress`.
         self._previous_request = 0
         #: The revision of the latest response. All events up to it have been received.
@@ -36,7 +39,7 @@ class Progress:
             return
         stream.is_progress_deferred = False
         self._send_request()
-        stream.progress_requests.append(self._requests_sent)
+        stream.progress_requests.append(self.requests_sent)
 
     def repeat_requests(self, stream: ClientStream) -> None:
         """Resend a client's pending request after its watches were recreated.
@@ -54,29 +57,31 @@ class Progress:
         """
         waiting = [stream for stream in streams if stream.progress_requests]
         kept_waiting = [stream for stream in waiting if stream.progress_requests[0] <= self._previous_request]
-        self._responses_received = max(self._responses_received, self._previous_request)
+        self._requests_settled = max(self._requests_settled, self._previous_request)
         if waiting:
             self._send_request()
-        self._previous_request = self._requests_sent
+        self._previous_request = self.requests_sent
         return kept_waiting
 
     def request_internally(self) -> None:
         """Request progress for the proxy's own use, unless a request is already in flight."""
-        if self._responses_received == self._requests_sent:
+        if self._requests_settled == self.requests_sent:
             self._send_request()
 
     def _send_request(self) -> None:
-        self._requests_sent += 1
+        self.requests_sent += 1
         request = etcdserverpb.WatchRequest(progress_request=etcdserverpb.WatchProgressRequest())
         self._send(request.SerializeToString())
 
     def on_progress_response(self, response: Response, streams: Iterable[ClientStream]) -> None:
         """Send a progress response to each client whose request it certainly answers."""
-        self._responses_received = min(self._responses_received + 1, self._requests_sent)
+        self._requests_settled = min(self._requests_settled + 1, self.requests_sent)
+        self._responses_received += 1
         self.revision = response.revision
+        is_inconclusive = False
         for stream in streams:
             progress_requests = stream.progress_requests
-            if not progress_requests or progress_requests[0] > self._responses_received:
+            if not progress_requests or progress_requests[0] > self._requests_settled:
                 continue
             if stream.paused:
                 progress_requests.clear()
@@ -84,9 +89,24 @@ class Progress:
                 continue
             if stream.awaits_watches:
                 continue
-            while progress_requests and progress_requests[0] <= self._responses_received:
+            if not all(map(self._covers, stream.watches.values())):
+                is_inconclusive = True
+                continue
+            while progress_requests and progress_requests[0] <= self._requests_settled:
                 progress_requests.popleft()
             if stream.watches:
                 stream.client.send_now(response.addressed(NO_WATCH))
             for watch in stream.watches.values():
                 watch.reported = max(watch.reported, response.revision)
+        if is_inconclusive:  # This ends once the responses outnumber the requests that preceded the watches.
+            self._send_request()
+
+    def _covers(self, watch: ClientWatch) -> bool:
+        """Return whether a confirmed watch certainly has all events up to the latest response."""
+        upstream = watch.upstream
+        return (
+            upstream is None
+            or self.revision <= max(watch.floor, upstream.position)
+            or self.revision > upstream.made_at
+            or self._responses_received > upstream.earlier_progress_requests
+        )

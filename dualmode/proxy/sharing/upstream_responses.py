@@ -124,6 +124,7 @@ class UpstreamResponses:
             upstream.on_head(response.head)
             return
         upstream.made_at = response.revision
+        upstream.earlier_progress_requests = self._subscriptions.progress.requests_sent
         watch = next(iter(upstream.members), None)
         if message.canceled:
             self._subscriptions.upstream.forget(upstream)

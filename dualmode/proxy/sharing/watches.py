@@ -141,6 +141,7 @@ class UpstreamWatch:
     __slots__ = (
         "_batches",
         "canceled_for",
+        "earlier_progress_requests",
         "fragments",
         "head_for",
         "id",
@@ -168,6 +169,8 @@ class UpstreamWatch:
         self.resumed_after = 0
         #: The creation revision. A progress response at or before it may not cover this watch.
         self.made_at = 0
+        #: The number of progress requests that were sent on its stream before it was confirmed.
+        self.earlier_progress_requests = 0
         #: The revisions of the second-latest and the latest progress response.
         self.progress = (0, 0)
         #: The value of `position` when `progress` was last updated; -1 before that.

@@ -799,6 +799,32 @@ def test_a_stale_progress_response_does_not_cover_a_newer_watch() -> None:
     assert [response.watch_id for response in client.received] == [0]
 
 
+@pytest.mark.parametrize("dropped", [0, 5])
+@pytest.mark.parametrize("later_revisions", [0, 1])
+def test_a_late_progress_response_does_not_precede_the_events_of_a_recreated_watch(dropped, later_revisions) -> None:
+    """The watch is paused at revision 11. Its new confirmation overtakes the responses to another client's requests."""
+    sim = Simulation()
+    (client, stream), (_, other) = sim.client(), sim.client()
+    sim.shared.create(stream, create(b"a"))
+    sim.shared.create(other, create(b"b"))
+    sim.deliver()
+    for _ in range(dropped):
+        sim.shared.request_progress(other)
+    sim.member.events.clear()
+    client.unsent_bytes = limits.WATCH_STREAM_UNSENT_BYTES + 1
+    sim.member.put(b"a")
+    sim.deliver()
+    sim.shared.request_progress(other)
+    for _ in range(2):
+        sim.shared.retry_progress()
+    sim.put_elsewhere(later_revisions)
+    sim.shared.request_progress(stream)
+    client.unsent_bytes = 0
+    sim.shared.drained(stream)
+    sim.deliver()
+    assert [(response.watch_id, len(response.events)) for response in client.received[1:]] == [(0, 1), (-1, 0)]
+
+
 def test_a_resumed_watch_is_cancelled_only_by_a_compaction_beyond_its_resume_revision() -> None:
     """The watch starts at revision 10 and survives a failover with a compaction at 11.
 
