@@ -43,9 +43,10 @@ class Evidence:
         """
         peers = survey.peers_of(own)
         self._reached = merge_progress(own, peers)
-        # A member that was left behind may return while the forced one is absent. Forcing removes all other members, so
-        # a record that this member already has is never older than a peer's.
-        self._forcing = self._forcing or next((report.forcing for report in peers if report.forcing), None)
+        # A member that was left behind may return while the forced one is absent. Removed members accumulate, so the
+        # record that names most is the latest.
+        records = filter(None, (self._forcing, *(report.forcing for report in peers)))
+        self._forcing = max(records, key=lambda record: len(record.removed), default=None)
 
     async def save(self) -> bool:
         """Save what `learn` has noted, and return whether it had changed."""

@@ -69,6 +69,17 @@ async def test_a_member_keeps_its_own_later_record_of_forcing(tmp_path: Path) ->
     assert Evidence(tmp_path, own).added_to(own).forcing == Forcing(later.removed, later.log_end, earlier)
 
 
+def test_a_learner_replaces_the_record_of_a_member_that_a_later_forcing_left_behind(tmp_path: Path) -> None:
+    """The learner has not applied the removals yet, so it takes m2 for a peer."""
+    first = Forcing(frozenset({1}), LogEnd(2, 50))
+    second = Forcing(frozenset({1, 3}), LogEnd(3, 60), first)
+    learner, left_behind = running_report(3), running_report(2, forcing=first)
+    evidence = Evidence(tmp_path, learner)
+    for reports in ((left_behind,), (left_behind, running_report(1, forcing=second)), (left_behind,)):
+        evidence.learn(learner, Survey(reports))
+    assert evidence.added_to(learner).forcing == second
+
+
 async def test_forcing_again_still_protects_the_entries_that_the_first_forcing_lacked(tmp_path: Path) -> None:
     """The first forcing left m0 behind and the second m2, at a later term than any in m0's log."""
     forced = running_report(1, term=4, removed=frozenset({1, 3}), is_leader=True)
