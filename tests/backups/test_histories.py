@@ -113,11 +113,19 @@ def test_a_restored_cluster_continues_the_backups_without_the_alarms(tmp_path):
     assert run_backup("check", tmp_path) == 0
 
 
-@pytest.mark.skipif(not all(map(shutil.which, ["curl", "timeout"])), reason="needs curl and timeout")
-def test_the_manuals_drill_serves_the_newest_backup_and_changes_no_file(member, tmp_path):
+@pytest.mark.skipif(not shutil.which("timeout"), reason="needs timeout")
+@pytest.mark.parametrize("has_authentication", [False, True])
+def test_the_manuals_drill_serves_the_newest_backup_and_changes_no_file(has_authentication, tmp_path):
     section = (ROOT / "docs" / "backup.md").read_text(encoding="utf-8").split("\n## ")[1]
     commands = moved("\n".join(re.findall(r"^    (.*)", section, re.MULTILINE)), own_address())
-    assert take(member, tmp_path / "backups") == 0
+    with dualmode.Member() as member, member.client() as etcd:
+        etcd.put("a", "1")
+        if has_authentication:
+            etcd.users.add("root", "secret")
+            etcd.users.add_role("root")
+            etcd.users.grant_role("root", "root")
+            etcd.users.enable()
+        assert take(member, tmp_path / "backups", *(["--user", "root:secret"] if has_authentication else [])) == 0
     before = {path: path.read_bytes() for path in (tmp_path / "backups").iterdir()}
     environment = operators_environment(tmp_path) | {"TMPDIR": str(tmp_path), "no_proxy": "*"}
     command = ["timeout", "120", "bash", "-e", "-c", f"trap 'kill $! 2>/dev/null || true' EXIT\n{commands}"]
