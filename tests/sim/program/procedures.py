@@ -507,6 +507,7 @@ class Operator:
         was_cut, world.on_paused_entry = world.on_paused_entry is not cut, lambda _: None
         if was_cut:
             await until(lambda: member.process is None)
+            world.pairs.excuse_all()  # Entries that were committed but not yet applied are lost.
             directory = member.volume.files.directory(parent)
             directory.names["wal"] = directory.disk["wal"] = older_log
             member.flags.append(_FORCE)
