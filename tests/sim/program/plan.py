@@ -102,6 +102,11 @@ class Plan:
         """Whether members leave connections open, whatever their age."""
         return not any("connection-age" in flag for flag in self.member_flags)
 
+    @property
+    def has_short_tokens(self) -> bool:
+        """Whether a token expires within seconds of its last use."""
+        return any("auth-token-ttl" in flag for flag in self.member_flags)
+
     def fork(self, purpose: str) -> random.Random:
         """Return a random generator that is independent of the others."""
         return random.Random(f"{self.seed} {purpose}")

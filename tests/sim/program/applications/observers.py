@@ -7,7 +7,7 @@ from typing import Any
 
 import trio
 
-from dualmode import CompactedError
+from dualmode import CompactedError, errors
 from dualmode.api import v3electionpb
 from dualmode.client.status import CallError
 from tests.sim.program.applications.application import Application
@@ -44,7 +44,9 @@ async def _observe_by_service(app: Application) -> None:
                 revision = await _first_led_at(app, v3electionpb.LeaderResponse.FromString(message).kv, revision)
     except CallError as error:
         app.client.cluster.note_failure(stream.server, stream.metadata, error)
-        raise
+        # A member checks the token for each new leader, and an observer does not use it in between.
+        if not (app.world.plan.has_short_tokens and error.message == errors.INVALID_AUTH_TOKEN.message):
+            raise
     finally:
         stream.cancel()
 
