@@ -28,6 +28,7 @@ LOADS: Final = {
     "Kubernetes-style Txn at 200/s, 3 watchers": Load("update", 3, "all", watchers=3, per_second=200),
     "Kubernetes-style Txn, 30 clients, 90 watchers": Load("update", 30, "all", watchers=90),
     "Keep-alive at the leader, 100 clients": Load("renew", 100, "leader"),
+    "Keep-alive at a follower, 1 client": Load("renew", 1, "follower"),
     "Keep-alive at a follower, 100 clients": Load("renew", 100, "follower"),
     "New TLS connection": Load("connect", 1, "all"),
 }
