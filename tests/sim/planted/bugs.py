@@ -3,7 +3,7 @@
 Where the code has been rewritten since, the replacement restores the wrong behaviour rather than the old text.
 
 Some fixes have no entry, because no mode can show their bugs. These need a real etcd member (entries that crash etcd or
-make it diverge), RocksDB's own behaviour, TLS, a measure of memory, or the threads and forks of the Python client.
+make it diverge), RocksDB's own behaviour, TLS, grpcio, a measure of memory, or the Python client's threads and forks.
 Nor does a mode read the advice in a log, take scheduled backups, or send hundreds of megabytes on one connection.
 """
 
@@ -20,6 +20,7 @@ _PAIRING: Final = "member/unattended/pairing.py"
 _LEASE_SERVICE: Final = "member/lease/service.py"
 
 _RARE: Final = "more than 1,000 seeds did not expose it"
+_NEEDS_ETCDS_ORDER: Final = "only etcd reorders the confirmation of a watch and the other responses"
 
 BUGS: Final = (
     # --- Raft and the replica -----------------------------------------------------------------------------------
@@ -115,6 +116,14 @@ BUGS: Final = (
         "index if hold is None else hold.needed_index",
         "index",
         missed="no check counts snapshots",
+    ),
+    Bug(
+        "last-voter-is-removed",
+        "member/state/cluster/conf_changes.py",
+        "if membership.is_only_voter(member_id):",
+        "if False:",
+        also=(("member/cluster/service.py", "self._replica.applier.membership.is_only_voter(member_id)", "False"),),
+        missed="one of 6,100 seeds exposed it before the fix, but that seed now takes another course",
     ),
     # --- The log and the disk -----------------------------------------------------------------------------------
     Bug(
@@ -263,6 +272,13 @@ BUGS: Final = (
         "pending.wait_until_readable",
         missed="the fast mode does not require keep-alives to succeed while a disk is slow",
     ),
+    Bug(
+        "leases-are-listed-at-once",
+        "member/lease/listing.py",
+        "if seeks % STEP_SEEKS == 0:",
+        "if False:",
+        also=(("member/lease/listing.py", "readable.end_after(key)", r'key + b"\0"'),),
+    ),
     # --- Authentication -----------------------------------------------------------------------------------------
     Bug(
         "snapshot-keeps-invalidated-tokens",
@@ -312,7 +328,38 @@ BUGS: Final = (
         "[watch.stream.client.send_now(part) for watch in upstream.members"
         " for part in response.addressed_above(watch.watch_id, watch.floor)]",
         mode="program",
-        missed="no seeds have been tried",
+    ),
+    Bug(
+        "long-key-cancels-quiet-watch",
+        "proxy/sharing/shared_stream.py",
+        "return error.message == COMPACTED.message",
+        "return False",
+        mode="program",
+        missed="only a dozen seeds that focus on watches have been tried",
+    ),
+    Bug(
+        "paused-watch-skips-events-as-it-joins",
+        "proxy/sharing/upstream_responses.py",
+        "if watch in watch.stream.paused:",
+        "if False:",
+        mode="program",
+        missed=_NEEDS_ETCDS_ORDER,
+    ),
+    Bug(
+        "late-progress-covers-a-recreated-watch",
+        "proxy/sharing/progress.py",
+        "if not all(map(self._covers, stream.watches.values())):",
+        "if False:",
+        mode="program",
+        missed=_NEEDS_ETCDS_ORDER,
+    ),
+    Bug(
+        "moved-watch-continues-at-another-cluster",
+        "proxy/sharing/watch_service.py",
+        " or shared.call.is_cluster_left",
+        "",
+        mode="program",
+        missed="the applications stop before the operator replaces the cluster",
     ),
     Bug(
         "compaction-cancels-a-moved-quiet-watch",
@@ -449,6 +496,22 @@ BUGS: Final = (
         "if ",
         mode="program",
         also=((_DECISION, "and own.log_end > accepted", "and False"),),
+    ),
+    Bug(
+        "only-the-forced-member-protects-a-longer-log",
+        "member/unattended/evidence.py",
+        "(self._forcing, *(report.forcing for report in peers))",
+        "(self._forcing,)",
+        mode="program",
+        missed="the operator always ends up forcing the longest log",
+    ),
+    Bug(
+        "second-forcing-forgets-the-first",
+        "member/unattended/evidence.py",
+        "replace(forcing, earlier=self._forcing)",
+        "forcing",
+        mode="program",
+        missed="no seed forces a cluster twice",
     ),
     Bug(
         "longest-log-never-learns-the-term",
