@@ -110,6 +110,8 @@ def _install_threads() -> None:
         return before
 
     signal.signal, signal.getsignal, signal.set_wakeup_fd = set_handler, get_handler, lambda *_, **__: -1
+    # trio raises a signal again if its receiver closes before the signal is read.
+    signal.raise_signal = lambda number: KERNEL.running.process.signal(number)
 
 
 def _install_sockets() -> None:
