@@ -38,6 +38,22 @@ def test_referenced_source_files_exist(page: Path) -> None:
     assert not [name for name in named if not any((ROOT / base / name).exists() for base in BASES)]
 
 
+#: For each row of the README's table, the benchmark's row and, for a latency, its column.
+README_RATIOS = {
+    "Median of 9 measures, 2 ms syncs": ("Median", "3 members, RTT 1 ms, sync 2 ms"),
+    "Median of 9 measures, 8 ms syncs": ("Median", "3 members, RTT 1 ms, sync 8 ms"),
+    "Put latency, 1 writer, 2 ms syncs": ("1 writer: Put, ms", "3 members, RTT 1 ms, sync 2 ms"),
+    "Puts per second, 32 writers, 2 ms syncs": ("32 writers: Puts/s", "3 members, RTT 1 ms, sync 2 ms"),
+    "Puts per second, 32 writers, 8 ms syncs": ("32 writers: Puts/s", "3 members, RTT 1 ms, sync 8 ms"),
+    "After the leader's process is killed": ("Leader killed: next Put, ms", "5 members, RTT 10 ms, sync 8 ms"),
+    "After the leader freezes": ("Leader frozen: next Put, ms", "5 members, RTT 10 ms, sync 8 ms"),
+    "Median of 12 loads": ("Median", None),
+    "Put at the leader, 1 client": ("Put at the leader, 1 client", None),
+    "Linearizable Range at a follower, 100 clients": ("Linearizable Range at a follower, 100 clients", None),
+    "Idle": ("Idle cluster, CPU ms per second", None),
+}
+
+
 def test_the_readmes_ratios_come_from_the_benchmarks_of_the_version_that_it_names() -> None:
     readme, benchmarks = ((ROOT / name).read_text(encoding="utf-8") for name in ("README.md", "docs/benchmarks.md"))
     [version] = re.findall(r"ratios of (dualmode \S+)", readme)
@@ -46,13 +62,16 @@ def test_the_readmes_ratios_come_from_the_benchmarks_of_the_version_that_it_name
         [[cell.strip(" *") for cell in line.split("|")[1:-1]] for line in table.splitlines()]
         for table in re.findall(r"(?m)(?:^\|.*\n)+", sections)
     ]
-    # Most tables have a column of ratios for each build. The latency benchmark has a table for each.
-    measured = {(row[-3], row[-1]) for table in tables if table[0][-1] == "Ratio" for row in table}
-    compiled, plain = (table for table in tables if table[0][0].endswith(", ratio"))
-    measured |= {pair for rows in zip(compiled, plain, strict=True) for pair in zip(*rows, strict=True)}
-    quoted = set(re.findall(r"\| ([\d.]+) \| ([\d.]+) \|$", readme, re.MULTILINE))
-    assert quoted
-    assert quoted <= measured
+    [cpu] = (table for table in tables if table[0][0].startswith("CPU"))
+    latencies = [table for table in tables if table[0][0].endswith(", ratio")]  # compiled, then plain
+
+    def measured(row_name: str, condition: str | None) -> tuple[str, ...]:
+        if condition is None:
+            return next((row[-3], row[-1]) for row in cpu if row[0] == row_name)
+        return tuple(row[table[0].index(condition)] for table in latencies for row in table if row[0] == row_name)
+
+    quoted = re.findall(r"^\| (.+) \| ([\d.]+) \| ([\d.]+) \|$", readme, re.MULTILINE)
+    assert quoted == [(label, *measured(*source)) for label, source in README_RATIOS.items()]
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)

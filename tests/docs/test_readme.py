@@ -18,24 +18,33 @@ serve() {
     until grep -q 'ready to serve client requests' $log; do kill -0 $! || { cat $log >&2; exit 1; }; sleep 0.1; done
 }
 """
-#: The Makefile's targets are tested with the installation, because they create an environment.
-BEFORE_THE_PROXY = "serve dualmode member\ndualmode ctl put hello world\n"
+#: Ctrl-C, for the last server.
+INTERRUPT = "kill -INT $!; wait $! || true; grep -q 'received signal; shutting down' $log\n"
 
 
 def commands_under(heading):
     section = (ROOT / "README.md").read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    commands = "".join(re.findall(r"^    (.*\n)", section, re.MULTILINE)).replace("make proxy", "dualmode proxy")
+    commands = "".join(re.findall(r"^    (.*\n)", section, re.MULTILINE))
+    # The Makefile's targets are tested with the installation, because they create an environment.
+    commands = re.sub(r"^make (?=member|proxy)", "dualmode ", commands, flags=re.MULTILINE)
+    commands = re.sub(r"^make .*\n", "", commands, flags=re.MULTILINE)
     return re.sub(r"^(?=dualmode (member|proxy))", "serve ", commands, flags=re.MULTILINE)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("heading", "before", "output"), [("Proxy", BEFORE_THE_PROXY, "hello\nworld\n"), ("TLS", "", "OK\n")]
+    ("heading", "before", "output"),
+    [
+        ("Proxy", "", "hello\nworld\n"),
+        ("TLS", INTERRUPT, "OK\n"),
+    ],
+    ids=["Proxy", "TLS"],
 )
-def test_the_commands_of_a_section_work(tmp_path, heading, before, output):
+def test_the_commands_of_a_section_work_after_the_quick_start(tmp_path, heading, before, output):
     shutil.copytree(ROOT / "conf", tmp_path / "conf")
-    script = SET_UP + before + commands_under(heading)
+    script = SET_UP + commands_under("Quick start") + before + commands_under(heading)
     command = ["timeout", "--signal=KILL", "120", *unshare_command(), "bash", "-exc", script]
     result = subprocess.run(command, cwd=tmp_path, env=operators_environment(tmp_path), capture_output=True, text=True)
     assert result.returncode == 0, result.stderr[-3000:]
-    assert result.stdout.endswith(output)
+    assert result.stdout.startswith("OK\nhello\nworld\n")
+    assert result.stdout.removeprefix("OK\nhello\nworld\n").endswith(output)

@@ -1,5 +1,6 @@
 """The manual's install commands work as written in a fresh clone, and their result works outside it."""
 
+import contextlib
 import os
 import re
 import shutil
@@ -11,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.embed.member import wait_until
-from tests.interop.processes import environment, free_port, is_http_ok
+from tests.interop.processes import environment, free_port, is_http_ok, is_listening
 
 ROOT = Path(__file__).parents[2]
 TIMEOUT_SECONDS = 600
@@ -44,9 +45,9 @@ def test_each_install_command_of_the_manual_has_a_test():
 
 @pytest.fixture
 def clone(tmp_path):
-    """A git repository with the current state of the files that packages are built from."""
+    """A git repository with the current state of the files that packages and make targets need."""
     directory = tmp_path / "clone"
-    for name in ("dualmode", "packages", "requirements"):
+    for name in ("dualmode", "packages", "requirements", "tools"):
         shutil.copytree(ROOT / name, directory / name, ignore=shutil.ignore_patterns("__pycache__"))
     for file in (file for file in ROOT.iterdir() if file.is_file() and file.name != ".git"):
         shutil.copy(file, directory)
@@ -84,21 +85,37 @@ def fake_pythons(directory, **targets):
     return new_users_environment() | {"PATH": f"{directory}:{os.environ['PATH']}", "PYTHON": ""}
 
 
-@pytest.mark.slow
-@pytest.mark.plain
-def test_make_member_finds_a_supported_python_and_serves(clone, tmp_path):
-    variables = fake_pythons(tmp_path / "bin", **{"python3.12": sys.executable})
-    port = free_port()
-    urls = f"--listen-client-urls=http://127.0.0.1:{port} --advertise-client-urls=http://127.0.0.1:{port}"
-    command = ["make", "member", f"ARGS={urls} --listen-peer-urls=http://127.0.0.1:{free_port()}"]
-    with subprocess.Popen(command, cwd=clone, env=variables, start_new_session=True) as make:
+@contextlib.contextmanager
+def making(target, arguments, is_serving, **options):
+    """Run a make target that starts servers, from when they serve until the end of the block."""
+    with subprocess.Popen(["make", target, f"ARGS={arguments}"], start_new_session=True, **options) as make:
         try:
-            wait_until(lambda: make.poll() or is_http_ok("127.0.0.1", port, "/health"), TIMEOUT_SECONDS, "it serves")
+            wait_until(lambda: make.poll() is not None or is_serving(), TIMEOUT_SECONDS, f"make {target} serves")
             assert make.poll() is None
+            yield
         finally:
             if make.poll() is None:
                 os.killpg(make.pid, signal.SIGINT)
-    assert (clone / "default.etcd").is_dir()
+
+
+@pytest.mark.slow
+@pytest.mark.plain
+def test_make_finds_a_supported_python_and_runs_a_member_a_proxy_and_a_cluster(clone, tmp_path):
+    options = {"cwd": clone, "env": fake_pythons(tmp_path / "bin", **{"python3.12": sys.executable})}
+    member, peer, proxy, *ports = (free_port() for _ in range(9))
+    url = f"http://127.0.0.1:{member}"
+    member_flags = (
+        f"--listen-client-urls={url} --advertise-client-urls={url} --listen-peer-urls=http://127.0.0.1:{peer}"
+    )
+    proxy_flags = f"--endpoints={url} --listen-addr=127.0.0.1:{proxy}"
+    with (
+        making("member", member_flags, lambda: is_http_ok("127.0.0.1", member, "/health"), **options),
+        making("proxy", proxy_flags, lambda: is_http_ok("127.0.0.1", proxy, "/health"), **options),
+    ):
+        assert (clone / "default.etcd").is_dir()
+    cluster_flags = "--client-ports {} {} {} --peer-ports {} {} {}".format(*ports)
+    with making("cluster", cluster_flags, lambda: all(map(is_listening, ports)), **options):
+        assert (clone / "cluster.etcd").is_dir()
 
 
 @pytest.mark.parametrize("target", ["member", "test"])

@@ -1,5 +1,6 @@
 """The cluster scenarios at a small scale. `python -m tests.interop.clusters` runs them at full size."""
 
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -23,4 +24,5 @@ def test_a_cluster_scenario_passes_at_a_small_scale(name: str, tmp_path: Path) -
 @pytest.mark.slow
 def test_a_cluster_scenario_passes_with_etcd_3_4(name: str, tmp_path: Path) -> None:
     """These scenarios mix etcd and dualmode members in one cluster, and raise if a check fails."""
+    assert "Version: 3.4." in subprocess.check_output([DEBIAN_ETCD, "--version"], text=True)
     SCENARIOS[name](tmp_path, SCALE / 3, print, etcd="etcd-3.4")

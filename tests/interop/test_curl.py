@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -11,7 +12,7 @@ from tests.interop.grpc_client import connect, reset_servers
 from tests.interop.json_client import b64
 from tests.interop.server_pool import ServerPool
 from tests.interop.server_under_test import IS_DUALMODE, TARGET
-from tests.interop.servers import Server
+from tests.interop.servers import Server, start_proxy
 
 pytestmark = [
     pytest.mark.interop,
@@ -176,3 +177,17 @@ def test_cross_origin_headers_match_etcd(servers: tuple[Server, Server], protoco
     expected = curl(etcd, "http/1.1", "/version", None, "--header", "Origin: http://example.org").headers
     response = curl(tested, protocol, "/version", None, "--header", "Origin: http://example.org").headers
     assert [response.get(name) for name in names] == [expected.get(name) for name in names]
+
+
+@pytest.mark.slow
+def test_a_proxy_serves_json_metrics_and_health(server_pool: ServerPool, protocol: str, tmp_path: Path) -> None:
+    tls = server_pool.certificates() if protocol in ("https/1.1", "h2") else None
+    with start_proxy(tmp_path, server_pool.etcd().url, tls) as proxy:
+        put, metrics, health = responses = [
+            curl(proxy, protocol, path, body)
+            for path, body in (("/v3/kv/put", PUT), ("/metrics", None), ("/health", None))
+        ]
+    assert {(one.status, one.version) for one in responses} == {(200, "2" if protocol in ("h2c", "h2") else "1.1")}
+    assert int(put.json()["header"]["revision"]) > 1
+    assert b"# TYPE " in metrics.body
+    assert health.json()["health"] == "true"
