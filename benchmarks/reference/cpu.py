@@ -51,7 +51,7 @@ def main(programs: list[str], generator: str | None, only: str, seconds: float, 
             label(program): stack.enter_context(deployed([program] * 3, Path(root, str(number))))
             for number, program in enumerate(programs)
         }
-        idle, costs, memory = _idle_cost(clusters, 4 * seconds), {}, dict.fromkeys(clusters, 0.0)
+        idle, costs, memory = _idle_cost(clusters, 12 * seconds), {}, dict.fromkeys(clusters, 0.0)
         for number, name in enumerate(names, 1):
             click.echo(f"{number}/{len(names)} {name}, from {source}", err=True)
             costs[name] = _measure(LOADS[name], clusters, seconds, repetitions, go_program)
@@ -67,7 +67,8 @@ def render(figures: dict[str, Rows]) -> str:
 
 def _idle_cost(clusters: dict[str, Deployment], seconds: float) -> Row:
     """Return the CPU milliseconds per second of each cluster without clients."""
-    time.sleep(seconds / 2)  # Let the start-up work finish.
+    # The cluster that started last is busy for about 3 s more, and etcd has periodic work every 4 s.
+    time.sleep(seconds / 2)
     before = {name: cluster.cpu_seconds() for name, cluster in clusters.items()}
     time.sleep(seconds)
     return {name: (cluster.cpu_seconds() - before[name]) / seconds * 1e3 for name, cluster in clusters.items()}
