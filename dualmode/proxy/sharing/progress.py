@@ -1,9 +1,10 @@
 """Progress requests of several clients on one upstream watch stream.
 
 A member drops a progress request while any watch is behind, so responses cannot be matched to requests exactly. They do
-keep their order: the n-th response answers the n-th request or a later one. A client receives only a response that is
-certain to answer its own request or a later one. A request that is unanswered after a second counts as dropped;
-otherwise each dropped request would delay all later ones.
+keep their order: the n-th response answers the n-th request or a later one. A client receives a response that answers
+its own request or a later one. A request that is unanswered after a second counts as dropped; otherwise each dropped
+request would delay all later ones. If its response was only late, a client can receive it for a later request. It is
+still true, but may name a revision from before that request.
 
 A response covers only the watches that the member had created before it, and etcd's confirmation of a watch can
 overtake an earlier response. A client therefore waits for a response that certainly covers all its watches. That
@@ -74,7 +75,7 @@ class Progress:
         self._send(request.SerializeToString())
 
     def on_progress_response(self, response: Response, streams: Iterable[ClientStream]) -> None:
-        """Send a progress response to each client whose request it certainly answers."""
+        """Send a progress response to each client whose request it answers."""
         self._requests_settled = min(self._requests_settled + 1, self.requests_sent)
         self._responses_received += 1
         self.revision = response.revision
