@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import replace
 from functools import partial
 
 import trio
 
+from dualmode import datadir
 from dualmode.config.settings import MemberSettings
 from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.edge.tls import ClientTlsOptions
@@ -21,9 +23,9 @@ from dualmode.member.replica.open_member import Bootstrap
 from dualmode.member.replica.start_checks import check_has_never_run
 from dualmode.member.server import MemberServer
 from dualmode.member.state.identity import member_id
-from dualmode.member.unattended.progress_record import drop_pair
-from dualmode.member.unattended.reporter import empty_report, running_report
-from dualmode.member.unattended.reports import Report
+from dualmode.member.unattended import forcing, progress_record
+from dualmode.member.unattended.reporter import empty_report, running_report, starting_report
+from dualmode.member.unattended.reports import LogEnd, Report
 from dualmode.peer.client import PeerClient
 from dualmode.raft import Message
 from dualmode.serving import Serving
@@ -59,6 +61,9 @@ class Unsupervised:
         self._empty = empty_report(settings)
         self._member = member
         self._data_dirs = data.data_dirs
+        if record := progress_record.read_progress(settings.member_dir, self.report().data_identity).forcing:
+            own = starting_report(self._empty, data.member, data.data_dirs, settings.core.max_learners)
+            self._empty = replace(self._empty, forcing=replace(own, forcing=record).finished_forcing())
 
     def admits(self, message: Message) -> bool:
         return True
@@ -94,12 +99,18 @@ class ManualStarter:
         return nullcontext()
 
     async def prepare(self, serving: Serving, client: PeerClient) -> Opened:
-        return await open_data(self._settings, client, await _bootstrap(self._settings, serving, client), self._lock)
+        settings = self._settings
+        bootstrap = await _bootstrap(settings, serving, client)
+        # The other members of an unattended cluster need the record, or they would give up longer logs.
+        if (settings.member_dir / progress_record.NAME).exists() and forcing.is_flag_pending(settings):
+            datadir.identify(datadir.read_listing(settings.data_dir, settings.wal_dir))
+            forcing.save_record(settings, empty_report(settings), LogEnd())
+        return await open_data(settings, client, bootstrap, self._lock)
 
     def supervise(self, member: MemberServer, data: Opened) -> Unsupervised:
         supervision = Unsupervised(self._settings, member, data)
         # A manual member ignores no peer, so a pair from an unattended run would vouch for too much in a later one.
-        drop_pair(self._settings.member_dir, supervision.report().data_identity)
+        progress_record.drop_pair(self._settings.member_dir, supervision.report().data_identity)
         return supervision
 
 

@@ -323,6 +323,77 @@ def test_a_longer_log_is_given_up_for_a_forced_cluster_only_on_request(site: Sit
     assert not site.has(0, "last")
 
 
+FORCE = ("--force-new-cluster",)
+
+
+def assert_waits_to_give_up_its_log(site: Site, number: int) -> None:
+    site.wait_for_reason(number, "join-anyway")
+    assert not (site.data_dir(number) / "member.old").exists()
+
+
+def test_a_member_that_is_newer_than_the_forced_copy_neither_leads_nor_gives_up_its_log(site: Site) -> None:
+    site.bootstrap()
+    site.stop(0)
+    shutil.copytree(site.data_dir(0), site.directory / "copy")
+    site.launch(0)
+    site.kill(1)
+    shutil.rmtree(site.data_dir(1))
+    site.launch(1)  # It gets an ID that the copy lacks.
+    site.wait_for_voters(0, 1, 2)
+    site.put(1, "newer")
+    site.kill(0, 1, 2)
+    for number in (0, 2):
+        shutil.rmtree(site.data_dir(number))
+    (site.directory / "copy").rename(site.data_dir(0))
+    site.launch(0, flags=FORCE)
+    site.launch(2)
+    site.wait_for_voters(0, 2)
+    site.put(0, "forced")
+    site.launch(1)
+    assert_waits_to_give_up_its_log(site, 1)
+    site.kill(0)
+    site.launch(0)
+    assert site.has(0, "forced")
+    (site.data_dir(1) / "join-anyway").touch()
+    site.wait_for_voters(0, 1, 2)
+    assert site.has(1, "forced")
+    assert not site.has(1, "newer")
+
+
+def test_forcing_without_the_unattended_options_protects_a_longer_log_too(site: Site) -> None:
+    lose_m2_while_m1_is_behind(site)
+    site.launch(1, flags=FORCE, listed=True)
+    until(lambda: site.is_ready(1))
+    site.launch(0)
+    assert_waits_to_give_up_its_log(site, 0)
+
+
+def test_a_cluster_is_not_forced_until_its_record_is_saved(site: Site) -> None:
+    lose_m2_while_m1_is_behind(site)
+    member_dir = site.data_dir(1) / "member"
+    log = {path: path.read_bytes() for path in member_dir.glob("wal/*.wal")}
+    (member_dir / "progress.tmp").mkdir()
+    site.launch(1, flags=FORCE)
+    assert site.members[1].running.wait_for_exit() != 0
+    assert "progress.json" in site.members[1].running.log_path.read_text()
+    assert {path: path.read_bytes() for path in member_dir.glob("wal/*.wal")} == log
+
+
+def test_forcing_that_is_repeated_after_a_crash_still_protects_a_longer_log(site: Site) -> None:
+    """The second attempt finds a log that has grown by the first one's entries, beyond the end of m0's."""
+    lose_m2_while_m1_is_behind(site)
+    identity = site.data_dir(1) / "member" / "identity.json"
+    with_unused_flag = identity.read_bytes()
+    for _ in range(2):
+        identity.write_bytes(with_unused_flag)
+        site.launch(1, flags=FORCE)
+        until(lambda: site.is_ready(1))
+        site.kill(1)
+    site.launch(1, size=1)
+    site.launch(0)
+    assert_waits_to_give_up_its_log(site, 0)
+
+
 def test_members_that_all_lost_the_end_of_their_logs_advise_forcing(site: Site) -> None:
     site.bootstrap(flags=("--unsafe-no-fsync=false",))  # Only synced writes are missed.
     segments = [path for number in range(3) for path in site.data_dir(number).glob("member/wal/*.wal")]

@@ -87,9 +87,11 @@ def decide(own: Report, survey: Survey, discards_newer: bool = False) -> Decisio
 def find_defect(own: Report, survey: Survey) -> Abandon | None:
     """Return the decision to abandon this member's data, if another member's report shows that it is obsolete."""
     peers = survey.peers_of(own)
-    for report in (own, *peers):
-        # Evidence: a removal in this cluster's log. One that was forced is checked again before any data is moved.
-        if own.member_id in report.removed:
+    # A forced member counts even if the old cluster has removed its ID.
+    forced = [one for one in survey.reports if one.has_usable_data and one.accepted_from(own) is not None]
+    for report in (own, *peers, *filter(own.shares_history, forced)):
+        # Evidence: a removal in this cluster's log, or a forcing, which is checked again before any data is moved.
+        if report.has_left_behind(own):
             return Abandon(State.REMOVED, f"{report.name} reports that this member was removed from the cluster")
     for twin in _twins_of(own, survey):
         # Evidence: the member whose name the data bears is there too. Two members that swapped volumes are no twins.
@@ -258,7 +260,7 @@ def _keep_newer_log(own: Report, survey: Survey) -> Wait | None:
     if own.state is not State.REMOVED and not own.has_lost_log_end:
         return None
     for report in survey.reports:
-        accepted = report.forcing.accepted_from(own.member_id) if report.forcing else None
+        accepted = report.accepted_from(own)
         if accepted is not None and report.shares_history(own) and own.log_end > accepted:
             return Wait(advice.newer_than_forced(own, report, accepted))
     return None

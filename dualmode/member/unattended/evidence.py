@@ -8,7 +8,7 @@ from pathlib import Path
 import trio
 
 from dualmode.member.unattended.progress_record import Progress, merge_progress, read_progress, write_progress
-from dualmode.member.unattended.reports import Forcing, Pair, Report, Survey
+from dualmode.member.unattended.reports import Pair, Report, Survey
 from dualmode.member.unattended.vote_floor import NO_FLOOR, VoteFloor
 from dualmode.raft import Message, RawNode
 
@@ -22,8 +22,17 @@ class Evidence:
         self._saved = read_progress(member_dir, self._owner)
         self._reached = self._saved.reached
         self._forcing = self._saved.forcing
+        #: The members that this one's peers have listed.
+        self._listed: set[int] = set()
         self._ignored_id = self._saved.pair.absent_id if self._saved.pair else 0
         self.floor: VoteFloor = NO_FLOOR
+
+    def admits_unlisted(self, member_id: int) -> bool:
+        """Return whether a sender that this member does not list yet may take part in its Raft group.
+
+        After a forcing, it could be a member of the old cluster, whose entries would be mixed with the new one's.
+        """
+        return self._forcing is None or member_id in self._listed
 
     def admits(self, message: Message, node: RawNode) -> bool:
         """Return whether `node` may receive `message`."""
@@ -36,17 +45,23 @@ class Evidence:
             reached[member_id] = max(index, reached.get(member_id, 0))
         return replace(report, reached=reached, pair=self._saved.pair, forcing=self._forcing)
 
-    def learn(self, own: Report, survey: Survey) -> None:
-        """Note how far the other members have got, and whether the cluster was forced.
+    def forget_unfinished_forcing(self, own: Report) -> None:
+        """Drop the records of starts that ended before they had removed the other members."""
+        self._forcing = self.added_to(own).finished_forcing()
 
-        Both are saved with the next change or by `save`.
+    def learn(self, own: Report, survey: Survey) -> None:
+        """Note who the other members are, how far they have got, and whether the cluster was forced.
+
+        This is saved with the next change or by `save`.
         """
         peers = survey.peers_of(own)
         self._reached = merge_progress(own, peers)
-        # A member that was left behind may return while the forced one is absent. Removed members accumulate, so the
-        # record that names most is the latest.
-        records = filter(None, (self._forcing, *(report.forcing for report in peers)))
-        self._forcing = max(records, key=lambda record: len(record.removed), default=None)
+        # Only a member that has applied its own addition has a member list of the forced cluster, and not of the old.
+        added = [report for report in peers if report.lists(report.member_id)]
+        self._listed.update(member.id for report in added for member in report.members)
+        if self._forcing is None:
+            joined = (one for one in added if one.lists(own.member_id) and one.accepted_from(own) is None)
+            self._forcing = next((one.forcing for one in joined if one.forcing), None)
 
     async def save(self) -> bool:
         """Save what `learn` has noted, and return whether it had changed."""
@@ -62,12 +77,6 @@ class Evidence:
             self._ignored_id = pair.absent_id
         await self._write(replace(self._saved, pair=pair))
         self._ignored_id = self._saved.pair.absent_id if self._saved.pair else 0
-
-    async def set_forcing(self, forcing: Forcing) -> None:
-        """Save what --force-new-cluster has just discarded, together with the record of any earlier forcing."""
-        self._forcing = replace(forcing, earlier=self._forcing)
-        await self._write(replace(self._saved, pair=None))
-        self._ignored_id = 0
 
     async def _write(self, progress: Progress) -> None:
         progress = replace(progress, reached=self._reached, forcing=self._forcing)

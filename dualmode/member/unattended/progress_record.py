@@ -11,12 +11,14 @@ from dataclasses import field, replace
 from pathlib import Path
 from typing import Final
 
+from dualmode.errors import StorageError
 from dualmode.member.replica.data_dir_record import has_valid_checksum, with_checksum
 from dualmode.member.unattended.reports import Forcing, Pair, Report
 from dualmode.raft import RawNode
 from dualmode.runtime import log
 from dualmode.runtime.directories import sync_directory, write_durably
 from dualmode.runtime.frozen import frozen
+from dualmode.storage.failures import classify
 
 NAME: Final = "progress.json"
 
@@ -74,11 +76,8 @@ def drop_pair(member_dir: Path, owner: str) -> None:
         write_progress(member_dir, owner, replace(progress, pair=None))
 
 
-def write_progress(member_dir: Path, owner: str, progress: Progress) -> bool:
-    """Replace the record, and return whether the previous one is gone. A failure, usually a full disk, is logged.
-
-    A record that cannot be replaced is deleted, because an outdated pair would vouch for too much after a restart.
-    """
+def replace_progress(member_dir: Path, owner: str, progress: Progress) -> None:
+    """Replace the record atomically and durably. Raises `StorageError`."""
     fields = {
         "reached": {f"{member_id:x}": index for member_id, index in sorted(progress.reached.items())},
         "owner": owner,
@@ -88,7 +87,22 @@ def write_progress(member_dir: Path, owner: str, progress: Progress) -> bool:
     try:
         write_durably(member_dir / NAME, with_checksum(fields))
     except OSError as error:
+        raise classify("write", member_dir / NAME, error) from error
+
+
+def write_progress(member_dir: Path, owner: str, progress: Progress) -> bool:
+    """Replace the record, and return whether no previous pair remains. A failure, usually a full disk, is logged.
+
+    A record that cannot be replaced is deleted, because an outdated pair would vouch for too much after a restart.
+    One with a forcing and no pair is kept.
+    """
+    try:
+        replace_progress(member_dir, owner, progress)
+    except StorageError as error:
         _log.warning("cannot save the progress of the other members; retrying at the next change", error=str(error))
+        saved = read_progress(member_dir, owner)
+        if saved.forcing and not saved.pair:
+            return True
         try:
             (member_dir / NAME).unlink(missing_ok=True)
             sync_directory(member_dir)

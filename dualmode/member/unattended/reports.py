@@ -65,29 +65,34 @@ class Pair:
 
 @frozen
 class Forcing:
-    """The members that --force-new-cluster left behind, and the longest of their logs that it knowingly replaced."""
+    """The members that --force-new-cluster removed, and the longest of the other logs that it knowingly replaced.
+
+    The forced member and all that join it hold this record, so it also tells their history from the old cluster's.
+    """
 
     removed: frozenset[int]
     log_end: LogEnd
     #: The record of the previous time that this cluster was forced.
     earlier: Forcing | None = None
+    #: A random value, because the same copy of a volume can be forced twice.
+    id: str = ""
 
-    def accepted_from(self, member_id: int) -> LogEnd | None:
-        """Return `log_end` of the forcing that left this member behind, or None if none did."""
-        accepted = self.earlier.accepted_from(member_id) if self.earlier else None
-        return self.log_end if accepted is None and member_id in self.removed else accepted
+    @property
+    def history(self) -> list[Forcing]:
+        """The records of all times that this cluster was forced, oldest first."""
+        return [*self.earlier.history, self] if self.earlier else [self]
 
     def to_json(self) -> list[Any]:
         """Return the form in which the record is sent and saved."""
-        return [sorted(self.removed), list(self.log_end), self.earlier and self.earlier.to_json()]
+        return [sorted(self.removed), list(self.log_end), self.earlier and self.earlier.to_json(), self.id]
 
     @classmethod
     def from_json(cls, fields: Any) -> Forcing | None:
         """Create a record from the result of `to_json`, unless `fields` is None."""
         if fields is None:
             return None
-        earlier = cls.from_json(fields[2]) if len(fields) > 2 else None  # An older record has two fields.
-        return cls(frozenset(map(int, fields[0])), LogEnd(*map(int, fields[1])), earlier)
+        removed, log_end, earlier, forcing_id = [*fields, None, None][:4]  # An older record has fewer fields.
+        return cls(frozenset(map(int, removed)), LogEnd(*map(int, log_end)), cls.from_json(earlier), forcing_id or "")
 
 
 @frozen
@@ -162,9 +167,43 @@ class Report:
         return theirs is not None and self.data_dirs.get(other.member_id) == theirs
 
     def shares_history(self, other: Report) -> bool:
-        """Return whether both are of one cluster. A restored cluster can have the lost one's IDs, but not its data."""
+        """Return whether both are of one cluster. A restored cluster can have the lost one's IDs, but not its data.
+
+        Members that were forced separately have become two clusters.
+        """
+        if _missed_forcings(self, other) and _missed_forcings(other, self):
+            return False
         both = {self.member_id, other.member_id} & self.data_dirs.keys() & other.data_dirs.keys()
         return self.cluster_id == other.cluster_id and all(self.data_dirs[one] == other.data_dirs[one] for one in both)
+
+    def lists(self, member_id: int) -> bool:
+        """Return whether this member's list of members has `member_id`."""
+        return any(member.id == member_id for member in self.members)
+
+    def knows(self, member_id: int) -> bool:
+        """Return whether `member_id` is among the current or the removed members."""
+        return self.lists(member_id) or member_id in self.removed
+
+    def has_left_behind(self, other: Report) -> bool:
+        """Return whether this member's cluster has continued without `other`, by a removal or by forcing."""
+        return other.member_id in self.removed or _joined_old_cluster(other, self)
+
+    def accepted_from(self, other: Report) -> LogEnd | None:
+        """Return `log_end` of the forcing that left `other` behind, or None if none did."""
+        missed = _missed_forcings(other, self)
+        if not _joined_old_cluster(other, self):
+            missed = [one for one in missed if other.member_id in one.removed]
+        return missed[0].log_end if missed else None
+
+    def finished_forcing(self) -> Forcing | None:
+        """Return `forcing` without the records of starts that ended before they had removed the other members.
+
+        The member list must include the committed entries.
+        """
+        forcing = self.forcing
+        while forcing and self.lists(self.member_id) and any(map(self.lists, forcing.removed)):
+            forcing = forcing.earlier
+        return forcing
 
     def is_from(self, member: Member) -> bool:
         """Return whether this report comes from `member`, or from the process that has taken its place."""
@@ -246,6 +285,24 @@ class Report:
             raise ValueError(f"invalid report: {error!r}") from None
 
 
+def _missed_forcings(member: Report, forced: Report) -> list[Forcing]:
+    """Return the records of `forced` that `member` lacks, oldest first."""
+    held = member.forcing.history if member.forcing else []
+    return [one for one in forced.forcing.history if one not in held] if forced.forcing else []
+
+
+def _joined_old_cluster(member: Report, forced: Report) -> bool:
+    """Return whether `member` joined the old cluster after the state, lagging or copied, that was then forced."""
+    # A member that lists itself has applied its own addition, so it is not a learner that is still catching up.
+    if not _missed_forcings(member, forced) or not member.lists(member.member_id) or forced.knows(member.member_id):
+        return False
+    if member.size and forced.voter_ids == [forced.member_id]:
+        return True  # Only the sole voter could have admitted it, and an unattended member would have its record.
+    # It may have joined while `forced` was away, and lost its record. Along one log, no ID is ever forgotten.
+    knows_all = all(member.knows(one.id) for one in forced.members) and forced.removed <= member.removed
+    return not (knows_all and member.applied_index > forced.applied_index)
+
+
 @frozen
 class Survey:
     """The reports of the other members that responded, and a description of each host that did not."""
@@ -258,11 +315,7 @@ class Survey:
     def peers_of(self, own: Report) -> list[Report]:
         """Return the reports of the members with usable data of the same cluster.
 
-        Removed members are left out, because after --force-new-cluster their history is no longer the cluster's.
+        Those that it has left behind do not count: after --force-new-cluster their history is no longer the cluster's.
         """
-        left_out = {own.member_id, *own.removed}
-        return [
-            report
-            for report in self.reports
-            if report.has_usable_data and report.shares_history(own) and report.member_id not in left_out
-        ]
+        others = (report for report in self.reports if report.has_usable_data and report.member_id != own.member_id)
+        return [report for report in others if report.shares_history(own) and not own.has_left_behind(report)]

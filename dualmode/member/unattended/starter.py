@@ -8,7 +8,6 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn
 
@@ -48,7 +47,7 @@ from dualmode.member.unattended.decision import (
 from dualmode.member.unattended.evidence import Evidence
 from dualmode.member.unattended.overrides import Override
 from dualmode.member.unattended.reporter import starting_report
-from dualmode.member.unattended.reports import Forcing, LogEnd, Report, State, Survey
+from dualmode.member.unattended.reports import LogEnd, Report, State, Survey
 from dualmode.member.unattended.standing import Standing
 from dualmode.member.unattended.supervisor import Supervisor
 from dualmode.member.unattended.surveyor import Surveyor
@@ -178,7 +177,8 @@ class UnattendedStarter:
         return own, survey
 
     async def _inspect(self) -> Report:
-        return await trio.to_thread.run_sync(partial(forcing.inspect_data, self._settings, self._standing.empty))
+        with lock_if_exists(self._settings.member_dir):
+            return await trio.to_thread.run_sync(forcing.inspect_data, self._settings, self._standing.empty)
 
     async def _use_existing(self, surveyor: Surveyor, client: PeerClient) -> Opened | None:
         """Open the existing data and wait for its witnesses. Return None if there is no usable data."""
@@ -192,7 +192,9 @@ class UnattendedStarter:
             return None
         try:
             datadir.identify(datadir.read_listing(settings.data_dir, settings.wal_dir))
-            discarded = await self._confirm_forcing(surveyor) if forcing.is_flag_pending(settings) else LogEnd()
+            if forcing.is_flag_pending(settings) and (accepted := await self._confirm_forcing(surveyor)) is not None:
+                with lock_if_exists(settings.member_dir):
+                    await trio.to_thread.run_sync(forcing.save_record, settings, standing.empty, accepted)
             data = await open_data(settings, client, Bootstrap("", {}, ""))
         except (CorruptionError, IncompleteDataError) as error:
             standing.own = None
@@ -201,7 +203,7 @@ class UnattendedStarter:
             standing.abandon(State.DAMAGED, str(error))
             return None
         try:
-            defect = await self._clear(surveyor, data, discarded)
+            defect = await self._clear(surveyor, data)
         except BaseException:
             data.member.close()
             raise
@@ -213,11 +215,11 @@ class UnattendedStarter:
             data.member.close()
         return None
 
-    async def _confirm_forcing(self, surveyor: Surveyor) -> LogEnd:
+    async def _confirm_forcing(self, surveyor: Surveyor) -> LogEnd | None:
         """Wait while --force-new-cluster would do avoidable damage, and return the longest log that it replaces.
 
-        A refused flag is recorded as used. It would otherwise take effect as soon as the better member is missing for a
-        moment, and the other members would give up their newer data for this member's.
+        Returns None if the flag is refused, and records it as used. It would otherwise take effect as soon as the
+        better member is missing for a moment, and the other members would give up their newer data for this member's.
         """
         settings, standing, inspected = self._settings, self._standing, await self._inspect()
         inspected = Evidence(settings.member_dir, inspected).added_to(inspected)
@@ -237,19 +239,17 @@ class UnattendedStarter:
         while not has_quorum(survey) and not is_waived(own, survey):
             if Override.FORCE.take(settings.data_dir):
                 standing.own = replace(inspected, is_forcing=True)
-                forcing.set_flag_used(settings, False)
                 return max(report.log_end for report in (own, better, *forcing.survivors(own, survey)))
             self._waiting.note(advice.longer_log_visible(better))
             await self._pause()
             own, survey = await self._survey(surveyor)
-        return LogEnd()
+        return None
 
-    async def _clear(self, surveyor: Surveyor, data: Opened, discarded: LogEnd) -> Abandon | None:
+    async def _clear(self, surveyor: Surveyor, data: Opened) -> Abandon | None:
         """Wait until the open data may be used, or return why it must not be."""
         standing, own = self._standing, self._describe(data)
         evidence = self._evidence = Evidence(self._settings.member_dir, own)
-        if data.is_forced:
-            await evidence.set_forcing(Forcing(own.removed, discarded))
+        evidence.forget_unfinished_forcing(own)
         standing.own = evidence.added_to(own)
         if data.is_forced:
             return None

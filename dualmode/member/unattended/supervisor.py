@@ -73,7 +73,9 @@ class Supervisor:
 
     def admits(self, message: Message) -> bool:
         """Return whether the member may receive `message`."""
-        return self._evidence.admits(message, self._member.replica.node)
+        member, evidence = self._member, self._evidence
+        is_allowed = evidence.admits_unlisted(message.sender) or member.membership.get(message.sender) is not None
+        return is_allowed and evidence.admits(message, member.replica.node)
 
     def report(self) -> Report:
         """Return this member's current report."""

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from dualmode.member.unattended.decision import Join, Wait, decide
+from dualmode.member.unattended.decision import Join, Wait, decide, find_defect
 from dualmode.member.unattended.evidence import Evidence
 from dualmode.member.unattended.forcing import better_survivor
+from dualmode.member.unattended.progress_record import Progress, write_progress
 from dualmode.member.unattended.reports import Forcing, LogEnd, State, Survey
-from tests.member.unattended.reports import restarting_report, running_report
+from tests.member.unattended.reports import members, restarting_report, running_report
 
 
 @pytest.mark.parametrize(
@@ -55,38 +57,112 @@ async def test_the_other_members_protect_those_entries_while_the_forced_one_is_a
         assert "join-anyway" in decision.reason
 
 
-async def test_a_member_keeps_its_own_later_record_of_forcing(tmp_path: Path) -> None:
-    own, earlier, later = (
-        running_report(2),
-        Forcing(frozenset({8}), LogEnd(1, 9)),
-        Forcing(frozenset({9}), LogEnd(2, 50)),
-    )
-    evidence, survey = Evidence(tmp_path, own), Survey((running_report(1, forcing=earlier),))
-    evidence.learn(own, survey)
-    await evidence.set_forcing(later)
-    evidence.learn(own, survey)
-    await evidence.save()
-    assert Evidence(tmp_path, own).added_to(own).forcing == Forcing(later.removed, later.log_end, earlier)
+def cluster_of(*numbers: int, removed: tuple[int, ...] = (), **fields):
+    """Return the report of the first of these members, which lists them all and has removed the others."""
+    listed = tuple(members(9)[number] for number in numbers)
+    return running_report(numbers[0], members=listed, removed=frozenset(number + 1 for number in removed), **fields)
 
 
-def test_a_learner_replaces_the_record_of_a_member_that_a_later_forcing_left_behind(tmp_path: Path) -> None:
-    """The learner has not applied the removals yet, so it takes m2 for a peer."""
+#: m0 was forced while it knew m1 and m2.
+RECORD = Forcing(frozenset({2, 3}), LogEnd(2, 40))
+ALONE = cluster_of(0, removed=(1, 2), forcing=RECORD, is_leader=True)
+GROWN = cluster_of(0, 5, removed=(1, 2), forcing=RECORD, is_leader=True)
+
+
+@pytest.mark.parametrize(
+    ("forced", "other", "is_left_behind"),
+    [
+        pytest.param(ALONE, cluster_of(3, 0, 2, removed=(1,)), True, id="replaced one member of the old cluster"),
+        pytest.param(ALONE, cluster_of(3, 0, 4, removed=(1, 2), applied_index=99), True, id="replaced both"),
+        pytest.param(ALONE, cluster_of(3, 4, 2, removed=(0, 1)), True, id="replaced the forced member"),
+        pytest.param(ALONE, cluster_of(3, 0, 4, removed=(1, 2), applied_index=99, size=0), False, id="is manual"),
+        pytest.param(GROWN, cluster_of(3, 0, 4, removed=(1, 2), applied_index=99), True, id="lacks a new member"),
+        pytest.param(GROWN, cluster_of(3, 0, 5, removed=(1, 2), applied_index=99), False, id="joined, lost the record"),
+        pytest.param(GROWN, cluster_of(3, 0, 5, removed=(1, 2), forcing=RECORD), False, id="joined meanwhile"),
+        pytest.param(GROWN, running_report(3, members=members(3), applied_index=5), False, id="is catching up"),
+        pytest.param(replace(ALONE, forcing=None), cluster_of(3, 0, 2, removed=(1,)), False, id="was never forced"),
+    ],
+)
+def test_a_member_that_the_forced_one_never_knew_is_left_behind_unless_it_joined_later(
+    forced, other, is_left_behind: bool
+) -> None:
+    assert Survey((other,)).peers_of(forced) == ([] if is_left_behind else [other])
+    defect = find_defect(other, Survey((forced,)))
+    assert (defect and defect.state) == (State.REMOVED if is_left_behind else None)
+    decision = decide(replace(other, state=State.REMOVED), Survey((forced,)))
+    assert isinstance(decision, Wait if is_left_behind else Join)
+
+
+def test_a_forced_cluster_accepts_an_unlisted_sender_only_once_a_peer_lists_it(tmp_path: Path) -> None:
+    assert Evidence(tmp_path, GROWN).admits_unlisted(4)
+    write_progress(tmp_path, GROWN.data_identity, Progress(forcing=RECORD))
+    evidence = Evidence(tmp_path, GROWN)
+    old, new = cluster_of(3, 0, 2, removed=(1,)), cluster_of(5, 0, 6, removed=(1, 2), forcing=RECORD)
+    evidence.learn(GROWN, Survey((old, new)))
+    assert [evidence.admits_unlisted(member_id) for member_id in (4, 7)] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("own", "peer", "adopts"),
+    [
+        pytest.param(running_report(5, members=()), GROWN, True, id="it has joined"),
+        pytest.param(cluster_of(3, 0, 2, removed=(1,)), GROWN, False, id="it is not listed"),
+        pytest.param(running_report(1), running_report(0, forcing=RECORD), False, id="its removal is being replayed"),
+    ],
+)
+def test_only_a_member_of_the_forced_cluster_adopts_its_record(tmp_path: Path, own, peer, adopts: bool) -> None:
+    evidence = Evidence(tmp_path, own)
+    evidence.learn(own, Survey((peer,)))
+    assert evidence.added_to(own).forcing == (RECORD if adopts else None)
+
+
+@pytest.mark.parametrize(("own", "is_kept"), [(ALONE, True), (running_report(0), False)])
+def test_a_record_is_dropped_if_the_other_members_were_not_removed(tmp_path: Path, own, is_kept: bool) -> None:
+    write_progress(tmp_path, own.data_identity, Progress(forcing=RECORD))
+    evidence = Evidence(tmp_path, own)
+    evidence.forget_unfinished_forcing(own)
+    assert evidence.added_to(own).forcing == (RECORD if is_kept else None)
+
+
+async def test_the_record_survives_a_failed_save(tmp_path: Path) -> None:
+    write_progress(tmp_path, GROWN.data_identity, Progress(forcing=RECORD))
+    (tmp_path / "progress.tmp").mkdir()
+    evidence = Evidence(tmp_path, GROWN)
+    evidence.learn(replace(GROWN, reached={6: 50}), Survey())
+    assert await evidence.save()
+    assert Evidence(tmp_path, GROWN).added_to(GROWN).forcing == RECORD
+
+
+@pytest.mark.parametrize("fields", [[[2, 3], [2, 40]], [[2, 3], [2, 40], None], RECORD.to_json()])
+def test_every_saved_form_of_the_record_is_read(fields) -> None:
+    assert Forcing.from_json(fields) == RECORD
+
+
+def test_a_member_that_was_removed_after_the_forcing_joins_again_even_without_the_record() -> None:
+    leader = cluster_of(0, 5, removed=(1, 2, 6), forcing=RECORD, is_leader=True)
+    assert decide(cluster_of(6, 0, 5, removed=(1, 2), state=State.REMOVED), Survey((leader,))) == Join(leader)
+
+
+@pytest.mark.parametrize("state", [State.STARTING, State.REMOVED])
+@pytest.mark.parametrize(
+    "other",
+    [
+        cluster_of(1, 5, removed=(0, 2), forcing=Forcing(frozenset({1, 3}), LogEnd(9, 9)), is_leader=True),
+        cluster_of(5, 0, 6, removed=(1, 2), forcing=replace(RECORD, id="other"), is_leader=True),
+    ],
+    ids=["on another member", "on the same copy"],
+)
+def test_members_that_were_forced_separately_are_two_clusters(state: State, other) -> None:
+    decision = decide(replace(ALONE, state=state, is_leader=False), Survey((other,)))
+    assert "belongs to another one" in decision.reason
+
+
+def test_forcing_again_still_protects_the_entries_that_the_first_forcing_lacked() -> None:
+    """The first forcing left m0 behind and the second m2, at a later term than any in m0's log."""
     first = Forcing(frozenset({1}), LogEnd(2, 50))
     second = Forcing(frozenset({1, 3}), LogEnd(3, 60), first)
-    learner, left_behind = running_report(3), running_report(2, forcing=first)
-    evidence = Evidence(tmp_path, learner)
-    for reports in ((left_behind,), (left_behind, running_report(1, forcing=second)), (left_behind,)):
-        evidence.learn(learner, Survey(reports))
-    assert evidence.added_to(learner).forcing == second
-
-
-async def test_forcing_again_still_protects_the_entries_that_the_first_forcing_lacked(tmp_path: Path) -> None:
-    """The first forcing left m0 behind and the second m2, at a later term than any in m0's log."""
-    forced = running_report(1, term=4, removed=frozenset({1, 3}), is_leader=True)
-    await Evidence(tmp_path, forced).set_forcing(Forcing(frozenset({1}), LogEnd(2, 50)))
-    await Evidence(tmp_path, forced).set_forcing(Forcing(frozenset({1, 3}), LogEnd(3, 60)))
-    survey = Survey((Evidence(tmp_path, forced).added_to(forced),))
-    for number, accepted in ((0, LogEnd(2, 50)), (2, LogEnd(3, 60))):
-        ahead = LogEnd(accepted.term, accepted.last_index + 1)
-        assert isinstance(decide(running_report(number, state=State.REMOVED, log_end=accepted), survey), Join)
-        assert isinstance(decide(running_report(number, state=State.REMOVED, log_end=ahead), survey), Wait)
+    survey = Survey((running_report(1, term=4, removed=second.removed, is_leader=True, forcing=second),))
+    for number, held, accepted in ((0, None, LogEnd(2, 50)), (2, first, LogEnd(3, 60))):
+        own = running_report(number, state=State.REMOVED, log_end=accepted, forcing=held)
+        assert isinstance(decide(own, survey), Join)
+        assert isinstance(decide(replace(own, log_end=LogEnd(accepted.term, accepted.last_index + 1)), survey), Wait)
