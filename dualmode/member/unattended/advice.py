@@ -57,9 +57,14 @@ def until_pair_ends(pair: Pair, members: Sequence[Member]) -> str:
 
 def in_other_cluster(own: Report, other: Report) -> str:
     """Explain that `other` belongs to another cluster, which may have the same ID if it was restored or copied."""
+    which = (
+        "restored or forced separately, with the same ID"
+        if own.cluster_id == other.cluster_id
+        else f"{other.cluster_id:x}"
+    )
     return (
         f"this member's data belongs to cluster {own.cluster_id:x}, but {other.name} at --cluster-hosts belongs to "
-        f"another one ({other.cluster_id:x}). If it should not be there, correct --cluster-hosts. Otherwise choose "
+        f"another one ({which}). If it should not be there, correct --cluster-hosts. Otherwise choose "
         "the cluster to keep, and move aside the data directories of the other one's members"
     )
 

@@ -154,7 +154,7 @@ def test_a_member_that_was_removed_after_the_forcing_joins_again_even_without_th
 )
 def test_members_that_were_forced_separately_are_two_clusters(state: State, other) -> None:
     decision = decide(replace(ALONE, state=state, is_leader=False), Survey((other,)))
-    assert "belongs to another one" in decision.reason
+    assert "belongs to another one (restored or forced separately" in decision.reason
 
 
 def test_forcing_again_still_protects_the_entries_that_the_first_forcing_lacked() -> None:
