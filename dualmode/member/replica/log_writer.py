@@ -116,6 +116,11 @@ class LogWriter:
         return self._wal.written_bytes
 
     @property
+    def has_queued(self) -> bool:
+        """Whether a submitted write is not durable yet."""
+        return bool(self._queue)
+
+    @property
     def is_backlog_full(self) -> bool:
         """Whether so much waits for the disk that a leader must append no further proposals."""
         return self._queued_bytes >= BACKLOG_BYTES

@@ -165,6 +165,26 @@ async def test_writes_that_arrive_during_a_sync_share_the_next_one(tmp_path: Pat
         assert all(reply.is_over for reply in replies)
 
 
+async def test_the_next_sync_starts_before_the_previous_write_is_applied(tmp_path: Path) -> None:
+    """The disk would otherwise be idle while the member applies and responds."""
+    revisions = []
+
+    class ObservingDisk(HeldDisk):
+        async def sync(self, sync: Callable[[], None]) -> None:
+            if self.is_holding:
+                revisions.append(member.store.revision)
+            await super().sync(sync)
+
+    disk = ObservingDisk()
+    async with running_member(tmp_path, environment=disk.environment) as member:
+        await submit(member, PUT)
+        disk.is_holding, revision = True, member.store.revision
+        replies = [await put_and_settle(member) for _ in range(2)]
+        for _ in replies:
+            await disk.finish_sync()
+        assert (revisions, member.store.revision) == ([revision, revision], revision + 2)
+
+
 async def test_a_write_is_applied_although_the_next_one_finds_the_disk_full(tmp_path: Path) -> None:
     held, disk = HeldDisk(), FaultyDisk()
     async with running_member(tmp_path, disk=disk.calls, environment=held.environment) as member:
