@@ -5,6 +5,8 @@ The JSON is etcd's, because it appears in log entries (`ConfChange.context`), on
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterable
 from typing import Any
 
 from dualmode.api import etcdserverpb
@@ -57,3 +59,13 @@ class Member:
             clientURLs=self.client_urls,
             isLearner=self.is_learner,
         )
+
+
+def encode_members(members: Iterable[Member]) -> bytes:
+    """Return etcd's JSON for a list of members."""
+    return json.dumps([member.to_json() for member in members], separators=(",", ":")).encode()
+
+
+def decode_members(data: bytes) -> list[Member]:
+    """Return the members in the result of `encode_members`."""
+    return [Member.from_json(fields) for fields in json.loads(data)]

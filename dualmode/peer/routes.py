@@ -21,7 +21,7 @@ from dualmode.peer.codec import decode_message
 from dualmode.peer.data_dir_identity import MISMATCH
 from dualmode.peer.identity_headers import addressee_of, parse_id, response_fields, sender_of
 from dualmode.peer.interface import PEER_BODY_BYTES, PeerService
-from dualmode.peer.member import Member
+from dualmode.peer.member import Member, encode_members
 from dualmode.peer.member_state import STATE_PATH, WATCHES_PATH
 from dualmode.peer.outbound_stream import APPEND, MESSAGE, OutboundStream
 from dualmode.peer.responses import (
@@ -362,7 +362,7 @@ def _decoded(kind: Any, body: bytes) -> Any:
 
 
 def _members(members: list[Member]) -> bytes:
-    return _json([member.to_json() for member in members])
+    return encode_members(members) + b"\n"
 
 
 def _json(value: object) -> bytes:

@@ -17,7 +17,7 @@ from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS, Conne
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import identity
 from dualmode.member.state.cluster import conf_changes
-from dualmode.peer.member import Member
+from dualmode.peer.member import Member, decode_members
 from dualmode.raft import ConfChange
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
@@ -118,13 +118,10 @@ class ClusterService:
             self._respond_with_list(call)
 
     def _respond_with_list(self, call: Reply) -> None:
-        self._respond(call, etcdserverpb.MemberListResponse(members=self._messages()))
+        self._respond(call, etcdserverpb.MemberListResponse(members=_messages(self.members)))
 
     def _respond(self, call: Reply, response: Message) -> None:
         call.reply(self._replica.applier.headers.field(0) + bytes(response.SerializeToString()))
-
-    def _messages(self) -> list[etcdserverpb.Member]:
-        return [member.to_message() for member in self.members]
 
     # --- Changes ---------------------------------------------------------------------------------------------
 
@@ -166,15 +163,15 @@ class ClusterService:
             )
             raise
 
-    async def add_member(self, member: Member) -> None:
-        """Propose a member's addition and wait until it is applied. Raises `RpcError` if the change is refused."""
-        await self._change(conf_changes.add_change(self._next_change_id(), member))
+    async def add_member(self, member: Member) -> list[Member]:
+        """Add a member, and return the members after that change. Raises `RpcError` if it is refused."""
+        members = await self._change(conf_changes.add_change(self._next_change_id(), member))
         _log.info("added member", member_id=f"{member.id:x}", peer_urls=list(member.peer_urls))
+        return members
 
     async def _add(self, call: UnaryCall, member: Member) -> None:
-        await self.add_member(member)
-        response = etcdserverpb.MemberAddResponse(member=member.to_message(), members=self._messages())
-        self._respond(call, response)
+        members = await self.add_member(member)
+        self._respond(call, etcdserverpb.MemberAddResponse(member=member.to_message(), members=_messages(members)))
 
     def member_remove(self, call: UnaryCall, message: bytes) -> None:
         """Remove a member permanently. Fails with MEMBER_NOT_FOUND, NOT_ENOUGH_STARTED or UNHEALTHY."""
@@ -182,16 +179,17 @@ class ClusterService:
         self._check(lambda roster: roster.check_removal(member_id))
         call.spawn(self._remove, call, member_id)
 
-    async def remove_member(self, member_id: int) -> None:
-        """Propose a member's removal and wait until it is applied. Raises `RpcError` if the change is refused."""
+    async def remove_member(self, member_id: int) -> list[Member]:
+        """Remove a member, and return the members after that change. Raises `RpcError` if it is refused."""
         if self._replica.applier.membership.is_only_voter(member_id):  # The entry would crash etcd learners.
             raise errors.NOT_ENOUGH_STARTED
-        await self._change(conf_changes.remove_change(self._next_change_id(), member_id))
+        members = await self._change(conf_changes.remove_change(self._next_change_id(), member_id))
         _log.info("removed member", member_id=f"{member_id:x}")
+        return members
 
     async def _remove(self, call: UnaryCall, member_id: int) -> None:
-        await self.remove_member(member_id)
-        self._respond(call, etcdserverpb.MemberRemoveResponse(members=self._messages()))
+        members = await self.remove_member(member_id)
+        self._respond(call, etcdserverpb.MemberRemoveResponse(members=_messages(members)))
 
     def member_update(self, call: UnaryCall, message: bytes) -> None:
         """Change a member's peer URLs.
@@ -212,8 +210,8 @@ class ClusterService:
         return Member(known.id, tuple(sorted(self._normalize_urls(urls))), is_learner=known.is_learner)
 
     async def _update(self, call: UnaryCall, member: Member) -> None:
-        await self._change(conf_changes.update_change(self._next_change_id(), member))
-        self._respond(call, etcdserverpb.MemberUpdateResponse(members=self._messages()))
+        members = await self._change(conf_changes.update_change(self._next_change_id(), member))
+        self._respond(call, etcdserverpb.MemberUpdateResponse(members=_messages(members)))
 
     def member_promote(self, call: UnaryCall, message: bytes) -> None:
         """Promote a learner to a voter, forwarding the request to the leader if necessary.
@@ -225,8 +223,7 @@ class ClusterService:
 
     async def _promote(self, call: UnaryCall, member_id: int) -> None:
         members = await self.promote_or_forward(member_id, call.metadata.token)
-        messages = [member.to_message() for member in members]
-        self._respond(call, etcdserverpb.MemberPromoteResponse(members=messages))
+        self._respond(call, etcdserverpb.MemberPromoteResponse(members=_messages(members)))
 
     async def promote_or_forward(self, member_id: int, token: str | None = None) -> list[Member]:
         """Promote a learner here or through the leader, on behalf of `token`. Raises the errors of `member_promote`."""
@@ -262,14 +259,14 @@ class ClusterService:
             self._check_is_ready(member_id)
             if self._is_strict:
                 self.roster.check_promotion(member_id)
-            await self._change(conf_changes.promote_change(self._next_change_id(), member_id))
+            members = await self._change(conf_changes.promote_change(self._next_change_id(), member_id))
         except RpcError as error:
             reason = (error.message,)
             self.promotions_refused[reason] = self.promotions_refused.get(reason, 0) + 1
             raise
         self.promotions += 1
         _log.info("promoted member", member_id=f"{member_id:x}")
-        return self.members
+        return members
 
     def _check_is_ready(self, member_id: int) -> None:
         """Raise unless the member is a learner that has caught up. A lagging voter would delay commits."""
@@ -289,7 +286,12 @@ class ClusterService:
     def _own_id(self) -> int:
         return self._replica.node.id
 
-    async def _change(self, change: ConfChange) -> None:
+    async def _change(self, change: ConfChange) -> list[Member]:
+        """Return the members as `change` left them. Later changes may have been applied in the same batch."""
         outcome = AwaitableReply()
         self._replica.pending.propose_change(change, outcome)
-        await outcome.result()
+        return decode_members(await outcome.result())
+
+
+def _messages(members: Sequence[Member]) -> list[etcdserverpb.Member]:
+    return [member.to_message() for member in members]

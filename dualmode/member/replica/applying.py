@@ -25,6 +25,7 @@ from dualmode.member.state.cluster.conf_changes import apply_conf_change
 from dualmode.member.state.kv.transaction import SKIP_RANGES, DeletionWithPrevious, RangeReader, Transaction
 from dualmode.member.state.paused_entry import PausedEntry
 from dualmode.member.state.requests import Request
+from dualmode.peer.member import encode_members
 from dualmode.raft import ConfState, Entry, EntryType, RawNode
 from dualmode.rpc.calls import Reply
 from dualmode.runtime import log
@@ -166,7 +167,7 @@ class BatchApplier:
         self.conf_state = applied.conf_state
         reply = self._changes.take(applied.change_id)
         if reply is not None:
-            responses.append((reply, applied.error or b""))
+            responses.append((reply, applied.error or encode_members(self._applier.membership.members())))
 
 
 def _reader_of(proposal: Proposal | None) -> RangeReader | None:

@@ -178,7 +178,7 @@ class PendingRequests:
     def propose_change(self, change: ConfChange, reply: Reply) -> None:
         """Propose a membership change. Raises `RpcError` if it is rejected immediately.
 
-        `reply` receives an empty response, or the error with which the change was rejected when it was applied.
+        `reply` receives the members as the change left them (`encode_members`), or the error that rejected it.
         """
         if self._is_stopped:
             raise errors.STOPPED

@@ -1,4 +1,4 @@
-"""The Cluster service of a single member reports errors in etcd's order."""
+"""The Cluster service responds as etcd's does, and reports errors in the same order."""
 
 from __future__ import annotations
 
@@ -6,13 +6,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 from structlog.testing import capture_logs
 
 from dualmode import errors
+from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.server import MemberServer
 from dualmode.peer.member import Member
-from dualmode.raft.types import EntryType
+from dualmode.raft.types import EntryType, MessageType
+from tests.member.cluster.group import running_group, until
 from tests.member.harness import running_member
 from tests.rpc.calling import call_unary
 
@@ -42,6 +45,27 @@ async def test_removing_the_last_voter_is_not_proposed_even_without_strict_check
         first_index = log.last_index() + 1
         assert await expect_error(member, "MemberRemove", ID=member.headers.member_id) == errors.NOT_ENOUGH_STARTED
         assert all(entry.type == EntryType.NORMAL for entry in log.scan(first_index, log.last_index() + 1))
+
+
+async def test_a_response_lists_the_members_as_its_own_change_left_them(tmp_path: Path) -> None:
+    """A member that lags applies the update and the later removal in one batch, before it responds."""
+    async with running_group(tmp_path) as group, trio.open_nursery() as nursery:
+        leader, follower = await group.leader(), await group.follower()
+        membership, learner = leader.replica.applier.membership, Member(77, ("http://old:2380",), is_learner=True)
+        await leader.cluster.add_member(learner)
+        await group.assert_converged()
+        follower_id = follower.replica.node.id
+        group.should_deliver = lambda message: message.to != follower_id or message.type is not MessageType.APPEND
+        request = pb.MemberUpdateRequest(ID=77, peerURLs=["http://new:2380"]).SerializeToString()
+
+        async def remove_once_updated() -> None:
+            await until(lambda: membership.get(77) != learner)
+            await leader.cluster.remove_member(77)
+            group.should_deliver = lambda message: True
+
+        nursery.start_soon(remove_once_updated)
+        response = pb.MemberUpdateResponse.FromString(await call_unary(follower.cluster.member_update, request))
+        assert [list(one.peerURLs) for one in response.members if one.ID == 77] == [["http://new:2380"]]
 
 
 async def test_rejected_promotions_are_counted_by_reason(tmp_path: Path) -> None:

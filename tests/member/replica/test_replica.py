@@ -15,7 +15,7 @@ from dualmode.member.replica.environment import Environment
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change, remove_change
-from dualmode.peer.member import Member
+from dualmode.peer.member import Member, encode_members
 from dualmode.raft import ConfState, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import outcome, until
@@ -98,7 +98,8 @@ async def test_a_refused_membership_change_stays_refused_when_the_log_is_replaye
             reply = AwaitableReply()
             member.replica.pending.propose_change(change, reply)
             with trio.fail_after(20):
-                assert await outcome(reply) == (error or b"")
+                result = await outcome(reply)
+            assert result == (error or encode_members(member.cluster.members))
         expected = member.replica.conf_state
     for _ in range(2):
         async with running_member(tmp_path, snapshot_count=snapshot_count) as member:
