@@ -19,8 +19,8 @@ from dualmode.member.watch.watcher import WATCH_LARGE_SLICE_CHANGES, Watcher
 class RevisionReader(Protocol):
     """The part of `storage.mvcc.store.Store` that reads a large revision."""
 
-    def changes_page(self, revision: int, start: int, count: int) -> Sequence[Change]:
-        """Return up to `count` changes of a revision, from position `start`."""
+    def changes_page(self, revision: int, start: int, count: int) -> tuple[Sequence[Change], int]:
+        """Return up to `count` changes of a revision from sub-revision `start` on, and the next page's `start`."""
 
     def previous_records(self) -> AbstractContextManager[LookBack]:
         """Return a context manager for a function that finds the record of a key just before a revision."""
@@ -42,7 +42,7 @@ class LargeRevision:
         for watcher in watchers:
             self.index.add(watcher)
         self._reader = reader
-        self._place = 0
+        self._next_sub = 0
         #: The encoded events for each group and option set, with one byte string per slice.
         self._encoded: dict[tuple[Group, int], list[bytes]] = {}
 
@@ -50,8 +50,7 @@ class LargeRevision:
         """Read and encode one slice. Return True if the revision is complete or no watcher is left."""
         if not self.index.size:
             return True
-        changes = self._reader.changes_page(self.revision, self._place, self._step_changes)
-        self._place += len(changes)
+        changes, self._next_sub = self._reader.changes_page(self.revision, self._next_sub, self._step_changes)
         with self._reader.previous_records() as look_back:
             for key, events in self._encode(changes, look_back).items():
                 self._encoded.setdefault(key, []).append(b"".join(events))

@@ -81,12 +81,13 @@ def read_changes(
         yield commit
 
 
-def read_changes_page(reader: Reader, revision: int, start: int, count: int) -> list[Change]:
-    """Return up to `count` changes of one revision from sub-revision `start` on, without previous values."""
+def read_changes_page(reader: Reader, revision: int, start: int, count: int) -> tuple[list[Change], int]:
+    """Return up to `count` changes of one revision from sub-revision `start` on, and the next page's `start`."""
     found: list[Change] = []
     number = varint(revision)
+    last_sub = start - 1
     for row, record in reader.rows(rows.revision_row(revision, start), rows.revision_row(revision + 1, 0), count):
-        is_delete = len(row) > rows.PUT_REVISION_ROW_BYTES
+        _, last_sub, is_delete = rows.revision_of(row)
         key = keyvalue.key_of(record)
         found.append(Change(key, keyvalue.encode_deleted(key, number) if is_delete else record, is_delete, None))
-    return found
+    return found, last_sub + 1

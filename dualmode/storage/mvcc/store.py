@@ -282,10 +282,10 @@ class Store:
         high = min(high_revision, self.state.revision)
         return changes.read_changes(self.backend, low_revision, high, key, range_end, most_changes)
 
-    def changes_page(self, revision: int, start: int, count: int) -> list[Change]:
-        """Return up to `count` changes of one revision from sub-revision `start` on, without previous values.
+    def changes_page(self, revision: int, start: int, count: int) -> tuple[list[Change], int]:
+        """Return up to `count` changes of one revision from sub-revision `start` on, and the next page's `start`.
 
-        Changes that a compaction has removed are missing.
+        The changes have no previous values. Those that a compaction has removed leave gaps in the sub-revisions.
         """
         return changes.read_changes_page(self.backend, revision, start, count)
 

@@ -148,12 +148,10 @@ class FakeHistory:
             if found:
                 yield FakeCommit(commit.revision, found)
 
-    def changes_page(self, revision: int, start: int, count: int) -> list[FakeChange]:
+    def changes_page(self, revision: int, start: int, count: int) -> tuple[list[FakeChange], int]:
         [commit] = [commit for commit in self.commits if commit.revision == revision]
-        return [
-            FakeChange(change.key, change.kv, change.is_delete, None)
-            for change in commit.changes[start : start + count]
-        ]
+        page = commit.changes[start : start + count]
+        return [FakeChange(change.key, change.kv, change.is_delete, None) for change in page], start + len(page)
 
     def previous_records(self) -> AbstractContextManager[LookBack]:
         return nullcontext(self._record_before)

@@ -10,6 +10,7 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.watch.hub import WatchHub
+from dualmode.member.watch.watcher import WatchBounds
 from dualmode.storage.mvcc.store import Store
 from tests.member.watch.fakes import FakeStream
 
@@ -84,3 +85,36 @@ def test_a_compaction_cancels_watchers_that_are_too_far_behind(store: Store) -> 
     assert (compacted.watch_id, compacted.compact_revision) == (0, 4)
     assert [event.kv.mod_revision for event in caught_up.events] == [4, 5, 6]
     assert [event.HasField("prev_kv") for event in caught_up.events] == [False, True, True]
+
+
+@pytest.mark.parametrize("steps_before_compaction", range(5))
+@pytest.mark.parametrize("rewritten", [1, 4, 9])
+def test_a_large_revision_that_a_compaction_has_thinned_repeats_no_event(
+    store: Store, rewritten: int, steps_before_compaction: int
+) -> None:
+    """The revision puts some keys and then deletes all, so a compaction at that revision removes its first rows."""
+    keys = [b"k%02d" % number for number in range(30)]
+    store.begin_batch()
+    for key in keys:
+        store.put(key, b"v")
+    store.begin_transaction()
+    for key in keys[:rewritten]:
+        store.put(key, b"w")
+    store.delete_range(b"k", b"l")
+    store.commit_transaction()
+    store.end_batch(store.applied_index + 1, 1)
+    bounds = WatchBounds(large_revision_changes=10, large_slice_changes=4)
+    hub = WatchHub(store, ResponseHeaders(1, 2).field, interval_seconds=lambda: 600.0, bounds=bounds)
+    client = FakeStream()
+    request = pb.WatchCreateRequest(key=b"k", range_end=b"l", start_revision=store.revision, filters=["NOPUT"])
+    hub.create(hub.open_stream(client), request, 0.0)
+    for _ in range(steps_before_compaction):
+        hub.catch_up()
+    store.begin_batch()
+    store.compact(store.revision)
+    store.end_batch(store.applied_index + 1, 1)
+    while not store.compaction_step(100):
+        pass
+    while hub.has_catching_up:
+        hub.catch_up()
+    assert [event.kv.key for response in client.take_responses() for event in response.events] == keys
