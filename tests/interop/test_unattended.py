@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import re
 import shutil
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -356,6 +357,57 @@ def test_a_member_that_is_newer_than_the_forced_copy_neither_leads_nor_gives_up_
     site.wait_for_voters(0, 1, 2)
     assert site.has(1, "forced")
     assert not site.has(1, "newer")
+
+
+@pytest.mark.parametrize("forced", [0, 1], ids=["in its place", "on another machine"])
+def test_the_original_of_a_forced_copy_keeps_its_log_and_leaves_the_cluster_alone(site: Site, forced: int) -> None:
+    site.bootstrap()
+    site.stop(0)
+    copy, original = site.directory / "copy", site.directory / "original"
+    shutil.copytree(site.data_dir(0), copy)
+    site.launch(0)
+    site.put(0, "newer")
+    site.kill(0, 1, 2)
+    site.data_dir(0).rename(original)
+    for number in (1, 2):
+        shutil.rmtree(site.data_dir(number))
+    copy.rename(site.data_dir(forced))
+    site.launch(forced, flags=FORCE)
+    site.launch(1 - forced, 2)
+    site.wait_for_voters(0, 1, 2)
+    site.put(1, "forced")
+    site.stop(0)
+    shutil.rmtree(site.data_dir(0))
+    original.rename(site.data_dir(0))
+    site.launch(0)
+    assert_waits_to_give_up_its_log(site, 0)
+    site.put(1, "later")
+    (site.data_dir(0) / "join-anyway").touch()
+    site.wait_for_voters(0, 1, 2)
+    assert [site.has(0, key) for key in ("newer", "forced", "later")] == [False, True, True]
+
+
+def test_a_forced_cluster_grows_beside_a_member_that_was_forced_separately(site: Site) -> None:
+    lose_m2_while_m1_is_behind(site)
+    shutil.rmtree(site.data_dir(2))
+    site.launch(1, flags=FORCE)
+    until(lambda: site.is_ready(1))
+    site.kill(1)
+    site.launch(0, flags=FORCE)
+    until(lambda: site.is_ready(0))
+    site.launch(1)
+    site.wait_for_reason(1, "forced separately")
+    # A host that never responds delays the first survey of m2 until it has caught up.
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        hosts = ",".join(f"localhost:{port}" for port in (*site.peer_ports[:3], silent.getsockname()[1]))
+        site.launch(2, flags=(f"--cluster-hosts={hosts}",))
+        site.wait_for_voters(0, 2)
+        until(lambda: site.knows_of_forcing(2))
+    site.kill(1)
+    shutil.rmtree(site.data_dir(1))
+    site.launch(1)
+    site.wait_for_voters(0, 1, 2)
+    assert not (site.data_dir(2) / "member.old").exists()
 
 
 def test_forcing_without_the_unattended_options_protects_a_longer_log_too(site: Site) -> None:

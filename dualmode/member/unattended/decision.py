@@ -115,12 +115,9 @@ def find_defect(own: Report, survey: Survey) -> Abandon | None:
 
 
 def _twins_of(own: Report, survey: Survey) -> list[Report]:
-    """Return the reports of other processes that have this member's identity."""
-    return [
-        report
-        for report in survey.reports
-        if report.has_usable_data and report.shares_history(own) and report.member_id == own.member_id
-    ]
+    """Return the reports of other processes that have this member's identity, unless it was forced without them."""
+    same = (report for report in survey.reports if report.has_usable_data and report.member_id == own.member_id)
+    return [report for report in same if report.shares_history(own) and not own.has_left_behind(report)]
 
 
 def find_rival(own: Report, survey: Survey) -> Report | None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import trio
 
 from dualmode.member.unattended.progress_record import Progress, merge_progress, read_progress, write_progress
-from dualmode.member.unattended.reports import Pair, Report, Survey
+from dualmode.member.unattended.reports import Forcing, Pair, Report, Survey
 from dualmode.member.unattended.vote_floor import NO_FLOOR, VoteFloor
 from dualmode.raft import Message, RawNode
 
@@ -48,6 +48,11 @@ class Evidence:
     def forget_unfinished_forcing(self, own: Report) -> None:
         """Drop the records of starts that ended before they had removed the other members."""
         self._forcing = self.added_to(own).finished_forcing()
+
+    async def adopt(self, forcing: Forcing | None) -> None:
+        """Save the record of the leader that has just admitted this member."""
+        self._forcing = forcing
+        await self.save()
 
     def learn(self, own: Report, survey: Survey) -> None:
         """Note who the other members are, how far they have got, and whether the cluster was forced.

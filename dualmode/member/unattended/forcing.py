@@ -35,7 +35,7 @@ def save_record(settings: MemberSettings, empty: Report, accepted: LogEnd) -> No
     removed, log_end = frozenset(known_ids - {own.member_id}), max(own.log_end, accepted)
     if own.forcing and (own.forcing.removed, own.forcing.log_end) == (removed, log_end):
         return  # A start that keeps failing must not add a record each time.
-    forcing = Forcing(removed, log_end, own.forcing, secrets.token_hex(8))
+    forcing = Forcing(removed, log_end, own.forcing, secrets.token_hex(8), own.member_id)
     progress = read_progress(settings.member_dir, own.data_identity)
     replace_progress(settings.member_dir, own.data_identity, replace(progress, pair=None, forcing=forcing))
 

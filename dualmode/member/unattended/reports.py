@@ -76,6 +76,8 @@ class Forcing:
     earlier: Forcing | None = None
     #: A random value, because the same copy of a volume can be forced twice.
     id: str = ""
+    #: The forced member.
+    member_id: int | None = None
 
     @property
     def history(self) -> list[Forcing]:
@@ -84,15 +86,22 @@ class Forcing:
 
     def to_json(self) -> list[Any]:
         """Return the form in which the record is sent and saved."""
-        return [sorted(self.removed), list(self.log_end), self.earlier and self.earlier.to_json(), self.id]
+        earlier = self.earlier and self.earlier.to_json()
+        return [sorted(self.removed), list(self.log_end), earlier, self.id, self.member_id]
 
     @classmethod
     def from_json(cls, fields: Any) -> Forcing | None:
         """Create a record from the result of `to_json`, unless `fields` is None."""
         if fields is None:
             return None
-        removed, log_end, earlier, forcing_id = [*fields, None, None][:4]  # An older record has fewer fields.
-        return cls(frozenset(map(int, removed)), LogEnd(*map(int, log_end)), cls.from_json(earlier), forcing_id or "")
+        removed, log_end, earlier, forcing_id, member_id = [*fields, None, None, None][:5]  # Older ones are shorter.
+        return cls(
+            frozenset(map(int, removed)),
+            LogEnd(*map(int, log_end)),
+            cls.from_json(earlier),
+            forcing_id or "",
+            None if member_id is None else int(member_id),
+        )
 
 
 @frozen
@@ -186,13 +195,15 @@ class Report:
 
     def has_left_behind(self, other: Report) -> bool:
         """Return whether this member's cluster has continued without `other`, by a removal or by forcing."""
-        return other.member_id in self.removed or _joined_old_cluster(other, self)
+        if other.member_id in self.removed or _joined_old_cluster(other, self):
+            return True
+        return any(_is_unforced_copy(other, self, one) for one in _missed_forcings(other, self))
 
     def accepted_from(self, other: Report) -> LogEnd | None:
         """Return `log_end` of the forcing that left `other` behind, or None if none did."""
         missed = _missed_forcings(other, self)
         if not _joined_old_cluster(other, self):
-            missed = [one for one in missed if other.member_id in one.removed]
+            missed = [one for one in missed if other.member_id in one.removed or _is_unforced_copy(other, self, one)]
         return missed[0].log_end if missed else None
 
     def finished_forcing(self) -> Forcing | None:
@@ -289,6 +300,15 @@ def _missed_forcings(member: Report, forced: Report) -> list[Forcing]:
     """Return the records of `forced` that `member` lacks, oldest first."""
     held = member.forcing.history if member.forcing else []
     return [one for one in forced.forcing.history if one not in held] if forced.forcing else []
+
+
+def _is_unforced_copy(member: Report, forced: Report, missed: Forcing) -> bool:
+    """Return whether `member`, which lacks the record `missed`, is another copy of the data that was forced then."""
+    if member.member_id != missed.member_id:
+        return False
+    # The forced copy may have lost its record, but it knows the first member that it admitted.
+    known_ids = {forced.member_id, *forced.removed, *(one.id for one in forced.members)}
+    return not any(map(member.knows, known_ids - missed.removed - {member.member_id}))
 
 
 def _joined_old_cluster(member: Report, forced: Report) -> bool:

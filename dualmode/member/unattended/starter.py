@@ -47,7 +47,7 @@ from dualmode.member.unattended.decision import (
 from dualmode.member.unattended.evidence import Evidence
 from dualmode.member.unattended.overrides import Override
 from dualmode.member.unattended.reporter import starting_report
-from dualmode.member.unattended.reports import LogEnd, Report, State, Survey
+from dualmode.member.unattended.reports import Forcing, LogEnd, Report, State, Survey
 from dualmode.member.unattended.standing import Standing
 from dualmode.member.unattended.supervisor import Supervisor
 from dualmode.member.unattended.surveyor import Surveyor
@@ -141,9 +141,7 @@ class UnattendedStarter:
                 nursery.start_soon(serving.run_interim_peers, self._standing.peer_mux())
                 data = await self._use_existing(surveyor, client) if self._standing.own is None else None
                 if data is None:
-                    data = await open_data(self._settings, client, await self._find_place(surveyor, client))
-                    self._evidence = None
-                    Override.START.discard(self._settings.data_dir, _NOTHING_TO_START)  # It must not end a later wait.
+                    data = await self._use_new(surveyor, client)
                 on_failure.callback(data.member.close)
                 nursery.cancel_scope.cancel()
             on_failure.pop_all()
@@ -151,8 +149,8 @@ class UnattendedStarter:
 
     def supervise(self, member: MemberServer, data: Opened) -> Supervisor:
         """Return the supervisor of the run that begins with `data`."""
-        evidence = self._evidence or Evidence(self._settings.member_dir, self._describe(data))
-        return Supervisor(self._settings, member, data.data_dirs, self._standing, evidence)
+        assert self._evidence is not None
+        return Supervisor(self._settings, member, data.data_dirs, self._standing, self._evidence)
 
     def _describe(self, data: Opened) -> Report:
         return starting_report(self._standing.empty, data.member, data.data_dirs, self._settings.core.max_learners)
@@ -274,8 +272,22 @@ class UnattendedStarter:
             self._waiting.note(decision.reason)
             await self._pause()
 
-    async def _find_place(self, surveyor: Surveyor, client: PeerClient) -> Bootstrap:
-        """Wait until this member has founded a cluster or has been admitted to one."""
+    async def _use_new(self, surveyor: Surveyor, client: PeerClient) -> Opened:
+        """Found or join a cluster, and return the new data."""
+        bootstrap, record = await self._find_place(surveyor, client)
+        data = await open_data(self._settings, client, bootstrap)
+        try:
+            Override.START.discard(self._settings.data_dir, _NOTHING_TO_START)  # It must not end a later wait.
+            self._evidence = Evidence(self._settings.member_dir, self._describe(data))
+            # Without the record, this member could not tell its cluster from one that was forced separately.
+            await self._evidence.adopt(record)
+        except BaseException:
+            data.member.close()
+            raise
+        return data
+
+    async def _find_place(self, surveyor: Surveyor, client: PeerClient) -> tuple[Bootstrap, Forcing | None]:
+        """Wait until this member has founded a cluster or has been admitted to one, which may have been forced."""
         if is_beyond_size(self._standing.empty, self._unattended.hosts):
             size = self._standing.empty.size
             reason = f"this member is surplus: its ordinal is not below --cluster-size {size}"
@@ -294,7 +306,7 @@ class UnattendedStarter:
                 self._waiting.note(decision.reason)
             if bootstrap is not None:
                 self._standing.own = None
-                return bootstrap
+                return bootstrap, decision.leader.forcing if isinstance(decision, Join) else None
             previous = decision
             await self._pause()
 

@@ -79,6 +79,10 @@ class Site:
         """Wait until these members vouch for each other."""
         until(lambda: all("confirmed" in (self._progress(number)["pair"] or ()) for number in numbers))
 
+    def knows_of_forcing(self, number: int) -> bool:
+        """Return whether a member has saved the record that its cluster was forced."""
+        return self._progress(number)["forcing"] is not None
+
     def _progress(self, number: int) -> dict:
         return json.loads((self.data_dir(number) / "member" / "progress.json").read_text())
 

@@ -93,6 +93,36 @@ def test_a_member_that_the_forced_one_never_knew_is_left_behind_unless_it_joined
     assert isinstance(decision, Wait if is_left_behind else Join)
 
 
+#: The same, with the ID of the forced member.
+OF_M0 = replace(RECORD, member_id=1)
+#: The data of m0 from which the forced copy was taken, and which has grown since.
+ORIGINAL = restarting_report(0, name="original")
+
+
+@pytest.mark.parametrize("forced", [ALONE, cluster_of(5, 0, 6, removed=(1, 2), is_leader=True)], ids=["m0", "m5"])
+@pytest.mark.parametrize(("log_end", "expected"), [(LogEnd(2, 40), Join), (LogEnd(2, 41), Wait)])
+def test_the_original_of_a_forced_copy_is_left_behind(forced, log_end: LogEnd, expected: type) -> None:
+    forced, original = replace(forced, forcing=OF_M0), replace(ORIGINAL, log_end=log_end)
+    assert Survey((original,)).peers_of(forced) == []
+    assert find_defect(original, Survey((forced,))).state is State.REMOVED
+    assert isinstance(decide(replace(original, state=State.REMOVED), Survey((forced,))), expected)
+
+
+def test_a_forced_copy_on_another_machine_does_not_yield_to_its_original() -> None:
+    assert find_defect(replace(ALONE, name="m1", forcing=OF_M0), Survey((restarting_report(0),))) is None
+
+
+def test_the_forced_member_stays_in_its_cluster_without_its_record() -> None:
+    peer = cluster_of(6, 0, removed=(1, 2, 5), forcing=OF_M0)
+    assert find_defect(replace(GROWN, forcing=None), Survey((peer,))) is None
+
+
+def test_the_original_is_compared_with_the_forcing_of_its_copy_and_not_with_a_later_one() -> None:
+    second = Forcing(frozenset({1, 2, 3}), LogEnd(3, 60), OF_M0, member_id=6)
+    leader = cluster_of(5, removed=(0, 1, 2), forcing=second, is_leader=True)
+    assert "join-anyway" in decide(replace(ORIGINAL, state=State.REMOVED), Survey((leader,))).reason
+
+
 def test_a_forced_cluster_accepts_an_unlisted_sender_only_once_a_peer_lists_it(tmp_path: Path) -> None:
     assert Evidence(tmp_path, GROWN).admits_unlisted(4)
     write_progress(tmp_path, GROWN.data_identity, Progress(forcing=RECORD))
