@@ -12,7 +12,7 @@ from typing import Final
 import trio
 
 from dualmode import limits
-from dualmode.errors import OtherHistoryError, RpcError
+from dualmode.errors import OtherHistoryError, PeerError, RpcError
 from dualmode.http.routing import Mux, Route
 from dualmode.member.cluster.autopilot import AUTOPILOT_SECONDS, AutopilotTask
 from dualmode.member.cluster.corruption import CorruptionChecks
@@ -242,6 +242,9 @@ class Peering:
         )
 
     async def receive_snapshot(self, message: Message, file: Path) -> None:
+        if not self._admits(message):
+            await trio.Path(file).unlink()
+            raise PeerError(f"this member does not accept messages from {message.sender:x} now")
         await self._member.snapshot_receiver.receive(message, file)
 
     async def _leave_when_removed(self) -> None:

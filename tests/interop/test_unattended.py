@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,7 @@ from tools.released_tests import ROOT, missing_commits
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 FORCE = ("--force-new-cluster",)
+FREQUENT_SNAPSHOTS = ("--snapshot-count=10", "--experimental-snapshot-catchup-entries=2")
 
 
 @pytest.fixture
@@ -359,8 +361,8 @@ def test_a_member_that_is_newer_than_the_forced_copy_neither_leads_nor_gives_up_
     assert not site.has(1, "newer")
 
 
-@pytest.mark.parametrize("forced", [0, 1], ids=["in its place", "on another machine"])
-def test_the_original_of_a_forced_copy_keeps_its_log_and_leaves_the_cluster_alone(site: Site, forced: int) -> None:
+def force_a_copy_and_reattach_the_original(site: Site, forced: int, flags: tuple[str, ...] = ()) -> None:
+    """Force a copy of m0 on machine `forced`, and leave m0 stopped on its original, which alone has the key "newer"."""
     site.bootstrap()
     site.stop(0)
     copy, original = site.directory / "copy", site.directory / "original"
@@ -369,16 +371,55 @@ def test_the_original_of_a_forced_copy_keeps_its_log_and_leaves_the_cluster_alon
     site.put(0, "newer")
     site.kill(0, 1, 2)
     site.data_dir(0).rename(original)
-    for number in (1, 2):
-        shutil.rmtree(site.data_dir(number))
+    site.data_dir(1).rename(site.directory / "old m1")
+    shutil.rmtree(site.data_dir(2))
     copy.rename(site.data_dir(forced))
-    site.launch(forced, flags=FORCE)
-    site.launch(1 - forced, 2)
+    site.launch(forced, flags=(*FORCE, *flags))
+    site.launch(1 - forced, 2, flags=flags)
     site.wait_for_voters(0, 1, 2)
     site.put(1, "forced")
     site.stop(0)
     shutil.rmtree(site.data_dir(0))
     original.rename(site.data_dir(0))
+
+
+@contextmanager
+def silent_host(site: Site) -> Iterator[tuple[str, ...]]:
+    """Yield flags that add a host which never responds, so that each survey takes seconds."""
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        ports = (*site.peer_ports[:3], silent.getsockname()[1])
+        yield ("--cluster-hosts=" + ",".join(f"localhost:{port}" for port in ports),)
+
+
+def test_the_original_of_a_forced_copy_keeps_its_log_after_a_start_without_witnesses(site: Site) -> None:
+    force_a_copy_and_reattach_the_original(site, 0, FREQUENT_SNAPSHOTS)
+    for _ in range(30):
+        site.put(1, "later")
+    with silent_host(site) as flags:
+        with site.paused(1, 2):
+            site.launch(0, flags=flags)
+            site.wait_for_reason(0, "no response from")
+            (site.data_dir(0) / "start-anyway").touch()
+            site.wait_for_reason(0, "the cluster has no leader")
+        assert_waits_to_give_up_its_log(site, 0)
+    assert "loading a snapshot" not in (site.directory / "m0.log").read_text()
+
+
+def test_the_leader_of_a_revived_old_cluster_stops_when_the_forced_one_returns(site: Site) -> None:
+    force_a_copy_and_reattach_the_original(site, 0)
+    (site.directory / "old m1").rename(site.data_dir(3))
+    with site.paused(1, 2):
+        site.launch(0, 3, size=4)
+        site.wait_for_reason(0, "no response from")
+        (site.data_dir(0) / "start-anyway").touch()
+        site.put(0, "revived")
+    for number in (0, 3):
+        assert_waits_to_give_up_its_log(site, number)
+
+
+@pytest.mark.parametrize("forced", [0, 1], ids=["in its place", "on another machine"])
+def test_the_original_of_a_forced_copy_keeps_its_log_and_leaves_the_cluster_alone(site: Site, forced: int) -> None:
+    force_a_copy_and_reattach_the_original(site, forced)
     site.launch(0)
     assert_waits_to_give_up_its_log(site, 0)
     site.put(1, "later")
@@ -397,10 +438,8 @@ def test_a_forced_cluster_grows_beside_a_member_that_was_forced_separately(site:
     until(lambda: site.is_ready(0))
     site.launch(1)
     site.wait_for_reason(1, "forced separately")
-    # A host that never responds delays the first survey of m2 until it has caught up.
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        hosts = ",".join(f"localhost:{port}" for port in (*site.peer_ports[:3], silent.getsockname()[1]))
-        site.launch(2, flags=(f"--cluster-hosts={hosts}",))
+    with silent_host(site) as flags:  # m2 catches up before its first survey ends.
+        site.launch(2, flags=flags)
         site.wait_for_voters(0, 2)
         until(lambda: site.knows_of_forcing(2))
     site.kill(1)

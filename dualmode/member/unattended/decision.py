@@ -254,8 +254,6 @@ def _join(own: Report, leaders: Sequence[Report]) -> Join | Wait:
 
 def _keep_newer_log(own: Report, survey: Survey) -> Wait | None:
     """Wait if this member was left behind by --force-new-cluster with a longer log than the operator knew of."""
-    if own.state is not State.REMOVED and not own.has_lost_log_end:
-        return None
     for report in survey.reports:
         accepted = report.accepted_from(own)
         if accepted is not None and report.shares_history(own) and own.log_end > accepted:

@@ -8,7 +8,7 @@ from pathlib import Path
 import trio
 
 from dualmode.member.unattended.progress_record import Progress, merge_progress, read_progress, write_progress
-from dualmode.member.unattended.reports import Forcing, Pair, Report, Survey
+from dualmode.member.unattended.reports import Forcing, Pair, Report, State, Survey
 from dualmode.member.unattended.vote_floor import NO_FLOOR, VoteFloor
 from dualmode.raft import Message, RawNode
 
@@ -26,13 +26,15 @@ class Evidence:
         self._listed: set[int] = set()
         self._ignored_id = self._saved.pair.absent_id if self._saved.pair else 0
         self.floor: VoteFloor = NO_FLOOR
+        #: Whether this member was started without witnesses, so that a copy of it may have been forced meanwhile.
+        self.lacks_witnesses = False
 
     def admits_unlisted(self, member_id: int) -> bool:
         """Return whether a sender that this member does not list yet may take part in its Raft group.
 
-        After a forcing, it could be a member of the old cluster, whose entries would be mixed with the new one's.
+        After a forcing, it could be a member of the other cluster, whose entries would be mixed with this one's.
         """
-        return self._forcing is None or member_id in self._listed
+        return (self._forcing is None and not self.lacks_witnesses) or member_id in self._listed
 
     def admits(self, message: Message, node: RawNode) -> bool:
         """Return whether `node` may receive `message`."""
@@ -62,8 +64,10 @@ class Evidence:
         peers = survey.peers_of(own)
         self._reached = merge_progress(own, peers)
         # Only a member that has applied its own addition has a member list of the forced cluster, and not of the old.
-        added = [report for report in peers if report.lists(report.member_id)]
+        added = [report for report in peers if report.lists(report.member_id) and not report.has_left_behind(own)]
         self._listed.update(member.id for report in added for member in report.members)
+        if any(report.state is State.UNKNOWN for report in survey.reports):
+            self.lacks_witnesses = False  # etcd members send no list, so one of them could never be admitted.
         if self._forcing is None:
             joined = (one for one in added if one.lists(own.member_id) and one.accepted_from(own) is None)
             self._forcing = next((one.forcing for one in joined if one.forcing), None)

@@ -264,7 +264,7 @@ class UnattendedStarter:
             if isinstance(decision, Abandon):
                 return decision
             if isinstance(decision, Start):
-                evidence.floor = decision.floor
+                evidence.floor, evidence.lacks_witnesses = decision.floor, own.has_waived
                 await evidence.set_pair(decision.pair)
                 standing.own = evidence.added_to(own)
                 return None

@@ -168,7 +168,10 @@ class Supervisor:
         if defect := find_defect(own, survey):
             if defect.state is State.DAMAGED:
                 raise OtherHistoryError(defect.reason)
-            peering.note_removal()
+            if own.has_left_behind(own):
+                peering.note_removal()
+            else:  # Another member knows, so a former leader has nothing to wait for.
+                peering.on_removed()
         if is_outvoted(own, self._corrupt_ids()):
             await peering.hand_over()
             raise OtherHistoryError("the data differs from that of the majority, which raised the CORRUPT alarm")

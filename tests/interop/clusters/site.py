@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -55,6 +57,18 @@ class Site:
     def kill(self, *numbers: int) -> None:
         for number in numbers:
             self.members[number].running.kill()
+
+    @contextmanager
+    def paused(self, *numbers: int) -> Iterator[None]:
+        """Suspend the members' processes for the duration of the block."""
+        pids = [self.members[number].running.pid for number in numbers]
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            for pid in pids:
+                os.kill(pid, signal.SIGCONT)
 
     def put(self, number: int, key: str) -> None:
         """Wait until a member is ready, and write a key through it."""

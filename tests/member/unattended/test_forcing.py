@@ -11,7 +11,7 @@ from dualmode.member.unattended.decision import Join, Wait, decide, find_defect
 from dualmode.member.unattended.evidence import Evidence
 from dualmode.member.unattended.forcing import better_survivor
 from dualmode.member.unattended.progress_record import Progress, write_progress
-from dualmode.member.unattended.reports import Forcing, LogEnd, State, Survey
+from dualmode.member.unattended.reports import Forcing, LogEnd, Report, State, Survey
 from tests.member.unattended.reports import members, restarting_report, running_report
 
 
@@ -35,10 +35,11 @@ def test_forcing_yields_to_a_longer_log_and_to_an_earlier_name(other, is_better:
     assert (better_survivor(restarting_report(1), Survey((other,))) is other) is is_better
 
 
-def test_a_member_with_entries_that_the_forced_cluster_lacks_joins_only_when_told_to() -> None:
+@pytest.mark.parametrize("state", [State.REMOVED, State.DAMAGED])
+def test_a_member_with_entries_that_the_forced_cluster_lacks_joins_only_when_told_to(state: State) -> None:
     leader = running_report(1, is_leader=True, term=3, forcing=Forcing(frozenset({1, 3}), LogEnd(2, 50)))
-    survey, ahead = Survey((leader,)), running_report(0, state=State.REMOVED, log_end=LogEnd(2, 51))
-    assert decide(running_report(0, state=State.REMOVED), survey) == Join(leader)
+    survey, ahead = Survey((leader,)), running_report(0, state=state, log_end=LogEnd(2, 51))
+    assert decide(running_report(0, state=state), survey) == Join(leader)
     assert "join-anyway" in decide(ahead, survey).reason
     assert decide(ahead, survey, discards_newer=True) == Join(leader)
 
@@ -130,6 +131,22 @@ def test_a_forced_cluster_accepts_an_unlisted_sender_only_once_a_peer_lists_it(t
     old, new = cluster_of(3, 0, 2, removed=(1,)), cluster_of(5, 0, 6, removed=(1, 2), forcing=RECORD)
     evidence.learn(GROWN, Survey((old, new)))
     assert [evidence.admits_unlisted(member_id) for member_id in (4, 7)] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("peer", "is_admitted"),
+    [
+        pytest.param(cluster_of(5, 0, 6), True, id="its own cluster lists the sender"),
+        pytest.param(cluster_of(5, 0), False, id="no peer lists the sender"),
+        pytest.param(cluster_of(5, 0, 6, removed=(1, 2), forcing=OF_M0), False, id="its copy was forced"),
+        pytest.param(Report("", (), State.UNKNOWN), True, id="etcd members list nobody"),
+    ],
+)
+def test_a_member_without_witnesses_checks_unlisted_senders(tmp_path: Path, peer: Report, is_admitted: bool) -> None:
+    evidence = Evidence(tmp_path, ORIGINAL)
+    evidence.lacks_witnesses = True
+    evidence.learn(ORIGINAL, Survey((peer,)))
+    assert evidence.admits_unlisted(7) is is_admitted
 
 
 @pytest.mark.parametrize(
