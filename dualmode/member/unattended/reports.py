@@ -76,8 +76,8 @@ class Forcing:
     earlier: Forcing | None = None
     #: A random value, because the same copy of a volume can be forced twice.
     id: str = ""
-    #: The forced member.
-    member_id: int | None = None
+    #: The forced member. An earlier build drops this field when it saves the record.
+    member_id: int | None = field(default=None, compare=False)
 
     @property
     def history(self) -> list[Forcing]:
@@ -304,7 +304,8 @@ def _missed_forcings(member: Report, forced: Report) -> list[Forcing]:
 
 def _is_unforced_copy(member: Report, forced: Report, missed: Forcing) -> bool:
     """Return whether `member`, which lacks the record `missed`, is another copy of the data that was forced then."""
-    if member.member_id != missed.member_id:
+    # A learner that does not list itself yet has the record, but does not know who was added.
+    if member.member_id != missed.member_id or not forced.lists(forced.member_id):
         return False
     # The forced copy may have lost its record, but it knows the first member that it admitted.
     known_ids = {forced.member_id, *forced.removed, *(one.id for one in forced.members)}

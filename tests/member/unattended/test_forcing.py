@@ -118,6 +118,16 @@ def test_the_forced_member_stays_in_its_cluster_without_its_record() -> None:
     assert find_defect(replace(GROWN, forcing=None), Survey((peer,))) is None
 
 
+def test_a_learner_that_is_catching_up_does_not_take_the_forced_member_for_its_original() -> None:
+    learner = running_report(7, members=(), applied_index=0, forcing=OF_M0)
+    assert find_defect(replace(GROWN, forcing=None), Survey((learner,))) is None
+
+
+def test_a_record_that_an_earlier_build_has_shortened_is_still_the_same() -> None:
+    shortened = Forcing.from_json(OF_M0.to_json()[:4])
+    assert replace(GROWN, forcing=OF_M0).shares_history(replace(GROWN, forcing=shortened))
+
+
 def test_the_original_is_compared_with_the_forcing_of_its_copy_and_not_with_a_later_one() -> None:
     second = Forcing(frozenset({1, 2, 3}), LogEnd(3, 60), OF_M0, member_id=6)
     leader = cluster_of(5, removed=(0, 1, 2), forcing=second, is_leader=True)
