@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-import os
-import signal
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import httpx
@@ -61,14 +59,10 @@ class Site:
     @contextmanager
     def paused(self, *numbers: int) -> Iterator[None]:
         """Suspend the members' processes for the duration of the block."""
-        pids = [self.members[number].running.pid for number in numbers]
-        for pid in pids:
-            os.kill(pid, signal.SIGSTOP)
-        try:
+        with ExitStack() as stack:
+            for number in numbers:
+                stack.enter_context(self._cluster.paused(f"m{number}"))
             yield
-        finally:
-            for pid in pids:
-                os.kill(pid, signal.SIGCONT)
 
     def put(self, number: int, key: str) -> None:
         """Wait until a member is ready, and write a key through it."""
