@@ -25,10 +25,11 @@ import httpx
 from benchmarks.options import REPETITIONS_OPTION, programs_options
 from benchmarks.programs import label
 from benchmarks.publishing import Measured, published
-from benchmarks.reference.deployment import Deployment, deployed
+from benchmarks.reference.deployment import deployed
 from benchmarks.reference.loads import OBJECT_BYTES
 from benchmarks.tables import table
 from tests.interop.processes import ServerProcess, free_port
+from tests.interop.servers import Certificates
 
 _OBJECTS: Final = "/api/v1/namespaces/kube-public/configmaps"
 _CLIENTS: Final = 8
@@ -37,14 +38,14 @@ _TIMEOUT_SECONDS: Final = 60.0
 
 
 @contextlib.contextmanager
-def api_server(program: str, cluster: Deployment, directory: Path) -> Iterator[httpx.Client]:
-    """Run kube-apiserver on loopback, and yield an administrator's client."""
-    tls, port, token = cluster.tls, free_port(), secrets.token_hex()
+def api_server(program: str, urls: list[str], tls: Certificates, directory: Path) -> Iterator[httpx.Client]:
+    """Run kube-apiserver on loopback with the store at `urls`, and yield an administrator's client."""
+    port, token = free_port(), secrets.token_hex()
     tokens = directory / "tokens.csv"
     tokens.write_text(f"{token},admin,admin,system:masters\n")
     command = [
         program,
-        "--etcd-servers=" + ",".join(member.url for member in cluster.members),
+        "--etcd-servers=" + ",".join(urls),
         f"--etcd-cafile={tls.authority}",
         f"--etcd-certfile={tls.client_certificate}",
         f"--etcd-keyfile={tls.client_key}",
@@ -139,7 +140,7 @@ def measure(apiserver: str, program: str, objects: int) -> tuple[float, float, f
         deployed([program] * 3, Path(root), client_is_root=True) as cluster,
     ):
         before, began = cluster.cpu_seconds(), time.monotonic()
-        with api_server(apiserver, cluster, Path(root)) as http:
+        with api_server(apiserver, [member.url for member in cluster.members], cluster.tls, Path(root)) as http:
             run_workload(http, objects)
             return cluster.cpu_seconds() - before, time.monotonic() - began, cluster.resident_mib()
 

@@ -56,4 +56,5 @@ class ClientCalls:
             raise errors.NO_LEADER
 
     def _has_leader_for(self, method: Method) -> bool:
-        return self._replica.has_leader_for_keep_alives if method.name == "LeaseKeepAlive" else self._replica.has_leader
+        replica = self._replica
+        return replica.has_leader_for_keep_alives if method.name == "LeaseKeepAlive" else replica.has_leader_for_calls

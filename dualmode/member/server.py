@@ -474,6 +474,6 @@ class MemberServer:
     async def _check_for_leader(self) -> None:
         while True:
             await trio.sleep(self.settings.election_seconds)
-            self.leader_streams.check(self.replica.has_leader)
+            self.leader_streams.check(self.replica.has_leader_for_calls)
             self._keep_alive_streams.check(self.replica.has_leader_for_keep_alives)
             self._waiters.check(self.replica.is_cut_off_by_disk)

@@ -121,6 +121,8 @@ class PeerMessages:
         self._arrived: list[Message] = []
         self._reports: list[tuple[int, bool | None]] = []
         self._down: list[int] = []
+        #: The ticks left of the election timeout that began when the leader was reported down and forgotten.
+        self.early_election_ticks = 0
         self._peers = peers
         self._snapshots = snapshots
         self._take_back = take_back
@@ -217,12 +219,16 @@ class PeerMessages:
             else:
                 node.report_snapshot(member_id, ok)
         while self._down:  # After the messages, because the leader's last ones would undo the report.
+            leader = node.leader
             node.report_down(self._down.pop())
+            if node.leader != leader:
+                self.early_election_ticks = node.core.config.election_ticks
 
     def tick(self) -> None:
-        """Age the held proposals, and allow acknowledgements to be repeated in case one was lost."""
+        """Age the held proposals and an early election, and allow acknowledgements to be repeated in case one was lost."""
         self._acknowledged.clear()
         self._held.tick()
+        self.early_election_ticks = max(0, self.early_election_ticks - 1)
 
     def send(self, messages: list[Message], commit_moved: bool = False, may_delay: bool = False) -> None:
         """Send the messages of a Ready, merging or omitting redundant ones.

@@ -229,9 +229,19 @@ class Replica:
         return self.reported_leader != 0
 
     @property
+    def has_leader_for_calls(self) -> bool:
+        """Whether calls that require a leader are served. During an early election they wait for its winner.
+
+        An etcd follower serves them for at least one election timeout after a crash, because it has not noticed yet.
+        Clients rely on that: they reconnect immediately, and do not retry a watch that is refused.
+        """
+        # The ticks do not run out while the disk is stalled.
+        return self.has_leader or (self.peer_messages.early_election_ticks > 0 and not self._is_stalled)
+
+    @property
     def has_leader_for_keep_alives(self) -> bool:
         """Whether a leader can renew leases for this member's clients. A follower forwards them without its disk."""
-        return self.has_leader if self.is_leader else self.node.leader != 0
+        return self.has_leader_for_calls or (self.node.leader != 0 and not self.is_leader)
 
     @property
     def conf_state(self) -> ConfState:

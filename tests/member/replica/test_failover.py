@@ -10,9 +10,11 @@ import trio.testing
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
+from dualmode.member.client_calls import ClientCalls
 from dualmode.member.server import MemberServer
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.rpc.metadata import CallMetadata
 from tests.member.cluster.group import Group, outcome, running_group, until
 from tests.member.harness import submit
 
@@ -149,3 +151,30 @@ async def test_a_forwarded_write_that_a_snapshot_includes_times_out_and_is_not_a
         assert await outcome(write) in (errors.TIMEOUT_LEADER_FAIL, errors.TIMEOUT)
         await submit(follower, pb.PutRequest(key=b"other"))
         assert (group.snapshots_sent > 0, follower.store.revision) == (True, revision + 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("has_crashed", "expected_ticks"), [(True, 10), (False, 0)])
+async def test_calls_that_require_a_leader_are_admitted_for_one_election_timeout_only_after_a_crash(
+    tmp_path: Path, has_crashed: bool, expected_ticks: int
+) -> None:
+    """The follower has no quorum. Without a crash, it has already waited when it gives up on its leader."""
+    async with running_group(tmp_path) as group:
+        follower = await group.follower()
+        replica, leader_id = follower.replica, follower.replica.node.leader
+        group.isolate(follower)
+        if not has_crashed:
+            await until(lambda: not replica.has_leader)
+
+        def is_admitted() -> bool:
+            try:
+                ClientCalls(replica).before(CallMetadata(((b"hasleader", b"true"),)), follower.kv.methods()[0])
+            except errors.RpcError as error:
+                return error != errors.NO_LEADER
+            return True
+
+        for tick in range(30):
+            replica.peer_messages.report_down(leader_id)
+            replica.peer_messages.take_in()
+            assert (replica.has_leader, is_admitted()) == (False, tick < expected_ticks)
+            replica.peer_messages.tick()
