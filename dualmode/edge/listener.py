@@ -9,13 +9,14 @@ import stat
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import cache
 from typing import Final
 
 import trio
 
 from dualmode.edge.address import ListenSocket
 from dualmode.errors import StartError
-from dualmode.runtime import platform
+from dualmode.runtime import log, platform
 from dualmode.urls import Url
 
 #: The length of the kernel's accept queue, sized for many clients that reconnect together.
@@ -24,6 +25,8 @@ LISTEN_BACKLOG: Final = 1024
 TCP_KEEPALIVE_SECONDS: Final = 30
 
 _ANY_IPV4: Final = "0.0.0.0"  # noqa: S104
+
+_log = log.get("edge")
 
 _REASONS = {
     errno.EADDRINUSE: "the address is already in use by another process",
@@ -95,14 +98,16 @@ def _bind_tcp(listen_socket: ListenSocket, family: int, address: tuple[object, .
     target = listen_socket.target
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        _set_optional(sock, socket.SOL_SOCKET, "SO_REUSEADDR", 1)
         if reuse_port:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-        if family == socket.AF_INET6:
+        if family == socket.AF_INET6 and target.host == _ANY_IPV4:
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)  # If this fails, `bind` uses IPv4 alone.
+        elif family == socket.AF_INET6:
             # As in Go, [::] accepts IPv4 too. The option has no effect on a specific IPv6 address.
-            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+            _set_optional(sock, socket.IPPROTO_IPV6, "IPV6_V6ONLY", 0)
         # Accepted connections inherit these options on Linux, which saves system calls.
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        _set_optional(sock, socket.IPPROTO_TCP, "TCP_NODELAY", 1)
         keep_alive(sock)
         sock.bind(address)
         _listen(sock)
@@ -167,7 +172,17 @@ def keep_alive(sock: socket.socket | trio.socket.SocketType) -> None:
 def bound_writes(sock: socket.socket | trio.socket.SocketType, timeout_seconds: float) -> None:
     """Make the kernel drop the connection if the remote accepts no data for `timeout_seconds`; 0 means never."""
     if timeout_seconds and sock.family != socket.AF_UNIX and hasattr(socket, "TCP_USER_TIMEOUT"):
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(timeout_seconds * 1000))
+        _set_optional(sock, socket.IPPROTO_TCP, "TCP_USER_TIMEOUT", int(timeout_seconds * 1000))
+
+
+def _set_optional(sock: socket.socket | trio.socket.SocketType, level: int, name: str, value: int) -> None:
+    if not platform.try_socket_option(sock, level, getattr(socket, name), value):
+        _warn_once(name)
+
+
+@cache
+def _warn_once(option: str) -> None:
+    _log.warning("the system refuses a socket option; continuing without it", option=option)
 
 
 def _listen(sock: socket.socket) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import resource
 from collections.abc import Callable
 from dataclasses import field
 from typing import TYPE_CHECKING, Any, Final
@@ -13,6 +12,7 @@ from dualmode.edge.tls import ServerTls
 from dualmode.errors import StartError
 from dualmode.http.interface import Classifier, HttpServerConnection
 from dualmode.http.native import ServerConnection
+from dualmode.runtime import platform
 from dualmode.runtime.frozen import frozen
 
 if TYPE_CHECKING:
@@ -28,12 +28,12 @@ INPUT_CHUNK_BYTES: Final = 4 * 1024
 RESERVED_DESCRIPTORS: Final = 150
 
 
-def connection_limit(getrlimit: Callable[[int], tuple[int, int]] = resource.getrlimit) -> int:
+def connection_limit(descriptor_limit: Callable[[], int] = platform.descriptor_limit) -> int:
     """Return how many connections the descriptor limit leaves room for.
 
     Like etcd, raises StartError if there is room for none.
     """
-    soft, _ = getrlimit(resource.RLIMIT_NOFILE)
+    soft = descriptor_limit()
     if soft <= RESERVED_DESCRIPTORS:
         raise StartError(
             f"the limit of {soft} open files leaves none for clients ({RESERVED_DESCRIPTORS} are reserved); "

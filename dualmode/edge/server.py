@@ -40,6 +40,7 @@ _log = log.get("edge")
 
 #: accept(2) errors that concern only the connection being accepted.
 _LOST_BEFORE_ACCEPT = {errno.ECONNABORTED, errno.EPROTO, errno.EPERM, errno.ENETDOWN, errno.EHOSTUNREACH}
+_LOST_BEFORE_ACCEPT |= {errno.ECONNRESET, errno.ETIMEDOUT, errno.ENOPROTOOPT, errno.ENETUNREACH, errno.EHOSTDOWN}
 #: accept(2) errors that mean the process is out of descriptors or memory.
 _EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 #: How long a shutdown waits for clients to acknowledge GOAWAY. An attentive client responds within this time, and a

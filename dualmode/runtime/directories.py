@@ -48,7 +48,7 @@ def write_durably(path: Path, content: str | bytes, mode: int | None = None) -> 
     temporary = unfinished_path(path)
     with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode or 0o666), "wb") as file:
         if mode is not None:
-            os.fchmod(file.fileno(), mode)
+            platform.set_mode(file.fileno(), mode)
         file.write(content.encode() if isinstance(content, str) else content)
         file.flush()
         platform.sync_file(file.fileno())

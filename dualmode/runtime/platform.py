@@ -1,7 +1,8 @@
 """System calls that differ between Linux and other POSIX systems.
 
 Each function detects the feature that it needs instead of checking the name of the system. Sandboxes and some Python
-builds lack Linux calls too, and the tests can exercise every fallback on Linux by removing those calls.
+builds lack Linux calls too, and the tests can exercise every fallback on Linux by removing those calls. A call that
+exists may still be refused by an emulator or a seccomp filter, which is an error only if durability depends on it.
 
 The module can be imported on Windows, where only the clients are supported.
 """
@@ -22,6 +23,7 @@ from dualmode.errors import StartError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
 
     import trio
 
@@ -30,6 +32,9 @@ if sys.platform != "win32":
     import resource
 
 _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
+#: Sandboxes also refuse calls as not permitted.
+_REFUSED: Final = (*_UNSUPPORTED, errno.EPERM, errno.EACCES)
+_ASSUMED_DESCRIPTOR_LIMIT: Final = 1024
 _PR_SET_PDEATHSIG: Final = 1
 #: Linux's `struct tcp_info`: the connection state, and the milliseconds since data was last received.
 _TCP_INFO: Final = struct.Struct("=B51xI")
@@ -54,9 +59,45 @@ def require_posix(action: str) -> None:
 
 def raise_descriptor_limit() -> None:
     """Raise this process's soft limit on open files to its hard limit, as etcd does, if the system allows that."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with suppress(ValueError, OSError):  # macOS reports an infinite hard limit, but refuses it as the soft one.
+        _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def descriptor_limit() -> int:
+    """Return how many files this process may open, or the usual limit if the system does not report it."""
+    try:
+        soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    except (OSError, ValueError):
+        return _ASSUMED_DESCRIPTOR_LIMIT
+    return sys.maxsize if soft == resource.RLIM_INFINITY else soft
+
+
+def max_resident_size() -> int:
+    """Return this process's peak memory in the system's unit (KiB on Linux), or 0 if it is not reported."""
+    try:
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    except (OSError, ValueError):
+        return 0
+
+
+def disk_status(file: Path | int) -> os.statvfs_result:
+    """Return the `statvfs` of a path or descriptor. If that is refused, the disk appears to have no fixed size."""
+    try:
+        return os.fstatvfs(file) if isinstance(file, int) else os.statvfs(file)
+    except OSError as error:
+        if error.errno not in _REFUSED:
+            raise
+        return os.statvfs_result((0,) * 10)
+
+
+def set_mode(descriptor: int, mode: int) -> None:
+    """Set the permissions of a file. A refusal raises `OSError` only if the file has permissions beyond `mode`."""
+    try:
+        os.fchmod(descriptor, mode)
+    except OSError as error:
+        if error.errno not in _REFUSED or os.fstat(descriptor).st_mode & 0o777 & ~mode:
+            raise
 
 
 def disable_syncs() -> None:
@@ -118,7 +159,7 @@ def allocate(descriptor: int, size_bytes: int) -> None:
             os.posix_fallocate(descriptor, 0, size_bytes)
             return
         except OSError as error:
-            if error.errno not in _UNSUPPORTED:
+            if error.errno not in _REFUSED:
                 raise
     os.ftruncate(descriptor, size_bytes)
 
@@ -129,22 +170,31 @@ def lock_file(descriptor: int) -> None:
     The lock belongs to the open file, not to the process. Raises `OSError` (EAGAIN or EACCES) if it is held.
     """
     if hasattr(fcntl, "F_OFD_SETLK") and not hasattr(fcntl, "F_FULLFSYNC"):  # macOS has another `struct flock`.
-        fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, struct.pack("hhqqixxxx", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
-    else:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, struct.pack("hhqqixxxx", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
+            return
+        except OSError as error:
+            if error.errno not in (*_UNSUPPORTED, errno.EPERM):  # EACCES means that the lock is held.
+                raise
+    fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
 def open_descriptor_count() -> int:
-    """Return the number of file descriptors that this process has open."""
-    return len(os.listdir("/dev/fd"))
+    """Return the number of file descriptors that this process has open, or 0 if they cannot be listed."""
+    try:
+        return len(os.listdir("/dev/fd"))
+    except OSError as error:
+        return descriptor_limit() if error.errno == errno.EMFILE else 0
 
 
 def private_copy(content: bytes) -> str:
     """Return the path of a file with `content` that only this user can read and that lasts until the process exits."""
-    if hasattr(os, "memfd_create"):  # Preferred, because a private key then never reaches a disk.
-        descriptor = os.memfd_create("copy")
-        path = f"/proc/self/fd/{descriptor}"
-    else:
+    descriptor, path = -1, ""
+    if hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
+        with suppress(OSError):  # Preferred, because a private key then never reaches a disk.
+            descriptor = os.memfd_create("copy")
+            path = f"/proc/self/fd/{descriptor}"
+    if not path:
         import atexit
         import tempfile
 
@@ -166,17 +216,29 @@ def parent_death_signal() -> Callable[[int], object] | None:
     return None if prctl is None else lambda number: prctl(_PR_SET_PDEATHSIG, number)
 
 
-def keepalive_options(interval_seconds: int) -> list[tuple[int, int, int]]:
-    """Return the arguments of `setsockopt` that make the kernel probe an idle TCP connection at this interval."""
+def try_socket_option(sock: socket.socket | trio.socket.SocketType, level: int, option: int, value: int) -> bool:
+    """Set an option that the socket can work without, and return whether the system accepted it."""
+    try:
+        sock.setsockopt(level, option, value)
+    except OSError:
+        return False
+    return True
+
+
+def enable_keepalive(sock: socket.socket | trio.socket.SocketType, interval_seconds: int) -> list[tuple[int, int, int]]:
+    """Make the kernel probe an idle TCP connection every `interval_seconds`. Return the options that it accepted."""
     names = ("TCP_KEEPIDLE", "TCP_KEEPALIVE", "TCP_KEEPINTVL")  # macOS calls the first one TCP_KEEPALIVE.
     times = [(socket.IPPROTO_TCP, getattr(socket, name), interval_seconds) for name in names if hasattr(socket, name)]
-    return [(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1), *times]
+    return [one for one in ((socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1), *times) if try_socket_option(sock, *one)]
 
 
-def enable_keepalive(sock: socket.socket | trio.socket.SocketType, interval_seconds: int) -> None:
-    """Make the kernel probe an idle TCP connection every `interval_seconds`."""
-    for option in keepalive_options(interval_seconds):
-        sock.setsockopt(*option)
+def keepalive_options(interval_seconds: int) -> list[tuple[int, int, int]]:
+    """Return the `setsockopt` arguments of `enable_keepalive`, for a library that fails if one is refused."""
+    try:
+        with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
+            return enable_keepalive(probe, interval_seconds)
+    except OSError:
+        return []
 
 
 def half_closed_idle_seconds(sock: socket.socket) -> float | None:
@@ -190,7 +252,7 @@ def half_closed_idle_seconds(sock: socket.socket) -> float | None:
         state, idle_milliseconds = _TCP_INFO.unpack(
             sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
         )
-    except OSError:  # Not a TCP socket.
+    except (OSError, struct.error):  # Not a TCP socket, or an emulator that returns only the first bytes.
         return None
     return idle_milliseconds / 1000 if state == _CLOSE_WAIT else None
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import resource
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -88,7 +87,7 @@ def process_bindings() -> Bindings:
     """Return the file descriptor metrics under etcd's names."""
     return {
         "os_fd_used": platform.open_descriptor_count,
-        "os_fd_limit": lambda: resource.getrlimit(resource.RLIMIT_NOFILE)[0],
+        "os_fd_limit": platform.descriptor_limit,
     }
 
 

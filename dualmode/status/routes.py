@@ -6,7 +6,6 @@ The JSON endpoints of the status page require authorisation, with the same crede
 from __future__ import annotations
 
 import json
-import resource
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
@@ -16,6 +15,7 @@ from dualmode.http.routing import BodylessRoute, Link, PeerIdentity, Route, Sink
 from dualmode.rpc.calls import Metadata
 from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.gateway.responses import refuse
+from dualmode.runtime import platform
 from dualmode.runtime.frozen import frozen
 from dualmode.status.health import HealthChecks, HealthPage, ServerFacts, Versions
 from dualmode.status.metrics import MetricsPage
@@ -114,11 +114,10 @@ def _version(versions: Versions) -> HttpResponse:
 
 def _debug_vars(command_line: Sequence[str], raft_status: Mapping[str, Any]) -> HttpResponse:
     """Return the /debug/vars response, a subset of Go's expvar: command line, descriptor limit, memory, Raft status."""
-    usage = resource.getrusage(resource.RUSAGE_SELF)
     body = {
         "cmdline": list(command_line),
-        "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
-        "memstats": {"MaxResidentKiB": usage.ru_maxrss},
+        "file_descriptor_limit": platform.descriptor_limit(),
+        "memstats": {"MaxResidentKiB": platform.max_resident_size()},
         "raft.status": dict(raft_status),
     }
     return HttpResponse(200, json.dumps(body).encode() + b"\n", JSON + "; charset=utf-8")

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from dualmode.errors import NoSpaceError
+from dualmode.runtime import platform
 from dualmode.storage import disk_space
 from dualmode.storage.failures import FailureLatch
 from dualmode.storage.rocksdb import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
@@ -32,7 +33,7 @@ class FlushControl:
         database: Any,
         directory: Path,
         failures: FailureLatch,
-        statvfs: Callable[[Path], os.statvfs_result] = os.statvfs,
+        statvfs: Callable[[Path], os.statvfs_result] = platform.disk_status,
     ) -> None:
         self._database = database
         self._directory = directory

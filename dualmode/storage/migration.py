@@ -14,7 +14,6 @@ After a crash the migration starts over. At every point the store is complete fo
 
 from __future__ import annotations
 
-import os
 import time
 from pathlib import Path
 from typing import Any, Final
@@ -22,7 +21,7 @@ from typing import Any, Final
 from rocksdict import ReadOptions, WriteBatch
 
 from dualmode.errors import NoSpaceError, StorageError
-from dualmode.runtime import log
+from dualmode.runtime import log, platform
 from dualmode.storage.disk_space import free_bytes
 from dualmode.storage.failures import corruption
 from dualmode.storage.rocksdb import (
@@ -147,7 +146,7 @@ def _discard_partial_copy(families: Families) -> None:
 
 
 def _check_free_space(directory: Path, size_bytes: int) -> None:
-    available_bytes, needed_bytes = free_bytes(os.statvfs(directory)), size_bytes + _MARGIN_BYTES
+    available_bytes, needed_bytes = free_bytes(platform.disk_status(directory)), size_bytes + _MARGIN_BYTES
     if available_bytes < needed_bytes:
         raise NoSpaceError(
             f"cannot migrate the store in {directory}: {needed_bytes} bytes of free space are needed and "

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import resource
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,6 +20,7 @@ from rocksdict import (
 )
 
 from dualmode import limits
+from dualmode.runtime import platform
 
 #: A record of at least this size is stored only under its revision, and its head row refers to it. RocksDB rewrites a
 #: head row about ten times, while following a reference costs about 10 us per read. Readers accept either form at any
@@ -155,7 +155,7 @@ def _options_of_data(read_only: bool, cache: Cache | None) -> Options:
     options.set_compression_type(DBCompressionType.lz4())
     options.set_max_bytes_for_level_base(STORE_FIRST_LEVEL_BYTES)
     options.set_target_file_size_base(STORE_FILE_BYTES)
-    options.set_max_open_files(limits.store_open_files(resource.getrlimit(resource.RLIMIT_NOFILE)[0]))
+    options.set_max_open_files(limits.store_open_files(platform.descriptor_limit()))
     options.set_table_cache_num_shard_bits(0)  # each shard rounds its share of the open files up
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(1 << 20)

@@ -955,8 +955,7 @@ async def test_running_out_of_descriptors_only_pauses_accepting() -> None:
 
 
 def test_the_connection_limit_reserves_file_descriptors_for_other_uses() -> None:
-    """The lambdas stand in for `getrlimit`, and return the soft and hard limits on open files."""
-    assert connection_limit(lambda _: (1024, 4096)) == 1024 - RESERVED_DESCRIPTORS
-    assert connection_limit(lambda _: (2048, 4096)) == 2048 - RESERVED_DESCRIPTORS - 256  # more for the store
+    assert connection_limit(lambda: 1024) == 1024 - RESERVED_DESCRIPTORS
+    assert connection_limit(lambda: 2048) == 2048 - RESERVED_DESCRIPTORS - 256  # more for the store
     with pytest.raises(StartError, match="open files"):
-        connection_limit(lambda _: (RESERVED_DESCRIPTORS, 4096))
+        connection_limit(lambda: RESERVED_DESCRIPTORS)

@@ -7,6 +7,7 @@ import resource
 import socket
 from contextlib import ExitStack, closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -77,3 +78,45 @@ def test_the_descriptor_of_a_closed_socket_can_be_registered_again():
                 poll_set.register(near.fileno(), platform.READABLE)
                 far.send(b"x")
                 assert [descriptor for descriptor, _ in poll_set.poll(0, 10)] == [near.fileno()]
+
+
+def failing(code):
+    """Return a stand-in for a system call that fails with the errno `code`."""
+
+    def fail(*_):
+        raise OSError(code, os.strerror(code))
+
+    return fail
+
+
+@pytest.mark.parametrize("size_bytes", [0, 4, 55])
+def test_a_short_tcp_info_reports_nothing(size_bytes):
+    """QEMU returns 4 bytes. The first one says that the peer has closed its half."""
+    assert platform.half_closed_idle_seconds(SimpleNamespace(getsockopt=lambda *_: b"\x08" * size_bytes)) is None
+
+
+def test_a_lock_still_excludes_where_open_file_locks_are_refused(tmp_path, monkeypatch):
+    monkeypatch.setattr(fcntl, "fcntl", failing(errno.EINVAL))
+    test_a_lock_excludes_another_open_file_of_the_same_process(tmp_path)
+
+
+def test_a_private_copy_does_not_need_memory_files(monkeypatch):
+    monkeypatch.setattr(os, "memfd_create", failing(errno.EPERM), raising=False)
+    test_a_private_copy_can_be_read_repeatedly()
+
+
+def test_an_infinite_limit_on_open_files_is_a_large_number(monkeypatch):
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (resource.RLIM_INFINITY,) * 2)
+    assert platform.descriptor_limit() > 1_000_000
+
+
+def test_a_failing_disk_is_not_mistaken_for_a_missing_feature(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "statvfs", failing(errno.EIO))
+    with pytest.raises(OSError, match="Input/output"):
+        platform.disk_status(tmp_path)
+
+
+def test_refused_keepalive_options_are_not_passed_to_libraries(monkeypatch):
+    assert (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1) in platform.keepalive_options(30)
+    monkeypatch.setattr(socket.socket, "setsockopt", failing(errno.ENOPROTOOPT))
+    assert platform.keepalive_options(30) == []

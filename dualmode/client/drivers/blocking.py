@@ -348,7 +348,10 @@ def _connect(url: Url, timeout_seconds: float) -> socket.socket:
             sock.settimeout(max(0.001, (deadline - monotonic()) / (len(addresses) - tried)))
             sock.connect(address)
             if not url.is_unix:
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                try:
+                    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                except OSError as error:  # a sandbox may refuse the option
+                    reraise_from_signal_handler(error)
             connected, sock = sock, None
             return connected
         except OSError as error:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -14,7 +13,7 @@ import trio
 from dualmode.errors import NoSpaceError
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.rpc.calls import Reply, ReplyAround
-from dualmode.runtime import log
+from dualmode.runtime import log, platform
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.disk_space import free_bytes
@@ -198,7 +197,7 @@ class Compactor:
 
     def _wants_rewrite(self) -> bool:
         store = self._store
-        return store.compaction.wants_rewrite(lambda: free_bytes(os.statvfs(store.backend.directory)))
+        return store.compaction.wants_rewrite(lambda: free_bytes(platform.disk_status(store.backend.directory)))
 
     async def _rewrite(self) -> None:
         """Reclaim the space of deleted records, as a defragmentation does."""

@@ -5,7 +5,6 @@ The monotonic clock is trio's, which a simulation replaces as a whole.
 
 from __future__ import annotations
 
-import os
 import random
 import time
 from collections.abc import Callable
@@ -16,6 +15,7 @@ import trio
 
 from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.free_space import StatVfs
+from dualmode.runtime import platform
 from dualmode.runtime.frozen import frozen
 
 
@@ -55,4 +55,4 @@ class Environment:
     unix_seconds: Callable[[], float] = time.time
     make_disk_sync: Callable[[Callable[[float], None]], DiskSyncing] = DiskSync
     run_blocking: RunBlocking = run_in_thread
-    statvfs: StatVfs = os.statvfs
+    statvfs: StatVfs = platform.disk_status

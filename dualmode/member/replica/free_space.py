@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from dualmode import limits
-from dualmode.runtime import log
+from dualmode.runtime import log, platform
 from dualmode.storage.disk_space import free_bytes
 
 #: The smallest WAL segment size, used on small disks.
@@ -33,13 +33,15 @@ def reserve_bytes(disk_bytes: int, max_bytes: int) -> int:
     return min(max_bytes, disk_bytes // _RESERVE_DIVISOR)
 
 
-def reserve_of(directory: Path, max_bytes: int = limits.FREE_SPACE_BYTES, statvfs: StatVfs = os.statvfs) -> int:
+def reserve_of(
+    directory: Path, max_bytes: int = limits.FREE_SPACE_BYTES, statvfs: StatVfs = platform.disk_status
+) -> int:
     """Return the space to keep free on the disk that holds `directory`."""
     status = statvfs(directory)
     return reserve_bytes(status.f_blocks * status.f_frsize, max_bytes)
 
 
-def segment_bytes(wal_dir: Path, statvfs: StatVfs = os.statvfs) -> int:
+def segment_bytes(wal_dir: Path, statvfs: StatVfs = platform.disk_status) -> int:
     """Return the size of log segments for the disk that holds, or will hold, `wal_dir`.
 
     About six segments are kept, so they are smaller on a small disk.
@@ -61,7 +63,7 @@ class FreeSpace:
         self,
         directories: Iterable[Path],
         max_bytes: int,
-        statvfs: StatVfs = os.statvfs,
+        statvfs: StatVfs = platform.disk_status,
         store_is_writable: Callable[[], bool] = lambda: True,
         on_short: Callable[[], None] = lambda: None,
     ) -> None:

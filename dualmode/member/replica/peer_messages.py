@@ -225,7 +225,7 @@ class PeerMessages:
                 self.early_election_ticks = node.core.config.election_ticks
 
     def tick(self) -> None:
-        """Age the held proposals and an early election, and allow acknowledgements to be repeated in case one was lost."""
+        """Age the held proposals and an early election, and allow lost acknowledgements to be repeated."""
         self._acknowledged.clear()
         self._held.tick()
         self.early_election_ticks = max(0, self.early_election_ticks - 1)

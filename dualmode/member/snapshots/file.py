@@ -9,7 +9,6 @@ more often: a thread that releases it for every write is starved by a busy event
 
 from __future__ import annotations
 
-import os
 import tempfile
 import time
 from collections.abc import Callable
@@ -24,6 +23,7 @@ from dualmode.errors import NoSpaceError, StorageError
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.snapshots.conf_state import encode_conf_state
 from dualmode.raft import ConfState
+from dualmode.runtime import platform
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.storage.bbolt.dump import dump
 from dualmode.storage.bbolt.writer import Writer
@@ -104,7 +104,7 @@ class SnapshotFiles:
     def _check_free_space(self) -> None:
         """Raise `NoSpaceError` if the file would use disk space that the log and the store need."""
         try:
-            free = free_bytes(os.statvfs(self._directory))
+            free = free_bytes(platform.disk_status(self._directory))
         except OSError as error:
             raise StorageError(f"cannot create a snapshot in {self._directory}: {error.strerror}") from error
         needed = self._store.total_size + self._reserve_bytes

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import mmap
+from contextlib import suppress
 from typing import Final
 
 #: The most that Linux maps for one page fault, however few bytes are read: a huge page.
@@ -35,5 +36,6 @@ class BoundedMapping:
             self._resident += [region for region in range(first, last + 1) if region not in self._resident]
             while len(self._resident) > _RESIDENT_REGIONS:
                 begin = max(0, self._resident.pop(0) * _REGION_BYTES - _FAULT_AROUND_BYTES)
-                self._data.madvise(mmap.MADV_DONTNEED, begin, _REGION_BYTES + 2 * _FAULT_AROUND_BYTES)
+                with suppress(OSError):  # If a sandbox refuses this, the kernel evicts the pages when it needs to.
+                    self._data.madvise(mmap.MADV_DONTNEED, begin, _REGION_BYTES + 2 * _FAULT_AROUND_BYTES)
         return found

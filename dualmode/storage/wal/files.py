@@ -121,7 +121,7 @@ def preallocate(descriptor: int, size: int) -> None:
     missing_bytes = size - os.fstat(descriptor).st_size
     if missing_bytes <= 0:
         return
-    if free_bytes(os.fstatvfs(descriptor)) < missing_bytes:
+    if free_bytes(platform.disk_status(descriptor)) < missing_bytes:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
     platform.allocate(descriptor, size)
 
