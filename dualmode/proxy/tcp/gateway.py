@@ -26,10 +26,9 @@ from dualmode.runtime import log
 from dualmode.runtime.metrics import Counter
 from dualmode.runtime.waking import Signal
 
-#: Errors that mean this machine is out of descriptors, memory or ports. They must not deactivate a remote.
-SHORTAGES: Final = frozenset(
-    {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL, errno.EAGAIN}
-)
+#: Errors that mean this machine is out of descriptors or memory. They must not deactivate a remote. EADDRNOTAVAIL is
+#: not among them: it means that there is no local address or port for one destination, as on a host without IPv6.
+SHORTAGES: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EAGAIN})
 
 
 #: A relayed connection uses one descriptor for the client and one for the remote.
@@ -199,17 +198,17 @@ class Gateway:
             try:
                 stream = await self._dial(remote, self._dial_timeout_seconds)
             except PeerError as error:
-                self._lost(remote, str(error))
+                if remote in self.remotes.active:  # otherwise each client would postpone its probe
+                    self._lost(remote, str(error))
             except OSError as error:
                 _log.warning(
                     "cannot open a connection; raise the open file limit (ulimit -n, LimitNOFILE) or free memory",
                     error=error.strerror or str(error),
                 )
-                return None
             else:
                 self._reached(remote)
                 return stream
-        if not self._has_logged_outage:
+        if not (self._has_logged_outage or self.remotes.active):
             self._has_logged_outage = True
             _log.error("no endpoint is reachable; closing client connections until one recovers")
         return None

@@ -1,7 +1,7 @@
 """The selection of a remote for each connection, and the schedule for probing inactive remotes.
 
 Selection follows the rules of SRV records, as in etcd's gateway. Configured endpoints have priority 0 and no weight. A
-remote that could not be reached is inactive and gets no clients until a probe succeeds.
+remote that could not be reached is inactive, and is tried only after all active ones until it is reached again.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class Remotes:
 
     @property
     def active(self) -> list[Remote]:
-        """The remotes that receive clients, in the configured order."""
+        """The remotes that are tried first, in the configured order."""
         return [remote for remote in self._remotes if remote not in self._probe_at]
 
     @property
@@ -35,8 +35,9 @@ class Remotes:
         return [remote for remote in self._remotes if remote in self._probe_at]
 
     def pick(self, draw: Draw, tried: Collection[Remote] = ()) -> Remote | None:
-        """Select an active remote that is not in `tried`, or return None if there is none."""
-        left = [remote for remote in self.active if remote not in tried]
+        """Select a remote that is not in `tried`, an active one if possible, or return None if there is none."""
+        untried = [remote for remote in self._remotes if remote not in tried]
+        left = [remote for remote in untried if remote not in self._probe_at] or untried
         if not left:
             return None
         picked = pick(left, draw, self._turn)

@@ -188,6 +188,47 @@ async def test_clients_are_disconnected_until_a_remote_recovers(echoes: list[Ech
         assert await running.server_name() == "b"
 
 
+async def test_a_rolling_restart_drops_no_client(echoes: list[Echo]) -> None:
+    async with serving(*(echo.remote for echo in echoes)) as running:
+        running.gateway.remotes.retry_delay_seconds = 3600
+        for stopped, other in (echoes, echoes[::-1], echoes):
+            stopped.stop()
+            await until_closed(stopped.remote)
+            assert [await running.server_name() for _ in range(3)] == [other.name] * 3
+            await stopped.start()
+
+
+@pytest.mark.parametrize(
+    ("numbers", "stays_active"),
+    [((errno.EADDRNOTAVAIL, errno.ECONNREFUSED), False), ((errno.EADDRNOTAVAIL,), False), ((errno.EAGAIN,), True)],
+)
+async def test_the_next_remote_is_tried_after_any_dial_error(
+    echoes: list[Echo], numbers: tuple[int, ...], stays_active: bool
+) -> None:
+    """A host without IPv6 reports EADDRNOTAVAIL for each IPv6 address of a name."""
+    first, second = echoes
+
+    async def open_tcp(host: str, port: int) -> trio.SocketStream:
+        if port == first.port:
+            raise OSError from ExceptionGroup("failed", [OSError(number, os.strerror(number)) for number in numbers])
+        return await trio.open_tcp_stream(host, port)
+
+    async with serving(first.remote, second.remote, dial=lambda *args: dial(*args, open_tcp)) as running:
+        assert [await running.server_name() for _ in range(3)] == ["b"] * 3
+        assert (first.remote in running.gateway.remotes.active) == stays_active
+
+
+async def test_clients_do_not_postpone_the_probe_of_an_inactive_remote(echoes: list[Echo]) -> None:
+    echoes[0].stop()
+    await until_closed(echoes[0].remote)
+    async with serving(echoes[0].remote) as running:
+        running.gateway.remotes.retry_delay_seconds = 3600
+        assert await running.server_name() == ""
+        probe_at = running.gateway.remotes.next_probe_at
+        assert await running.server_name() == ""
+        assert running.gateway.remotes.next_probe_at == probe_at
+
+
 async def test_closing_the_gateway_lets_open_connections_finish(echoes: list[Echo]) -> None:
     async with serving(echoes[0].remote) as running:
         stream = await running.connect()

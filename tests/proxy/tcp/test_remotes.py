@@ -48,14 +48,14 @@ def test_an_inactive_remote_is_skipped_until_it_is_reachable() -> None:
     assert Counter(picked_names(remotes, 6)) == {"a": 2, "b": 2, "c": 2}
 
 
-def test_nothing_is_picked_when_no_remote_is_available() -> None:
+def test_nothing_is_picked_only_when_every_remote_was_tried() -> None:
     """The second argument of `pick` lists the remotes that this connection has already tried."""
     remotes = Remotes([A, B], DELAY_SECONDS)
     assert remotes.pick(no_random_draw, [A, B]) is None
     remotes.failed(A, 0.0)
-    assert remotes.pick(no_random_draw, [B]) is None
+    assert remotes.pick(no_random_draw, [B]) == A
     remotes.failed(B, 0.0)
-    assert remotes.pick(no_random_draw) is None
+    assert remotes.pick(no_random_draw) in (A, B)
     assert Remotes([], DELAY_SECONDS).pick(no_random_draw) is None
 
 
@@ -145,6 +145,7 @@ def test_picks_and_probe_times_match_a_model_for_any_sequence_of_failures_and_re
         if step == "pick":
             tried = [chosen] if chosen is not None and elapsed_seconds % 2 else []
             eligible = [candidate for candidate in all_remotes if candidate not in down and candidate not in tried]
+            eligible = eligible or [candidate for candidate in down if candidate not in tried]
             found = remotes.pick(draw, tried)
             assert (found is None) == (not eligible)
             if found is not None:
