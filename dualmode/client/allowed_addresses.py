@@ -114,6 +114,15 @@ class EndpointRule:
         self.cluster_id = info.cluster_id
         return True
 
+    def follow(self, cluster_id: int) -> bool:
+        """Use a cluster that another process of this proxy has reached, and return whether it replaces another."""
+        is_switch = self.cluster_id not in (0, cluster_id)
+        if is_switch:
+            self.learned = ()
+        self.cluster_id = cluster_id
+        self.accept(EndpointInfo(cluster_id))
+        return is_switch
+
     def adopt_new_cluster(self) -> bool:
         """Switch to the cluster that most configured endpoints report, and return whether that happened.
 

@@ -26,7 +26,6 @@ from dualmode.proxy.member_pages import MONITORING, add_member_pages
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.service import NamespaceRoutes, observe_rewriters
 from dualmode.proxy.parts import Parts
-from dualmode.proxy.sharing.identities import identity_in
 from dualmode.proxy.sharing.observe_service import ObserveService
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.rpc.gateway.routes import json_routes
@@ -119,5 +118,5 @@ def client_limits(rates: RateSettings, users: TokenUsers, logins: Logins | None)
     if not rates.is_on:
         return None
     clients = Clients(rates.unlimited_clients)
-    names = LimitKeys(clients, lambda metadata: users.user_of(identity_in(metadata)), logins)
+    names = LimitKeys(clients, users.caller_of, logins)
     return ClientLimits(rates, names, time.monotonic)

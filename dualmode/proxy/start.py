@@ -45,7 +45,6 @@ from dualmode.proxy.observability.observed_calls import CallObservers, Observer
 from dualmode.proxy.parts import Parts
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.routes import client_limits, muxes
-from dualmode.proxy.sharing.identities import identity_in
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
@@ -87,6 +86,7 @@ async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: C
         settings.dial_timeout_seconds,
         settings.write_timeout_seconds,
         mark,
+        None if worker is None else worker.cluster,
     )
     peer_tls = EndpointTls(settings.peer_tls or settings.upstream_tls, ("http/1.1",), is_nameless=False)
     peers = PeerClient(peer_tls)
@@ -118,6 +118,8 @@ async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: C
     upstreams.on_all_failed = connector.adopt_new_cluster
     connector.rounds = SharedRounds(serving.polling, flusher)
     connector.on_cluster = discovery.remember
+    if worker is not None:
+        worker.cluster.follow(partial(_follow_cluster, discovery, upstreams))
     serving.certificates.follow(connector.tls)
     try:
         await until_cancelled(
@@ -127,6 +129,13 @@ async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: C
         )
     finally:
         await peers.close()
+
+
+def _follow_cluster(discovery: MemberDiscovery, upstreams: Upstreams, cluster_id: int) -> None:
+    """Make this worker serve the cluster that the supervisor has chosen."""
+    if discovery.rule.follow(cluster_id):
+        upstreams.leave_cluster()
+    discovery.remember()
 
 
 async def _serve_until_stopped(
@@ -193,7 +202,7 @@ def _parts(
 ) -> Parts:
     """Create the components that the settings call for, without starting them."""
     inside = NamespacedWatches(KeySpace(settings.namespace)) if settings.namespace else None
-    users, logins = TokenUsers(upstreams, discovery.client_logged_in), None
+    users, logins = TokenUsers(upstreams, discovery.client_logged_in, worker), None
     if settings.credentials_file is not None:
         logins = Logins(EndpointCalls(upstreams), settings.credentials_file, users)
     limits = client_limits(settings.serving.rates, users, logins)
@@ -224,7 +233,7 @@ def _parts(
 
 
 def _audited_user(users: TokenUsers, logins: Logins | None, call: ClientCall) -> str:
-    return known_user(lambda metadata: users.user_of(identity_in(metadata)), logins, call.metadata, call.peer) or ""
+    return known_user(users.caller_of, logins, call.metadata, call.peer) or ""
 
 
 async def _expire_deadlines(deadlines: Deadlines) -> None:

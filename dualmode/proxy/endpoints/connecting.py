@@ -32,6 +32,7 @@ from dualmode.proxy.endpoints.pool import limit_cancellations
 from dualmode.proxy.endpoints.probing import OtherClusterError, is_draining, probe_endpoint
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.limits import DIALS, OTHER_CLUSTER_DIALS, PROXY_HEALTH_SECONDS
+from dualmode.proxy.workers.cluster_choice import ChosenCluster
 from dualmode.runtime import log
 from dualmode.urls import Url
 
@@ -100,7 +101,10 @@ class EndpointConnector:
         dial_timeout_seconds: float,
         write_timeout_seconds: float,
         mark: bytes,
+        chosen: ChosenCluster | None = None,
     ) -> None:
+        """`chosen` is given if this process is one of several workers."""
+        self._chosen = chosen
         self.rule = rule
         self.tls = EndpointTls(tls)
         self._make_http = make_http
@@ -176,6 +180,8 @@ class EndpointConnector:
         self._refused.pop(target, None)
         if self.rule.accept(info):
             self.on_cluster()
+        if self._chosen is not None and not await self._chosen.permits(info.cluster_id):
+            raise PeerError(f"{target}: the workers of this proxy have not agreed to serve cluster {info.cluster_id:x}")
         if not info.problem and await is_draining(connection):
             return info._replace(problem=DRAINING)
         return info

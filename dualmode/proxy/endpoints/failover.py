@@ -213,7 +213,7 @@ class Upstreams:
                 self.degradation = ""
                 self._current = following if following is not None and following.is_open else await self._round()
                 if self._current is None and self.on_all_failed():
-                    self._leave_cluster()
+                    self.leave_cluster()
                     self._current = await self._round()
                 self._update_balancer()
                 self._notify()
@@ -227,7 +227,7 @@ class Upstreams:
                 with trio.move_on_after(RETRY_SECONDS):
                     await self._wanted.wait()
 
-    def _leave_cluster(self) -> None:
+    def leave_cluster(self) -> None:
         """Fail every call in flight. A write that the previous cluster acknowledged from now on would be lost."""
         self.cluster_generation += 1
         self.pool.abort_all("the proxy has switched to another cluster")

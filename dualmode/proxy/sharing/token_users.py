@@ -20,7 +20,8 @@ from dualmode.errors import Code, LimitReached, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.grpc_messages import MessageForward
 from dualmode.proxy.sharing.identities import Identity, Renew, metadata_of, token_in
-from dualmode.rpc.calls import Kind, Method, UnaryCall
+from dualmode.proxy.workers.worker import Worker
+from dualmode.rpc.calls import Kind, Metadata, Method, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.metadata import CallMetadata
 
@@ -48,8 +49,11 @@ async def probe_token(upstreams: Upstreams, identity: Identity, request: bytes =
 class TokenUsers:
     """The users of known tokens, and the proxy's implementation of `etcdserverpb.Auth/Authenticate`."""
 
-    def __init__(self, upstreams: Upstreams, on_login: Callable[[str], None] = lambda token: None) -> None:
-        """`on_login` is called with the token of each client login."""
+    def __init__(
+        self, upstreams: Upstreams, on_login: Callable[[str], None] = lambda token: None, worker: Worker | None = None
+    ) -> None:
+        """`on_login` is called with the token of each client login. `worker` is given if the proxy has several."""
+        self._worker = worker
         self._on_login = on_login
         self._forward = MessageForward(upstreams)
         self._upstreams = upstreams
@@ -85,6 +89,8 @@ class TokenUsers:
         for taken in [taken for taken in self._accepted_at if self._users.get(taken) == user]:
             del self._accepted_at[taken]
         self._users[token] = user
+        if self._worker is not None:
+            self._worker.users.write(self._worker.index, token, user)
         if renew is not None:
             self._renewals[token] = renew
         if len(self._users) > _TOKENS:
@@ -94,8 +100,14 @@ class TokenUsers:
             self._renewals.pop(oldest, None)
 
     def user_of(self, identity: Identity) -> str | None:
-        """Return the user of the caller's token, if it is known."""
+        """Return the user of the caller's token, if it was issued through this process."""
         return self._users.get(token_in(identity))
+
+    def caller_of(self, metadata: Metadata) -> str | None:
+        """Return the user of a call's token for rate limits and the audit log, if it was issued through any worker."""
+        token = metadata.token or ""
+        user = self._users.get(token)
+        return user if user is not None or self._worker is None else self._worker.users.read(token)
 
     def renewal_of(self, identity: Identity) -> Renew | None:
         """Return the function that replaces the caller's token if the proxy logged in for the caller, else None."""

@@ -1,6 +1,6 @@
 """The parent process of a proxy with several workers: it starts them, replaces those that exit, and stops them.
 
-It serves no clients and runs no event loop or thread, so it can fork safely at any time.
+It also chooses their cluster. It serves no clients and runs no event loop or thread, so it can fork safely at any time.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from typing import Final, NoReturn
 from dualmode.config.settings import ServingSettings
 from dualmode.edge.address import listen_sockets
 from dualmode.edge.listener import bind_all
+from dualmode.proxy.workers.cluster_choice import ClusterChoice
+from dualmode.proxy.workers.messages import Kind, receive, send
 from dualmode.proxy.workers.shared_metrics import SharedMetrics
+from dualmode.proxy.workers.shared_users import SharedUsers
 from dualmode.proxy.workers.worker import Worker
 from dualmode.runtime import log, reloading
 from dualmode.runtime.backoff import Backoff
@@ -74,6 +77,8 @@ class Supervisor:
         self._on_stopping = on_stopping
         self._mark = secrets.token_hex(8).encode()
         self._metrics = SharedMetrics(count)
+        self._users = SharedUsers(count)
+        self._choice = ClusterChoice(lambda index, message: send(self._children[index].channel, message))
         self._selector = selectors.DefaultSelector()
         self._signals, self._signal_writer = socket.socketpair()
         self._children: dict[int, _Child] = {}
@@ -92,7 +97,8 @@ class Supervisor:
             signal.signal(number, lambda number, frame: None)  # the wake-up descriptor reports it
         self._selector.register(self._signals, selectors.EVENT_READ)
         while self._children or self._start_at:
-            timeout_seconds = max(0, min(self._start_at.values()) - time.monotonic()) if self._start_at else None
+            deadlines = [due for due in (*self._start_at.values(), self._choice.deadline) if due is not None]
+            timeout_seconds = max(0, min(deadlines) - time.monotonic()) if deadlines else None
             events = [key.data for key, _ in self._selector.select(timeout_seconds)]
             if None in events:
                 self._handle_signal()
@@ -101,6 +107,9 @@ class Supervisor:
                     self._read_from(index)
             for index in [index for index, due in self._start_at.items() if due <= time.monotonic()]:
                 self._start(index)
+            for index in self._choice.take_overdue(time.monotonic()):
+                _log.error("a worker has not left the previous cluster in time; killing it", worker=index)
+                os.kill(self._children[index].pid, signal.SIGKILL)
         return self._exit_code
 
     def _handle_signal(self) -> None:
@@ -135,14 +144,14 @@ class Supervisor:
                 child.channel.shutdown(socket.SHUT_WR)
 
     def _start(self, index: int) -> None:
-        channel, child_channel = socket.socketpair()
+        channel, child_channel = socket.socketpair(type=socket.SOCK_SEQPACKET)
         # Until the child has dropped these handlers, a signal sent to it would wake the supervisor.
         signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
         try:
             pid = os.fork()
             if not pid:
                 channel.close()
-                self._become(Worker(index, self._mark, child_channel, self._metrics))
+                self._become(Worker(index, self._mark, child_channel, self._metrics, self._users))
         except OSError as error:
             channel.close()
             _log.error("cannot start a worker; retrying", worker=index, error=str(error))
@@ -154,6 +163,7 @@ class Supervisor:
         del self._start_at[index]
         self._children[index] = _Child(pid, channel, time.monotonic())
         self._selector.register(channel, selectors.EVENT_READ, index)
+        self._choice.add(index)
 
     def _become(self, worker: Worker) -> NoReturn:
         code = 1
@@ -176,10 +186,16 @@ class Supervisor:
             os._exit(code)
 
     def _read_from(self, index: int) -> None:
-        child = self._children[index]
-        if not child.channel.recv(1):
+        message = receive(self._children[index].channel)
+        if message is None:
             self._reap(index)
-            return
+        elif message.kind is Kind.READY:
+            self._note_ready(index)
+        elif message.kind is Kind.PREPARED or not self._is_stopping:
+            self._choice.handle(index, message, time.monotonic())
+
+    def _note_ready(self, index: int) -> None:
+        child = self._children[index]
         child.is_ready = True
         if child.has_missed_hangup:
             os.kill(child.pid, signal.SIGHUP)
@@ -198,6 +214,7 @@ class Supervisor:
         child.channel.close()
         code = os.waitstatus_to_exitcode(os.waitpid(child.pid, 0)[1])
         self._metrics.write(index, b"")
+        self._choice.remove(index)
         if self._is_stopping:
             # A worker that was still starting dies of a signal sent to the whole process group.
             self._exit_code = 1 if code and child.is_ready else self._exit_code

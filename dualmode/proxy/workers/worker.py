@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
 
 from dualmode.http.routing import Route
+from dualmode.proxy.workers.cluster_choice import ChosenCluster
+from dualmode.proxy.workers.messages import Kind, Message, receive, send
 from dualmode.proxy.workers.shared_metrics import SharedMetrics, combine
+from dualmode.proxy.workers.shared_users import SharedUsers
 from dualmode.status.metrics import CONTENT_TYPE, MetricsPage
 from dualmode.status.responses import HttpResponse, Query
 from dualmode.status.routes import AwaitedPageRoute
@@ -24,12 +27,16 @@ _READ_RETRY_SECONDS: Final = 0.002
 class Worker:
     """One of several processes that serve the same ports.
 
-    The worker writes a byte to `channel` when it is ready, and shuts down when the supervisor closes its end or dies.
+    The worker reports on `channel` when it is ready, and shuts down when the supervisor closes its end or dies.
     A signal is not used for that: a terminal or systemd signals all processes, and a second signal aborts a shutdown.
     """
 
-    def __init__(self, index: int, mark: bytes, channel: socket.socket, shared_metrics: SharedMetrics) -> None:
+    def __init__(
+        self, index: int, mark: bytes, channel: socket.socket, shared_metrics: SharedMetrics, users: SharedUsers
+    ) -> None:
         self.index = index
+        self.users = users
+        self.cluster = ChosenCluster(partial(send, channel))
         #: The ID for loop detection, which is the same in all workers.
         self.mark = mark
         self._channel = channel
@@ -49,7 +56,7 @@ class Worker:
                 ready()
                 nursery.start_soon(self._publish_periodically)
 
-            nursery.start_soon(self._wait_for_supervisor, nursery.cancel_scope)
+            nursery.start_soon(self._follow_supervisor, nursery.cancel_scope)
             await serve(ready=report_ready)
             nursery.cancel_scope.cancel()
 
@@ -58,14 +65,17 @@ class Worker:
         self._page = page
         return self._combined_page
 
-    async def _wait_for_supervisor(self, scope: trio.CancelScope) -> None:
-        await trio.lowlevel.wait_readable(self._channel)
+    async def _follow_supervisor(self, scope: trio.CancelScope) -> None:
+        while True:
+            await trio.lowlevel.wait_readable(self._channel)
+            if (message := receive(self._channel)) is None:
+                break
+            self.cluster.handle(message)
         scope.cancel()
 
     async def _publish_periodically(self) -> None:
         await self._publish()
-        with suppress(OSError):  # the supervisor has died, which `_wait_for_supervisor` handles
-            self._channel.send(b"\n")
+        send(self._channel, Message(Kind.READY))
         while True:
             await trio.sleep(_PUBLISH_INTERVAL_SECONDS)
             await self._publish()

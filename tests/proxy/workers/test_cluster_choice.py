@@ -1,0 +1,126 @@
+"""All workers of a proxy serve one cluster."""
+
+from __future__ import annotations
+
+import os
+import random
+import signal
+from collections import deque
+from contextlib import ExitStack, suppress
+
+import grpc
+import httpx
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from dualmode.proxy.workers.cluster_choice import ChosenCluster, ClusterChoice
+from tests.client.relay import Relay
+from tests.interop.clusters.cluster import eventually
+from tests.interop.grpc_client import connect
+from tests.interop.processes import ServerProcess, free_port, is_http_ok
+from tests.interop.servers import DUALMODE, Server, start_etcd, start_proxy
+from tests.proxy.workers.test_supervisor import worker_pids
+
+
+class ModelWorker:
+    """A worker's side of the choice, its undelivered messages, and the clusters that it is connected to."""
+
+    def __init__(self):
+        self.inbox, self.outbox, self.clusters, self.waiting = deque(), deque(), set(), 0
+        self.chosen = ChosenCluster(self.outbox.append)
+        self.chosen.follow(lambda cluster_id: self.clusters.intersection_update({cluster_id}))
+
+    async def connect(self, cluster_id):
+        self.waiting += 1
+        if await self.chosen.permits(cluster_id):
+            self.clusters.add(cluster_id)
+        self.waiting -= 1
+
+
+@pytest.mark.parametrize("seed", range(10))
+async def test_workers_never_use_two_clusters_whatever_the_order_of_messages_and_crashes(nursery, mock_clock, seed):
+    rng, workers, used = random.Random(seed), [ModelWorker() for _ in range(3)], set()
+    choice = ClusterChoice(lambda index, message: workers[index].inbox.append(message))
+    for index in range(3):
+        choice.add(index)
+    for step in rng.choices(("connect", "crash", "up", "down"), (5, 1, 10, 10), k=400) + ["up", "down"] * 100:
+        index = rng.randrange(3)
+        worker = workers[index]
+        if step == "connect":
+            nursery.start_soon(worker.connect, rng.randint(1, 3))
+        elif step == "crash":
+            choice.remove(index)
+            workers[index] = ModelWorker()
+            choice.add(index)
+        elif step == "up" and worker.outbox:
+            choice.handle(index, worker.outbox.popleft(), trio.current_time())
+        elif step == "down" and worker.inbox:
+            worker.chosen.handle(worker.inbox.popleft())
+        await wait_all_tasks_blocked()
+        in_use = set().union(*(one.clusters for one in workers))
+        assert len(in_use) <= 1
+        used |= in_use
+    assert len(used) > 1
+    assert not any(one.waiting for one in workers)
+
+
+def cluster_of(client):
+    """Return the ID of the cluster that acknowledges a write, or None if the write fails."""
+    with suppress(grpc.RpcError):
+        return client.Put(key=b"k").header.cluster_id
+    return None
+
+
+@pytest.fixture(scope="module")
+def restored(tmp_path_factory):
+    with start_etcd(tmp_path_factory.mktemp("restored")) as server:
+        yield server
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_frozen_worker", [False, True])
+def test_all_workers_switch_when_one_finds_a_new_cluster(tmp_path, etcd, restored, has_frozen_worker):
+    with ExitStack() as stack:
+        old, new = (cluster_of(stack.enter_context(connect(one))) for one in (etcd, restored))
+        balancer, port = stack.enter_context(Relay(etcd.url)), free_port()
+        flags = (f"--endpoints={balancer.url}", f"--listen-addr=127.0.0.1:{port}", "--workers=2")
+        command = [*DUALMODE, "grpc-proxy", "start", *flags]
+        process = ServerProcess(
+            "proxy", command, tmp_path, lambda: is_http_ok("127.0.0.1", port, "/proxy/health", None)
+        )
+        proxy = stack.enter_context(Server("proxy", f"http://127.0.0.1:{port}", tmp_path, process, None))
+        proxy.start()
+        _, second = worker_pids(proxy, 2)
+        clients = [stack.enter_context(connect(proxy)) for _ in range(20)]
+        assert set(map(cluster_of, clients)) == {old}
+        if has_frozen_worker:
+            os.kill(second, signal.SIGSTOP)
+        balancer.redirect(restored.url)
+
+        def has_switched():
+            with suppress(httpx.TransportError):
+                return str(new) in httpx.post(f"{proxy.url}/v3/kv/range", json={"key": "aw=="}, timeout=1).text
+            return False
+
+        try:
+            eventually(has_switched, "a worker serves the new cluster")
+        finally:
+            with suppress(ProcessLookupError):
+                os.kill(second, signal.SIGCONT)
+        assert old not in map(cluster_of, clients)
+        eventually(lambda: set(map(cluster_of, clients)) == {new}, "all clients reach the new cluster")
+        assert ("killing it" in process.log_path.read_text()) == has_frozen_worker
+
+
+@pytest.mark.slow
+def test_a_restarted_worker_keeps_to_the_cluster_of_the_others(tmp_path, etcd, restored):
+    """`dualmode proxy` may switch only when it starts, and the restart of a worker is no such start."""
+    with Relay(etcd.url) as balancer, start_proxy(tmp_path, balancer.url, flags=("--workers=2",)) as proxy:
+        _, second = worker_pids(proxy, 2)
+        balancer.redirect(restored.url)
+        os.kill(second, signal.SIGKILL)
+        worker_pids(proxy, 3)
+        with ExitStack() as stack:
+            found = {cluster_of(stack.enter_context(connect(proxy))) for _ in range(20)}
+            assert found - {None} == {cluster_of(stack.enter_context(connect(etcd)))}
