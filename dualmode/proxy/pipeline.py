@@ -13,6 +13,7 @@ from dualmode.edge.mux import NOT_FOUND, Guard, MuxBuilder, is_grpc
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Mux, PeerIdentity, Route
 from dualmode.proxy.guards.loop_guard import LoopGuard
+from dualmode.proxy.guards.member_urls import MemberUrlGuard
 from dualmode.proxy.guards.read_only import ReadOnlyGuard
 from dualmode.proxy.identity.guard import IdentityGuard
 from dualmode.proxy.parts import Parts
@@ -40,11 +41,13 @@ def client_stages(settings: ProxySettings, parts: Parts, limit_bytes: int) -> li
         stages.append(parts.client_limits)
     stages.append(LoopGuard(parts.mark))
     if parts.logins is not None:
-        stages.append(IdentityGuard(parts.logins, lets_unknown_pass=settings.allows_unknown_users))
+        stages.append(IdentityGuard(parts.logins, rules, lets_unknown_pass=settings.allows_unknown_users))
     if settings.is_readonly:
         stages.append(ReadOnlyGuard(limit_bytes))
     if not settings.serving.has_json_gateway:
         stages.append(_block_json_gateway)
+    if settings.namespace or settings.is_readonly or parts.logins is not None:
+        stages.append(MemberUrlGuard(settings.advertise_client_urls, settings.serving.client_urls))
     return stages
 
 

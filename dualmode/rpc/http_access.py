@@ -11,7 +11,7 @@ from typing import Final
 from dualmode.http.interface import Pairs, RequestHead
 from dualmode.http.routing import PeerIdentity
 from dualmode.rpc.gateway.json_paths import READING_PLACES
-from dualmode.rpc.gateway.websocket_handshake import wants_websocket
+from dualmode.rpc.gateway.websocket_handshake import is_cross_origin, wants_websocket
 from dualmode.rpc.resolved_paths import resolved
 from dualmode.runtime.frozen import frozen
 
@@ -98,6 +98,11 @@ class AccessRules:
         if not peer.is_tls and not self._knows(head.authority):
             return Refusal(421, _UNKNOWN_HOST)
         return None
+
+    def is_untrusted_page(self, head: RequestHead) -> bool:
+        """Return whether a browser sent the request for a page that is neither this server's nor in `--cors`."""
+        is_own = not is_cross_origin(head) or head.get(b"sec-fetch-site") == b"same-origin"
+        return not (is_own or self._names(head.get(b"origin")))
 
     def _names(self, origin: bytes | None) -> bool:
         return _ANY in self._origins or (origin is not None and origin.decode("latin-1") in self._origins)

@@ -23,6 +23,7 @@ from dualmode.rpc.calls import Metadata
 from dualmode.rpc.gateway import responses as gateway_responses
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
 from dualmode.rpc.gateway.request import json_metadata
+from dualmode.rpc.gateway.websocket_handshake import as_post, wants_websocket
 from dualmode.rpc.grpc.status import error_only
 from dualmode.rpc.metadata import metadata_of
 from dualmode.rpc.resolved_paths import resolved
@@ -128,7 +129,10 @@ class _LimitedRoute(RouteAround):
         self._counts_bytes = limits.buckets.counts_bytes and not brings_events(head)
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        metadata = metadata_of(head) if is_grpc(head) else json_metadata(head)
+        if is_grpc(head):
+            metadata = metadata_of(head)
+        else:  # a WebSocket that a proxy relays is still a handshake here
+            metadata = json_metadata(as_post(head) if wants_websocket(head) else head)
         name = self._limits.name_of(metadata, link.peer)
         refusal = None if name is None else self._limits.refusal(name)
         if refusal is not None:

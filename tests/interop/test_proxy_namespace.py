@@ -217,7 +217,8 @@ def test_a_snapshot_is_refused(namespace: Namespace, tmp_path: Path) -> None:
 
 
 def test_calls_without_keys_pass_through_to_the_member(namespace: Namespace) -> None:
-    assert namespace.ctl("member", "list") == ctl(namespace.member, "member", "list")
+    members = ctl(namespace.member, "member", "list")
+    assert namespace.ctl("member", "list") == members.replace(namespace.member.url, namespace.proxy.url)
     assert "is healthy" in namespace.ctl("endpoint", "health")
     assert namespace.ctl("user", "add", "u", "--no-password") == "User u created\n"
     assert ctl(namespace.member, "user", "list") == "u\n"

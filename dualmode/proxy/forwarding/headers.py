@@ -8,6 +8,7 @@ from typing import Final
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import PeerIdentity
 from dualmode.proxy.limits import CACHED_HEADS
+from dualmode.rpc.gateway.websocket_handshake import is_cross_origin
 from dualmode.rpc.timeouts import parse_timeout
 
 #: Fields that apply to one connection and are never forwarded. `te: trailers` is added back for gRPC, which needs it.
@@ -138,8 +139,14 @@ _OF_THE_MESSAGES: Final = frozenset(
 
 
 def http_request(head: RequestHead, peer: PeerIdentity) -> list[tuple[bytes, bytes]]:
-    """Return the fields of a forwarded HTTP request, without `host` and with the `x-forwarded-*` fields."""
-    kept = [(name, value) for name, value in end_to_end(head.fields) if name not in _REWRITTEN]
+    """Return the fields of a forwarded HTTP request, without `host` and with the `x-forwarded-*` fields.
+
+    Only the proxy knows the address that a browser used, so it applies every rule about origins, and the member sees no
+    origin. That includes the rule that a page of another origin may not use cookies.
+    """
+    kept = [pair for pair in end_to_end(head.fields) if pair[0] not in _REWRITTEN and pair[0] not in _ORIGIN_FIELDS]
+    if is_cross_origin(head):
+        kept = [pair for pair in kept if pair[0] != b"cookie"]
     forwarded_for = [value for name, value in head.fields if name == b"x-forwarded-for"]
     client = peer.address.rpartition(":")[0].strip("[]")
     if client:
@@ -151,9 +158,8 @@ def http_request(head: RequestHead, peer: PeerIdentity) -> list[tuple[bytes, byt
 
 
 def upgrade_request(fields: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-    """Return the fields of a forwarded WebSocket handshake. `origin` is dropped because the proxy has checked it."""
-    kept = [pair for pair in fields if pair[0] != b"origin"]
-    return [*kept, (b"connection", b"Upgrade"), (b"upgrade", b"websocket")]
+    """Return the fields of a forwarded WebSocket handshake."""
+    return [*fields, (b"connection", b"Upgrade"), (b"upgrade", b"websocket")]
 
 
 def upgrade_response(fields: Pairs) -> Fields:
@@ -163,6 +169,7 @@ def upgrade_response(fields: Pairs) -> Fields:
 
 #: Fields that the proxy replaces or, in the case of `expect`, handles itself.
 _REWRITTEN: Final = frozenset({b"host", b"expect", b"x-forwarded-for", b"x-forwarded-host", b"x-forwarded-proto"})
+_ORIGIN_FIELDS: Final = (b"origin", b"sec-fetch-site")
 
 
 def http_response(status: int, fields: Pairs) -> Fields:

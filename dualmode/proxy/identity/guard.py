@@ -22,6 +22,7 @@ from dualmode.proxy.identity.logins import Login, Logins
 from dualmode.proxy.limits import RETAINED_BYTES
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
 from dualmode.rpc.gateway.websocket_handshake import as_post, wants_websocket
+from dualmode.rpc.http_access import AccessRules
 from dualmode.rpc.resolved_paths import resolved
 
 _AUTHENTICATED_PATHS: Final = (*GATEWAY_PREFIXES, b"/status/")
@@ -33,8 +34,9 @@ _HELD_ERROR_BYTES: Final = 4096
 class IdentityGuard:
     """An `edge.mux.Guard` that authenticates certificate users."""
 
-    def __init__(self, logins: Logins, *, lets_unknown_pass: bool) -> None:
+    def __init__(self, logins: Logins, rules: AccessRules | None = None, *, lets_unknown_pass: bool) -> None:
         self._logins = logins
+        self._rules = rules or AccessRules((), ())
         self._lets_unknown_pass = lets_unknown_pass
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
@@ -42,15 +44,18 @@ class IdentityGuard:
         user = peer.common_name
         if not user or not _needs_user(head) or _has_token(head):
             return route
-        return NamedRoute(route, user, self._logins, lets_unknown_pass=self._lets_unknown_pass)
+        # A browser presents its certificate for the pages of any site, as it does a cookie.
+        known = route if self._rules.is_untrusted_page(head) else LoggedInRoute(route, user, self._logins)
+        return NamedRoute(route, known, user, self._logins, lets_unknown_pass=self._lets_unknown_pass)
 
 
 class NamedRoute(RouteAround):
     """The route of a certificate user. It checks the credentials on each call, because connections cache routes."""
 
-    def __init__(self, route: Route, user: str, logins: Logins, *, lets_unknown_pass: bool) -> None:
+    def __init__(self, route: Route, known: Route, user: str, logins: Logins, *, lets_unknown_pass: bool) -> None:
+        """`known` serves the calls while the proxy has credentials for `user`."""
         super().__init__(route)
-        self._known = LoggedInRoute(route, user, logins)
+        self._known = known
         self._unknown = route if lets_unknown_pass else None
         self._user = user
         self._logins = logins

@@ -71,12 +71,17 @@ def as_post(head: RequestHead) -> RequestHead:
     return RequestHead(b"POST", head.scheme, head.authority, head.path, kept, head.version)
 
 
+def is_cross_origin(head: RequestHead) -> bool:
+    """Return whether a browser sent the request for a page that this server did not serve."""
+    origin = head.get(b"origin")
+    return origin is not None and origin != head.scheme + b"://" + head.authority
+
+
 def _token_of(head: RequestHead) -> bytes:
     _, comma, token = (head.get(_PREFIX + b"protocol") or b"").partition(_BEARER + b",")
     if comma:
         return token.strip(b" ")
-    origin = head.get(b"origin")
-    if origin is not None and origin != head.scheme + b"://" + head.authority:
+    if is_cross_origin(head):
         return b""
     for part in (head.get(b"cookie") or b"").split(b";"):
         name, _, value = part.strip().partition(b"=")
