@@ -1,0 +1,184 @@
+"""A day is a deployment and the steps that happen to it. A seed draws one, and its text replays it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict, dataclass
+from random import Random
+from typing import Any, Final
+
+#: The flags of each kind of `dualmode proxy`.
+PROXIES: Final = {
+    "proxy": (),
+    "namespace": ("--namespace=/team",),
+    "cache": ("--cache-bytes=10000000",),
+    "read-only": ("--proxy=readonly",),
+    "workers": ("--workers=2",),
+    "tcp": ("--mode=tcp",),
+}
+PATHS: Final = ("direct", "haproxy", "nginx", *PROXIES)
+
+
+@dataclass(frozen=True)
+class Settings:
+    """The deployment of a day. A size or limit of 0 leaves the default."""
+
+    path: str = "direct"
+    members: int = 1
+    unattended: bool = False
+    #: Whether the members are etcd on every side, so that only the proxy is compared.
+    etcd_members: bool = False
+    tls: bool = False
+    #: "simple" or "jwt" enables authentication, with tokens that last `token_seconds`.
+    tokens: str = ""
+    token_seconds: int = 15
+    round_trip_ms: int = 0
+    receive_buffer_mib: int = 0
+    request_limit_mib: int = 0
+    #: dualmode's rate limit. etcd has none.
+    requests_per_second: int = 0
+    election_ms: int = 2000
+    #: The time allowed for a recovery, or for calls that make no progress.
+    timeout_seconds: int = 30
+
+    @property
+    def has_http_proxy(self) -> bool:
+        """Whether the path is a `dualmode proxy` that reads the calls."""
+        return self.path in PROXIES and self.path != "tcp"
+
+
+@dataclass(frozen=True)
+class Step:
+    """The name and the arguments of a function in `activities.py` or `events.py`."""
+
+    name: str
+    arguments: Mapping[str, Any]
+
+    def __str__(self) -> str:
+        return " ".join([self.name, *_words(self.arguments)])
+
+
+@dataclass(frozen=True)
+class Day:
+    """Settings and steps. As text: `path=proxy tls=1; burst client=go count=40 size_bytes=10; rolling_restart`."""
+
+    settings: Settings
+    steps: tuple[Step, ...]
+
+    @classmethod
+    def parse(cls, text: str) -> Day:
+        """Return the day that `text` describes. Raises TypeError or ValueError if it is malformed."""
+        first, *steps = (part.split() for part in text.split(";"))
+        settings = Settings(**_values(first))
+        if settings.path not in PATHS or settings.tokens not in ("", "simple", "jwt") or not steps:
+            raise ValueError(f"a day needs a step, a path out of {', '.join(PATHS)}, and simple, jwt or no tokens")
+        return cls(settings, tuple(Step(name, _values(words)) for name, *words in steps))
+
+    def __str__(self) -> str:
+        defaults = asdict(Settings(path=""))
+        changed = {name: value for name, value in asdict(self.settings).items() if value != defaults[name]}
+        return "; ".join([" ".join(_words(changed)), *map(str, self.steps)])
+
+
+def _words(values: Mapping[str, Any]) -> list[str]:
+    return [f"{name}={int(value) if isinstance(value, bool) else value}" for name, value in values.items()]
+
+
+def _values(words: Iterable[str]) -> dict[str, Any]:
+    return {name: int(value) if value.isdigit() else value for name, value in (word.split("=") for word in words)}
+
+
+def draw(seed: int) -> Day:
+    """Return the day of a seed. Consecutive seeds take the paths in turn."""
+    rng, path = Random(seed), PATHS[seed % len(PATHS)]
+    members, etcd_members = rng.choice((1, 3)), path in PROXIES and rng.random() < 0.25
+    settings = Settings(
+        path=path,
+        members=members,
+        unattended=members == 3 and not etcd_members and rng.random() < 0.6,
+        etcd_members=etcd_members,
+        tls=rng.random() < 0.4,
+        tokens=rng.choice(("", "", "simple", "simple", "jwt")),
+        round_trip_ms=rng.choice((0, 0, 10, 40, 40)),
+        receive_buffer_mib=rng.choice((0, 6)),
+        request_limit_mib=rng.choice((0, 32)),
+        requests_per_second=50 if not etcd_members and rng.random() < 0.12 else 0,
+    )
+    if settings.requests_per_second:  # The limit is meant to refuse the other activities.
+        steps = [_step(rng, "locks", client=[client], count=[20, 40]) for client in ("go", "grpcio", "json")]
+        return Day(settings, tuple(steps))
+    steps = [_burst(rng, settings), *rng.sample(_activities(rng, settings), 3), _routine_event(rng, settings)]
+    rng.shuffle(steps)
+    if members == 3 and not etcd_members:
+        steps.append(_outage(rng))
+    return Day(settings, tuple(steps))
+
+
+def _step(rng: Random, name: str, **choices: list[Any]) -> Step:
+    return Step(name, {argument: rng.choice(values) for argument, values in choices.items()})
+
+
+_CLIENTS: Final = ["go", "go", "grpcio", "grpcio", "json"]
+
+
+def _bytes_allowed(rng: Random, settings: Settings, client: str) -> int:
+    """Return the volume of one step. It is large only where that takes little CPU time."""
+    if client == "json" or settings.members > 1:
+        return 20_000_000
+    return rng.choice((60_000_000, 60_000_000, 500_000_000))
+
+
+def _burst(rng: Random, settings: Settings) -> Step:
+    client = rng.choice(_CLIENTS)
+    size, most = rng.choice(((10, 3000), (100_000, 300), (300_000, 200), (1_000_000, 500)))
+    if client == "json" and settings.path in ("haproxy", "nginx"):  # They open a connection for each call in flight.
+        most = 200
+    count = min(most, _bytes_allowed(rng, settings, client) // size)
+    sizes = {"count": [count], "size_bytes": [size]}
+    return _step(rng, "burst", client=[client], **sizes, connections=[1, 1, 16], previous=[0, 1])
+
+
+def _activities(rng: Random, settings: Settings) -> list[Step]:
+    client, size = rng.choice(_CLIENTS), rng.choice((10, 1_000_000))
+    count = min(500, _bytes_allowed(rng, settings, client) // size)
+    steps = [
+        _burst(rng, settings),
+        _step(rng, "watchers", client=[client], count=[count], size_bytes=[size], connections=[1, count]),
+        _step(rng, "locks", client=_CLIENTS, count=[10, 40]),
+        _step(rng, "queue", client=_CLIENTS, keys=[20_000 // settings.members], batch=[100, 300, 500]),
+        _step(rng, "clean_up", client=_CLIENTS, keys=[200, 10_000, 10_000], readers=[0, 0, 300]),
+        _step(rng, "sessions", client=_CLIENTS, leases=[20, 200 // settings.members]),
+        _step(
+            rng,
+            "steady",
+            client=_CLIENTS,
+            seconds=[2, 2 + settings.token_seconds * bool(settings.tokens)],
+            per_second=[40],
+        ),
+    ]
+    if settings.tokens == "simple":
+        steps.append(_step(rng, "stale_tokens", client=["grpcio", "json", "json"], count=[20]))
+    return steps
+
+
+def _routine_event(rng: Random, settings: Settings) -> Step:
+    steps = [_step(rng, "rolling_restart", client=_CLIENTS)]
+    if settings.members > 1:
+        steps += [
+            _step(rng, "failovers", client=_CLIENTS, faults=["kill", "kill", "freeze", "partition"]),
+            _step(rng, "quorum_loss", client=_CLIENTS, reads=[50, 400, 400]),
+        ]
+    return rng.choice(steps)
+
+
+def _outage(rng: Random) -> Step:
+    """Return an event that may leave the cluster broken, and so comes last."""
+    return rng.choice(
+        [
+            _step(rng, "power_cut", returning=[2, 3]),
+            _step(rng, "machine_down", restarted=[1, 2]),
+            _step(rng, "replaced_volume", volume=["empty", "older", "foreign"]),
+            _step(rng, "rollback_without_witness"),
+            _step(rng, "forced_survivor"),
+        ]
+    )
