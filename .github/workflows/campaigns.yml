@@ -25,3 +25,17 @@ jobs:
         with:
           python-version: "3.11"
       - run: ${{ matrix.command }}
+
+  comparison:
+    runs-on: ubuntu-latest
+    container:
+      image: python:3.11-bookworm # It has HAProxy 2.6.
+      options: --privileged # Each day runs in its own namespaces.
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The last release is read from the history.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # The container's user does not own it.
+      - run: apt-get update && apt-get install -y --no-install-recommends haproxy nginx iproute2 debian-archive-keyring
+      - run: make compare ARGS="--minutes 60 --first $((GITHUB_RUN_NUMBER * 1000))"

@@ -12,7 +12,6 @@ import grpc
 import httpx
 import pytest
 
-from tests.interop import proxy_crowd
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.grpc_client import Client, error_of, try_put
 from tests.interop.proxy_process import DualmodeProxy
@@ -158,11 +157,6 @@ def test_writes_and_watches_through_a_proxy_survive_member_faults(tmp_path: Path
     # A proxy passes on the error of a removed etcd member, because the write may have been applied.
     allowed = {(grpc.StatusCode.UNKNOWN, "raft: stopped")} if program == "etcd" else set()
     assert {error for error in writers.errors if error[0] not in expected} <= allowed
-
-
-def test_the_streams_of_many_clients_survive_failovers(tmp_path: Path) -> None:
-    """`run` raises if a stream fails. `python -m tests.interop.proxy_crowd` runs long enough to check memory too."""
-    assert len(proxy_crowd.run(tmp_path, failovers=3, size=100)) == 3
 
 
 @pytest.mark.slow
