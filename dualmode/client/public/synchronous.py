@@ -276,8 +276,8 @@ class _Claim(Hold):
 
     def __enter__(self) -> Self:
         entered, held = pairing(self), copy.copy(self)
-        held._inner = finish(self._inner.__aenter__())
-        entered.append(Hold(copy.copy(held._inner)))  # the exit needs a copy whose pin the program cannot remove
+        held._inner, for_exit = finish(self._inner._enter())
+        entered.append(Hold(for_exit))
         return held
 
     __exit__ = paired_exit(Hold.__exit__)

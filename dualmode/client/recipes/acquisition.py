@@ -40,8 +40,7 @@ class Acquisition:
     @property
     def is_lost(self) -> bool:
         """Whether the claim was acquired and then lost. A later release does not change this."""
-        grant = self.lease._current()
-        return bool(self.key) and (grant.is_lost if grant.ended.is_set() else grant.has_expired)
+        return bool(self.key) and self.lease._current().was_lost
 
     @property
     def is_over(self) -> bool:
@@ -65,8 +64,8 @@ class Acquisition:
 class AsyncHold:
     """A handle for one acquisition of a lock, leadership or permit, returned by `hold()` and by `with lock as held`.
 
-    It may be passed to other threads and tasks. A `with` block on the result of `hold()` releases it on exit. Locks,
-    leaderships and semaphores derive from this class, so that the `as` target is both a handle and the lock.
+    It may be passed to other threads and tasks. A `with` block on it releases it on exit. Locks, leaderships and
+    semaphores derive from this class, so that the `as` target is both a handle and the lock.
     """
 
     def __init__(self, acquisition: Acquisition) -> None:
@@ -137,4 +136,4 @@ class AsyncHold:
         return self._acquisition.condition
 
     async def _release(self, timeout: float | None) -> None:
-        await self._acquisition.end().revoke(timeout=timeout)
+        await self._acquisition.end()._release(timeout)

@@ -49,7 +49,7 @@ class Grant:
         self.confirmed_until = math.inf
         self.is_granted = self.is_lost = self.is_revoked = False
         #: Whether the cluster has confirmed that the lease no longer exists.
-        self._is_gone = False
+        self.is_gone = False
         #: Set when the lease is lost, revoked or no longer renewed.
         self.ended = cluster.link.flag()
         #: Set with `ended`, and when the client closes.
@@ -69,6 +69,11 @@ class Grant:
     def has_expired(self) -> bool:
         """Whether the lease ran out without being revoked by this client."""
         return self.is_granted and not self.is_revoked and not self.remaining_seconds
+
+    @property
+    def was_lost(self) -> bool:
+        """Whether the lease is lost, even if no job has noticed yet. A later revocation does not change this."""
+        return self.is_lost if self.ended.is_set() else self.has_expired
 
     def end(self) -> None:
         """Stop maintaining the lease. If it has already expired, it counts as lost."""
@@ -153,9 +158,9 @@ class Grant:
             except CallError as error:
                 if error.code != Code.NOT_FOUND:
                     raise
-            self._is_gone = True
+            self.is_gone = True
 
-        if self.id and not self._is_gone:
+        if self.id and not self.is_gone:
             await cluster.link.run_shielded(call)
 
 
@@ -292,6 +297,13 @@ class AsyncLease:
         """Return a new, ungranted lease with the same settings."""
         return type(self)(self._get_cluster, self._ttl_seconds, keep_alive=self._keeps_alive, on_lost=self._on_lost)
 
+    async def _release(self, timeout: float | None) -> None:
+        """Revoke the lease. A lost one is only given up, because the cause may be that the cluster is unreachable."""
+        if self._owned().was_lost:
+            await self.give_up()
+        else:
+            await self.revoke(timeout=timeout)
+
     def _current(self) -> Grant:
         """Return the latest grant, or a placeholder that the first `grant()` will use."""
         if self._grant is None:
@@ -316,7 +328,7 @@ class AsyncLease:
         if self._current().pid != os.getpid():
             return  # a forked child that exits unwinds its parent's blocks
         if kind is None:
-            await self.revoke()
+            await self._release(None)
         else:
             await self.give_up()
 

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import copy
 import math
+import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from time import monotonic
 from typing import Any, Final, Self, cast
+from weakref import WeakKeyDictionary
 
 from dualmode.api import concurrency, mvccpb
 from dualmode.api import etcdserverpb as pb
@@ -46,13 +48,14 @@ _SHORTEST_CALL_SECONDS: Final = 2.0
 #: A lock that is released sooner than this never opens a watch on its key.
 _WATCH_DELAY_SECONDS: Final = 0.1
 _READER_SUFFIX: Final = b".read"
+_OUTAGE_CODES: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 
 
 class AsyncClaim(AsyncHold):
     """A claim on a name, which is the common base of locks, leaderships and semaphores.
 
     The `as` target of a block is a copy that is pinned to the block's acquisition. Programs may also use that copy as
-    the lock, so acquiring through it removes the pin.
+    the lock, so `acquire` removes the pin, and a later `with` statement may.
     """
 
     #: How many holders there may be at a time.
@@ -87,13 +90,17 @@ class AsyncClaim(AsyncHold):
         self._block: Owner | None = None
         self._acquisition = self._new_acquisition()
         self._owners = Owners(self._label, self._acquisition)
-        self._silence = _Silence()
+        self._silence = _Outage()
+        #: The `with` statements on this handle, for exits that are not paired with their entry.
+        self._nested: set[Owner] = set()
+        #: Acquired by the first `with` statement on this handle, and never released.
+        self._first_entry = threading.Lock()
 
     async def hold(self, timeout: float | None = None) -> AsyncHold | None:
         """Wait for the claim and return a handle for this acquisition, or return None after `timeout` seconds.
 
         The default is the object's own `timeout`. 0 makes one attempt, and -1 is no limit. Raises EtcdError if the
-        cluster refuses the client or reports an error, or if the lease is lost while waiting (NOT_FOUND).
+        cluster refuses the client or stays unavailable, or if the lease is lost while waiting (NOT_FOUND).
         """
         try:
             owner = await self._take(self._timeout if timeout is None else timeout, "hold")
@@ -125,15 +132,51 @@ class AsyncClaim(AsyncHold):
 
     async def __aenter__(self) -> Self:
         entered = pairing(self)
-        block = await self._take(self._timeout, "with")
-        held = copy.copy(self)
-        held._block, held._acquisition = block, block.acquisition
-        entered.append(copy.copy(held))  # the exit needs a copy whose pin the program cannot remove
+        held, for_exit = await self._enter()
+        entered.append(for_exit)
         return held
 
     @paired_exit
     async def __aexit__(self, *exception: Any) -> None:
-        await self._owners.leave(self._block).end().__aexit__(*exception)
+        nested = [one for one in list(self._nested) if one.is_open and (one.is_caller or self._block is not None)]
+        block = max(nested, key=lambda one: (one.is_caller, one.acquisition.revision), default=self._block)
+        await self._owners.leave(block).end().__aexit__(*exception)
+
+    async def _enter(self) -> tuple[Self, Self]:
+        """Begin a block. Return its `as` target, and a copy for its exit, whose pin the program cannot remove."""
+        pin = self._block
+        if pin is not None and self._enters_as_handle(pin):
+            held, block = self, Owner(self._owners, "hold", self._acquisition, self._get_cluster().link)
+        else:
+            self._owners.warn_if(pin is not None and (self._acquisition.is_lost or not pin.is_caller))
+            block = await self._take(self._timeout, "with")
+            held = self._pinned_to(block)
+        if self._block is not None:
+            self._nested.difference_update([one for one in list(self._nested) if not one.is_open])
+            self._nested.add(block)
+        return held, self._pinned_to(block)
+
+    def _enters_as_handle(self, pin: Owner) -> bool:
+        """Return whether a `with` statement on this `as` target uses its acquisition, instead of making a new one."""
+        # Compatibility: programs that reuse the target as the lock must not run without it, nor all at once.
+        if self._limit == 1 and any(one.is_open and one.is_caller for one in list(self._nested)):
+            return True
+        is_given_back = self._acquisition.is_released and not self._acquisition.is_lost
+        return pin.is_open and not is_given_back and self._first_entry.acquire(blocking=False)
+
+    def _keeps_pin(self, kind: Kind) -> bool:
+        """Return whether this object still refers to its block's acquisition after it has made another."""
+        if kind != "with" or (pin := self._block) is None:
+            return kind == "hold"
+        if pin.is_open:
+            return self._first_entry.locked() or not pin.is_caller
+        return self._acquisition.is_lost and not pin.is_caller
+
+    def _pinned_to(self, block: Owner) -> Self:
+        held = copy.copy(self)
+        held._block, held._acquisition = block, block.acquisition
+        held._nested, held._first_entry = set(), threading.Lock()
+        return held
 
     def __call__(
         self, function: Callable[Arguments, Awaitable[Result]]
@@ -159,7 +202,7 @@ class AsyncClaim(AsyncHold):
             await super()._release(timeout)
             return
         with self._owners.releasing() as acquisition:
-            await acquisition.lease.revoke(timeout=timeout)
+            await acquisition.lease._release(timeout)
 
     async def _take(self, timeout: float | None, kind: Kind) -> Owner:
         cluster, owners = self._get_cluster(), self._owners
@@ -173,7 +216,7 @@ class AsyncClaim(AsyncHold):
         try:
             while (other := owners.admit(owner, takes_turns=self._takes_turns)) is not None:
                 await self._wait_for_local_holder(cluster, other.lease._current(), limits.deadline)
-            if kind != "hold":
+            if not self._keeps_pin(kind):
                 self._block = None
             await lease.grant(timeout=limits.call_seconds())
             await self._wait_in_queue(owner, limits)
@@ -181,18 +224,33 @@ class AsyncClaim(AsyncHold):
             acquisition.end()
             owners.close(owner)
             grant = lease._current()
-            if isinstance(error, CallError) and limits.is_call_shortened and error.is_silence:
+            if isinstance(error, CallError) and limits.is_call_shortened and error.code in _OUTAGE_CODES:
                 _revoke_in_background(grant)
+                if self._rides_out(error, cluster, limits.called_at):
+                    raise self._timed_out() from error
                 if error.earlier_failure is not None:
                     raise error.earlier_failure from None
-                if self._silence.is_tolerable(monotonic() - limits.called_at, cluster.timeout):
-                    raise self._timed_out() from error
             elif grant.is_granted:
                 await lease.give_up()  # otherwise later contenders would wait for the lease to expire
+                if isinstance(error, TimeoutError) and not grant.is_gone:
+                    _revoke_in_background(grant)
             else:
                 lease.let_go()
             raise
         return owner
+
+    def _rides_out(self, error: CallError, cluster: Cluster, called_at: float) -> bool:
+        """Return whether a call that the caller's timeout cut short counts as waiting rather than as an error.
+
+        A program that polls must survive an election, but learn of an outage that lasts for the client's timeout.
+        """
+        if error.is_silence and error.earlier_failure is None:
+            if self._silence.extend(called_at) < cluster.timeout:
+                return True
+            self._silence.seconds = 0.0
+            return False
+        # During an election the dead leader refuses connections, but the request reaches the other members.
+        return error.may_have_left and _OUTAGES.setdefault(cluster, _Outage()).extend(called_at) < cluster.timeout
 
     async def _wait_for_local_holder(self, cluster: Cluster, other: Grant, deadline: float) -> None:
         """Wait until the acquisition that has the grant `other` may have ended."""
@@ -222,6 +280,7 @@ class AsyncClaim(AsyncHold):
                 limits.call_seconds(),
             )
             self._silence.seconds = 0.0
+            _OUTAGES.pop(cluster, None)
             if acquisition.is_over:
                 raise queue.left_queue()
             if len(blockers) < self._limit:
@@ -270,19 +329,22 @@ class AsyncClaim(AsyncHold):
         return acquisition
 
 
-class _Silence:
-    """The time for which successive attempts to acquire one object have had no response."""
+class _Outage:
+    """The time that successive attempts to acquire have spent in calls that failed."""
 
     def __init__(self) -> None:
         self.seconds = 0.0
+        self._counted_until = -math.inf
 
-    def is_tolerable(self, more_seconds: float, limit_seconds: float) -> bool:
-        """Add an attempt. A program that polls with a short timeout must still learn that the cluster is down."""
-        self.seconds += more_seconds
-        if self.seconds < limit_seconds:
-            return True
-        self.seconds = 0.0
-        return False
+    def extend(self, called_at: float) -> float:
+        """Add a call that has just failed, and return the total. Concurrent calls count once."""
+        since, self._counted_until = max(called_at, self._counted_until), monotonic()
+        self.seconds += self._counted_until - since
+        return self.seconds
+
+
+#: The outages with errors. They count per client, because a program may create a lock object for each attempt.
+_OUTAGES: Final[WeakKeyDictionary[Cluster, _Outage]] = WeakKeyDictionary()
 
 
 class _TimeLimits:
@@ -403,6 +465,17 @@ class AsyncLock(_AsyncExclusiveClaim):
 
     A `with` block, or each call of a function that it decorates, acquires it on entry and releases it on exit. Threads
     and tasks that share one object take turns with it. The `as` target and the result of `hold()` are their handles.
+
+    The object also has `acquire()` and the methods of a handle. In a `with` block or `on_lost` callback, they refer to
+    its acquisition. After `acquire()` they refer to that one until `release()`, which you must call even after a loss.
+    Tasks and `to_thread` calls that start there inherit this. Elsewhere the methods normally refer to the newest
+    acquisition. So **without a handle, a pool job, or a task whose holder has released or acquired again, can write
+    under the next holder's `condition` and release its lock**, with at most one warning in the log.
+
+    While its block runs, the first `with` statement on an `as` target uses its acquisition and releases it. Further
+    ones wait for the lock, but the target's `condition` stays that of its block. The target becomes the lock object
+    itself if you call `acquire()` on it, or enter it after the block or after the block's own `release()`. Once it is
+    known to be lost, entering it in another thread or task never has that effect.
     """
 
 

@@ -1,7 +1,9 @@
 """The rule for which acquisition the methods of a lock object refer to. A handle needs no such rule.
 
-In a running `with` block or `on_lost` callback they refer to its acquisition, and otherwise to the current one. Each
-exception is marked "Compatibility", with the program that would admit two holders or hang without it.
+In a running `with` block or `on_lost` callback, and between `acquire` and `release`, they refer to that acquisition,
+also in the tasks that were started there. Otherwise they refer to the current one.
+
+Each exception is marked "Compatibility", with the program that would admit two holders or hang without it.
 """
 
 from __future__ import annotations
@@ -85,10 +87,12 @@ class Owners:
         self._open, self._mutex = (), threading.RLock()
 
     def innermost(self) -> Owner | None:
-        """Return the caller's own owner. Tasks inherit a block or callback, but not an `acquire` call."""
-        # Compatibility: a thread that calls `acquire`, loses the lock and releases in `finally` must not free the next.
-        scopes = (one for one in reversed(_SCOPES.get()) if one.owners is self and one.is_open)
-        return next((one for one in scopes if one.kind != "acquire" or one.is_caller), None)
+        """Return the caller's own owner. Tasks inherit a block, a callback and an unreleased `acquire` call."""
+        return next(reversed(self._scopes()), None)
+
+    def _scopes(self) -> list[Owner]:
+        scopes = (one for one in _SCOPES.get() if one.owners is self and one.is_open)
+        return [one for one in scopes if one.kind != "acquire" or one.is_caller or not one.acquisition.is_released]
 
     def meant(self) -> list[Acquisition]:
         """Return the caller's acquisition, preceded by the other permits that it might mean instead."""
@@ -110,7 +114,7 @@ class Owners:
             owner.replaces = outer
         elif outer.kind == "acquire" and outer.acquisition.is_released:
             self.close(outer)
-        elif outer.kind == "acquire" and not has_permits:  # a lost permit may have been handed on
+        elif outer.kind == "acquire" and outer.is_caller and not has_permits:  # a lost permit may have been handed on
             owner.replaces = outer
         return owner
 
@@ -156,7 +160,8 @@ class Owners:
         try:
             yield acquisition
         except Exception:
-            is_finished &= owner is not own  # Compatibility: a retry of this release must not free the next holder.
+            # Compatibility: a retry of this release must not free the next holder.
+            is_finished &= not (own is not None and own is owner and own.is_caller)
             raise
         finally:
             if owner is not None and is_finished:
@@ -202,12 +207,19 @@ class Owners:
 
     def _resolve(self) -> list[Owner]:
         own = self.innermost()
-        self._warn_if(any(one.acquisition.is_held for one in self._open) and self._may_mean_another(own))
-        return self._current() if own is None else [own]
+        self.warn_if(any(one.acquisition.is_held for one in self._open) and self._may_mean_another(own))
+        if own is None:
+            return self._current()
+        if own.kind != "acquire" or own.is_caller:
+            return [own]
+        # Compatibility: a task that inherits several permits may be working under any of them.
+        others = [one for one in self._scopes() if one is not own and one.acquisition.is_held]
+        self.warn_if(bool(others))
+        return [*others, own]
 
     def _may_mean_another(self, own: Owner | None) -> bool:
         if own is not None and own.kind == "acquire":
-            return own.acquisition.is_over or (own.is_worker and self._follows_loss)
+            return own.acquisition.is_over or (self._follows_loss and (own.is_worker or not own.is_caller))
         if own is not None and own.is_caller:  # a pool thread may have entered a second block for another job
             return own.kind == "with" and own.is_worker and own.outer is not None and own.outer.acquisition.is_lost
         if own is not None:
@@ -226,10 +238,11 @@ class Owners:
 
     def _pick(self, owners: list[Owner]) -> Owner | None:
         """Return the owner to release: one that has ended, since that frees no holder, or else the newest."""
-        self._warn_if(len(owners) > 1)
+        self.warn_if(len(owners) > 1)
         return next((one for one in owners if one.acquisition.is_over), owners[-1] if owners else None)
 
-    def _warn_if(self, is_ambiguous: bool) -> None:
+    def warn_if(self, is_ambiguous: bool) -> None:
+        """Log that a call is ambiguous, at most once for this object."""
         if is_ambiguous and not self._has_warned:
             self._has_warned = True
             LOGGER.warning(

@@ -232,3 +232,57 @@ def test_a_waiting_hold_gets_the_lock_when_a_worker_releases_the_previous_handle
         assert held.is_held
     worker.join()
     assert client.count(name) == 0
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("uses_exit_stack", [False, True])
+def test_a_with_statement_on_the_target_of_a_block_releases_it_and_leaves_the_block_fenced(
+    client: dualmode.Client, name: str, kind: str, uses_exit_stack: bool
+) -> None:
+    lock = KINDS[kind](client, name)
+    with lock as held:
+        with ExitStack() if uses_exit_stack else held as entered:
+            inner = entered.enter_context(held) if uses_exit_stack else entered
+            assert [kv.key for kv in client.get_prefix(name)] == [held.key] == [inner.key]
+        assert client.count(name) == 0
+        successor = lock.hold()
+        assert not client.transact(held.condition)
+        assert not client.transact(lock.condition)
+    assert client.transact(successor.condition)
+
+
+def test_a_job_that_outlives_a_lost_block_stays_fenced_but_the_blocks_thread_can_reuse_the_target(
+    client: dualmode.Client, name: str
+) -> None:
+    def write() -> tuple[int, bool]:
+        with held:
+            return client.count(name), client.transact(held.condition).succeeded
+
+    with client.lock(name) as held:
+        client.revoke_lease(held.lease)
+        assert held.wait_lost(60)
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(write).result() == (1, False)
+    assert (write(), client.count(name)) == ((1, True), 0)
+
+
+def test_blocks_on_the_target_of_a_semaphore_never_exceed_its_limit(client: dualmode.Client, name: str) -> None:
+    with client.semaphore(name, 2, timeout=0) as permits, permits as first, permits as second:
+        assert first.key != second.key
+        with pytest.raises(TimeoutError), permits:
+            pass
+    assert client.count(name) == 0
+
+
+def test_further_with_statements_on_the_target_of_a_block_exclude_each_other_and_stay_fenced(
+    client: dualmode.Client, name: str
+) -> None:
+    def write() -> tuple[int, bool]:
+        with held:
+            return client.count(name), client.transact(held.condition).succeeded
+
+    with client.lock(name, timeout=0) as held, ThreadPoolExecutor(1) as pool:
+        with held:
+            assert isinstance(pool.submit(write).exception(), TimeoutError)
+            assert write() == (1, True)
+        assert write() == pool.submit(write).result() == (1, False)

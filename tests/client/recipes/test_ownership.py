@@ -502,3 +502,22 @@ def test_pool_jobs_may_use_and_release_semaphore_permits_that_another_thread_acq
     for _ in range(2):
         in_pool(semaphore.release)
     assert client.count(name) == 0
+
+
+def test_a_caller_that_lost_the_lock_does_not_take_over_that_of_its_subtask(client: dualmode.Client, name: str) -> None:
+    lock = client.lock(name)
+    lock.acquire()
+    revoke_and_wait_for_loss(client, lock)
+    assert in_thread(partial(copy_context().run, lock.acquire)).result(60)
+    assert holder_status(client, lock) == (False, False)
+    lock.release()
+    assert client.count(name) == 1
+
+
+def test_a_subtask_that_inherits_several_permits_needs_all_that_are_held(client: dualmode.Client, name: str) -> None:
+    semaphore = client.semaphore(name, 2)
+    assert [semaphore.acquire(), semaphore.acquire()] == [True, True]
+    condition = in_thread(partial(copy_context().run, lambda: semaphore.condition)).result(60)
+    assert client.transact(condition)
+    client.delete(client.get_prefix(name, sort_by="create_revision")[0].key)
+    assert not client.transact(condition)
