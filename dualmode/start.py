@@ -25,7 +25,7 @@ from dualmode.config.help import help_text, version_text
 from dualmode.config.load import Loaded, load
 from dualmode.config.option import Mode
 from dualmode.config.resolve import data_dir
-from dualmode.config.settings import MemberSettings, ProxySettings
+from dualmode.config.settings import LOG_STREAMS, MemberSettings, ProxySettings
 from dualmode.errors import IncompleteDataError, StartError
 from dualmode.runtime import platform
 from dualmode.runtime.frozen import frozen
@@ -63,13 +63,14 @@ def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], ru
         import_structlog_alone()
         from dualmode.runtime import log, python_reports
 
-    log.configure(choice.settings.log.level, choice.settings.log.form, choice.settings.log.outputs)
+    logging = choice.settings.log
+    log.configure(logging.level, logging.form, logging.outputs, logging.rotation)
     for notice in choice.notices:
         log.log.warning(notice)
     with python_reports.logged():
         code = run_mode(choice.settings)
-    if code and not _is_on_terminal(choice.settings.log.outputs):
-        print(f"dualmode: exited with an error; see {', '.join(choice.settings.log.outputs)}", file=sys.stderr)
+    if code and LOG_STREAMS.isdisjoint(logging.outputs):
+        print(f"dualmode: exited with an error; see {', '.join(logging.outputs)}", file=sys.stderr)
     return code
 
 
@@ -178,7 +179,3 @@ def _import_mode(settings: MemberSettings | ProxySettings) -> Callable[..., Awai
     from dualmode.proxy.start import run as run_proxy
 
     return partial(run_proxy, settings)
-
-
-def _is_on_terminal(outputs: Sequence[str]) -> bool:
-    return any(output in ("default", "stderr", "stdout", "systemd/journal") for output in outputs)

@@ -7,13 +7,16 @@ from collections.abc import Iterator
 from typing import Final
 
 from dualmode.config.features import IGNORED_GATES, parse_gates
-from dualmode.config.given import RawValue
+from dualmode.config.given import RawValue, hint
 from dualmode.config.kinds import DURATION
 from dualmode.config.option import Mode
 from dualmode.config.resolve import bcrypt_cost
+from dualmode.config.settings import LOG_STREAMS
 from dualmode.config.urls import is_origin
 from dualmode.config.values import Values
 from dualmode.limits import HTTP2_CONCURRENT_STREAMS
+from dualmode.runtime.log_rotation import DEFAULTS as ROTATION_DEFAULTS
+from dualmode.runtime.log_rotation import parse_rotation
 
 #: An unexpanded placeholder, such as `$(hostname)`, `${POD_IP}` or `{{ name }}`.
 _PLACEHOLDER: Final = re.compile(r"\$[({]\w|\{\{")
@@ -52,6 +55,7 @@ def advice(values: Values, mode: Mode) -> Iterator[str]:
             yield f"{raw.source}: {raw.text} contains an unexpanded placeholder"
         if raw.option.kind is DURATION and 0 < values[raw.option.name] < _MICROSECOND:
             yield f"{raw.source}: {raw.text} is under 1 microsecond; a bare number means nanoseconds, so add a unit"
+    yield from _log_rotation_warnings(values)
     if values["mode"] != "tcp":  # TCP mode reports its unused options separately
         yield from _listener_warnings(values)
     if mode is Mode.MEMBER:
@@ -64,6 +68,18 @@ def advice(values: Values, mode: Mode) -> Iterator[str]:
 def has_placeholder(raw: RawValue) -> bool:
     """Return whether the value contains an unexpanded placeholder. Secrets are exempt, since they may look like one."""
     return not raw.option.is_secret and _PLACEHOLDER.search(raw.text) is not None
+
+
+def _log_rotation_warnings(values: Values) -> Iterator[str]:
+    name = "log-rotation-config-json"
+    if not values["enable-log-rotation"]:
+        if values.is_given(name):
+            yield f"{values.source(name)} has no effect without --enable-log-rotation"
+        return
+    if LOG_STREAMS.issuperset(values["log-outputs"]):
+        yield f"{values.source('enable-log-rotation')} has no effect, because --log-outputs names no file"
+    for key in parse_rotation(values[name])[1]:  # etcd accepts unknown keys.
+        yield f"{values.source(name)}: the key {key} is ignored{hint(key, list(ROTATION_DEFAULTS))}"
 
 
 def _listener_warnings(values: Values) -> Iterator[str]:

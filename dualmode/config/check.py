@@ -14,7 +14,7 @@ from typing import Final
 from dualmode.config import tcp_mode
 from dualmode.config.features import parse_gates
 from dualmode.config.option import BOTH, MEMBER, PROXY, Mode
-from dualmode.config.resolve import advertised_by_proxy, member_peer_urls, proxy_discovery_url, retention
+from dualmode.config.resolve import advertised_by_proxy, log_settings, member_peer_urls, proxy_discovery_url, retention
 from dualmode.config.urls import is_bindable
 from dualmode.config.values import Values
 from dualmode.errors import StartError
@@ -181,6 +181,14 @@ def _log_outputs(values: Values) -> Errors:
     outputs = values["log-outputs"]
     if "default" in outputs and len(outputs) > 1:
         yield 'multi logoutput for "default" is not supported yet'
+
+
+@_register("enable-log-rotation", "log-rotation-config-json", modes=BOTH)
+def _log_rotation(values: Values) -> Errors:
+    try:
+        log_settings(values)
+    except ValueError as error:
+        yield str(error)
 
 
 @_register("name")

@@ -37,7 +37,6 @@ _NO_TUNING = "the store commits each apply batch as one write and needs no such 
 _V2 = "the v2 API is not supported, as in etcd 3.6"
 _V2_DISCOVERY = "members do not use v2 discovery"
 _TRACING = "traces are not exported"
-_LOGROTATE = "log files are only appended to; rotate them with logrotate (copytruncate)"
 _OBSOLETE = "obsolete; etcd ignores it too"
 
 GROUPS: Final = (
@@ -533,6 +532,12 @@ GROUPS: Final = (
             Option("log-outputs", LIST, "default",
                    "Log destinations: stderr, stdout or file paths. default means stderr.", BOTH,
                    aliases=("log-output",)),
+            Option("enable-log-rotation", BOOL, "false",
+                   "Rotate the files in --log-outputs, as --log-rotation-config-json specifies.", BOTH, "3.5"),
+            Option("log-rotation-config-json", TEXT, "",
+                   "Settings of --enable-log-rotation, as a JSON object. maxsize is a file's size in MiB (default "
+                   "100). maxbackups and maxage limit the number of rotated files and their age in days (default 0, "
+                   "no limit). compress and localtime select gzip and local time in file names.", BOTH, "3.5"),
             Option("audit-log", FILE, "",
                    "Write one JSON line per client request, without values or secrets, to this file or to stdout or "
                    "stderr.", BOTH, DUALMODE),
@@ -551,8 +556,6 @@ GROUPS: Final = (
                    "Log at debug level unless --log-level is set. Accepted for compatibility with etcd 3.4.", BOTH),
             Option("log-package-levels", TEXT, "", "", BOTH, ignored="all packages share one level, --log-level"),
             Option("disable-log-sampling", BOOL, "false", "", BOTH, "3.6", ignored="logs are never sampled"),
-            Option("enable-log-rotation", BOOL, "false", "", BOTH, "3.5", ignored=_LOGROTATE),
-            Option("log-rotation-config-json", TEXT, "", "", BOTH, "3.5", ignored=_LOGROTATE),
             Option("enable-pprof", BOOL, "false", "", BOTH, ignored="pprof profiles only Go programs"),
             Option("enable-distributed-tracing", BOOL, "false", "", BOTH, "3.5", ignored=_TRACING,
                    aliases=("experimental-enable-distributed-tracing",)),

@@ -32,6 +32,7 @@ from dualmode.config.settings import (
     UpstreamTls,
 )
 from dualmode.config.values import Values
+from dualmode.runtime.log_rotation import parse_rotation
 from dualmode.urls import Url
 
 #: The costs that bcrypt supports.
@@ -71,7 +72,9 @@ def retention(mode: str, text: str) -> tuple[int, int]:
 def log_settings(values: Values) -> LogSettings:
     """Return the logging settings, which are needed before the mode is known."""
     level = "debug" if values["debug"] and not values.is_given("log-level") else values["log-level"]
-    return LogSettings(level, values["log-format"], values["log-outputs"] or ("default",))
+    rotation_json = values["log-rotation-config-json"]
+    rotation = parse_rotation(rotation_json)[0] if values["enable-log-rotation"] else None
+    return LogSettings(level, values["log-format"], values["log-outputs"] or ("default",), rotation)
 
 
 def member_settings(values: Values) -> MemberSettings:

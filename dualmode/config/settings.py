@@ -9,6 +9,7 @@ from typing import Final
 
 from dualmode import limits
 from dualmode.runtime.frozen import frozen
+from dualmode.runtime.log_rotation import Rotation
 from dualmode.urls import Url
 
 #: The default maximum number of rows in a compaction step. The actual number adapts to the duration of the steps.
@@ -23,6 +24,8 @@ LOG_SNAPSHOT_ENTRIES: Final = 30_000
 
 #: The storage quota if `--quota-backend-bytes` is 0, as in etcd.
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024 * 1024 * 1024
+#: The values of --log-outputs that do not name a file.
+LOG_STREAMS: Final = frozenset({"default", "stderr", "stdout", "systemd/journal"})
 
 
 @frozen
@@ -32,6 +35,7 @@ class LogSettings:
     level: str
     form: str  # auto, json or console
     outputs: tuple[str, ...]
+    rotation: Rotation | None = None
 
 
 @frozen

@@ -44,7 +44,7 @@ _APPLICABLE: Final = frozenset(
     mode endpoints discovery-srv discovery-srv-name insecure-discovery retry-delay proxy-dial-timeout
     proxy-write-timeout workers
     listen-client-urls listen-metrics-urls socket-reuse-port config-file name data-dir proxy help version
-    log-level log-format log-outputs debug
+    log-level log-format log-outputs enable-log-rotation log-rotation-config-json debug
 """.split()  # noqa: SIM905
 )
 #: The options that only the gateway uses.

@@ -41,7 +41,7 @@ async def run_member(
         if plan.directory:
             os.mkdir(plan.directory, 0o700)
         if not structlog.is_configured():
-            log.configure(settings.log.level, settings.log.form, settings.log.outputs)
+            log.configure(settings.log.level, settings.log.form, settings.log.outputs, settings.log.rotation)
         await run(settings, ready=lambda: task_status.started(plan.url))
     finally:
         plan.release()

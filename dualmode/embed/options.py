@@ -129,6 +129,8 @@ class MemberOptions(TypedDict, total=False):
     log_level: Literal["debug", "info", "warn", "error", "panic", "fatal"]
     log_format: Literal["auto", "json", "console"]
     log_outputs: str | Sequence[str]
+    enable_log_rotation: bool
+    log_rotation_config_json: str
     audit_log: str | PathLike[str]
     metrics: Literal["basic", "extensive"]
     warning_apply_duration: str | float

@@ -10,7 +10,6 @@ Every field is truncated and escaped here (see `log_text`), so callers may pass 
 
 from __future__ import annotations
 
-import io
 import json
 import logging
 import os
@@ -26,8 +25,10 @@ import structlog
 from structlog.typing import FilteringBoundLogger
 
 from dualmode.errors import StartError
-from dualmode.runtime import log_text, reloading
+from dualmode.runtime import log_text
+from dualmode.runtime.log_files import LogFile, RotatingLogFile
 from dualmode.runtime.log_limiter import LogLimiter
+from dualmode.runtime.log_rotation import Rotation
 
 #: etcd's (zap's) level names. Logging never panics in dualmode, so "panic" and "fatal" are only thresholds.
 LEVELS: Final = {
@@ -53,14 +54,16 @@ def get(name: str) -> FilteringBoundLogger:
 log: Final = get("server")
 
 
-def configure(level: str = "info", form: str = "json", outputs: Sequence[str] = ("stderr",)) -> None:
+def configure(
+    level: str = "info", form: str = "json", outputs: Sequence[str] = ("stderr",), rotation: Rotation | None = None
+) -> None:
     """Set the level, the format and the destinations of the log for this process.
 
     `form` is `json`, `console` or `auto`; `auto` writes short human-readable lines if every destination is a terminal,
-    and JSON otherwise. `outputs` are `stderr`, `stdout` or paths of files to append to. Raises `StartError` if a file
-    cannot be opened.
+    and JSON otherwise. `outputs` are `stderr`, `stdout` or paths of files to append to, to which `rotation` applies.
+    Raises `StartError` if a file cannot be opened.
     """
-    streams = _open(outputs)
+    streams = _open(outputs, rotation)
     render: Callable[..., str] = to_json
     if form == "auto" and all(stream.isatty() for stream in streams):
         render = _terminal()
@@ -172,7 +175,7 @@ def _terminal() -> Callable[..., str]:
     return render
 
 
-def _open(outputs: Sequence[str]) -> list[TextIO]:
+def _open(outputs: Sequence[str], rotation: Rotation | None) -> list[TextIO]:
     streams: list[TextIO] = []
     for output in dict.fromkeys("stderr" if name in _STDERR_NAMES else name for name in outputs):
         if output == "stderr":
@@ -181,31 +184,21 @@ def _open(outputs: Sequence[str]) -> list[TextIO]:
             streams.append(sys.stdout)
         else:
             try:
-                streams.append(_LogFile(output))
+                streams.append(_open_file(output, rotation))
             except OSError as error:
                 raise StartError(f"cannot open {output!r} of --log-outputs: {error.strerror}") from error
     return streams
 
 
-class _LogFile(io.TextIOWrapper):
-    """A log file that stays open until the process exits, and that SIGHUP reopens under its name."""
+def _open_file(path: str, rotation: Rotation | None) -> TextIO:
+    def log_error(message: str, **fields: object) -> None:
+        get("server").error(message, **fields)
 
-    def __init__(self, path: str) -> None:
-        # Append mode lets logrotate's copytruncate work without notifying this process.
-        super().__init__(open(path, "ab"), encoding="utf-8")  # noqa: SIM115
-        reloading.register(self)
-
-    def reload(self) -> None:
-        """Switch to the file that now has this name. The descriptor is replaced atomically, as threads also log."""
-        try:
-            # Without O_NONBLOCK, opening a named pipe would wait for a reader indefinitely.
-            descriptor = os.open(self.name, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK, 0o666)
-        except OSError as error:
-            get("server").error("cannot reopen the log; keeping the old file", path=self.name, error=error.strerror)
-            return
-        os.set_blocking(descriptor, True)
-        os.dup2(descriptor, self.fileno(), inheritable=False)
-        os.close(descriptor)
+    is_device_or_pipe = os.path.exists(path) and not os.path.isfile(path)
+    if rotation is None or is_device_or_pipe:
+        return LogFile(path, log_error)
+    os.makedirs(os.path.dirname(path) or ".", exist_ok=True)  # etcd does so only for a rotated log.
+    return RotatingLogFile(path, log_error, rotation)
 
 
 class _Lines:
