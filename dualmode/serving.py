@@ -29,6 +29,7 @@ from dualmode.edge.readiness import Readiness
 from dualmode.edge.server import Server
 from dualmode.edge.tls import ServerTls, TlsOptions
 from dualmode.edge.tls.monitor import CertificateMonitor
+from dualmode.edge.tls.shared_ca import share_a_ca
 from dualmode.http.engines import ENGINES
 from dualmode.http.options import Http2Options
 from dualmode.http.routing import Mux
@@ -99,6 +100,8 @@ class Serving:
         if peer_tls is not None:
             peer_server_tls = server_tls(peer_tls, data_dir / "fixtures" / "peer", peer_urls)
             self._peer_options = ServerOptions(tls=peer_server_tls, chunk_bytes=2 * limits.RECEIVE_BYTES)
+            if peer_server_tls is not None:
+                _warn_if_clients_can_be_peers(settings.tls, peer_tls)
         self.certificates.follow(tls, self._peer_options.tls)
         self._metrics_listeners: list[Listener] = []
         self._peer_listeners: list[Listener] = []
@@ -285,6 +288,17 @@ def server_tls(group: TlsSettings, fixtures: Path, urls: Iterable[Url]) -> Serve
         cipher_suites=group.cipher_suites,
     )
     return ServerTls(settings, lambda text: _log.warning(text))
+
+
+def _warn_if_clients_can_be_peers(client: TlsSettings, peer: TlsSettings) -> None:
+    """Warn if a peer port with TLS admits every client's certificate, although it ignores users and roles."""
+    if not client.trusted_ca_file or peer.allowed_common_names or peer.allowed_hostnames:
+        return
+    problem = "the peer port, which grants full access, admits every client certificate"
+    if not (peer.trusted_ca_file or peer.client_cert_auth):
+        _log.warning(f"{problem}; set --peer-trusted-ca-file to a CA that signs only the members' certificates")
+    elif share_a_ca(client.trusted_ca_file, peer.trusted_ca_file):
+        _log.warning(f"{problem}; set --peer-cert-allowed-cn to the common name of the members' peer certificates")
 
 
 def _by_traffic(urls: Sequence[Url], http_urls: Sequence[Url]) -> dict[str, list[Url]]:

@@ -159,7 +159,7 @@ def test_an_unknown_command_gets_a_suggestion(dualmode: Dispatcher, line: str, s
 
 def test_the_log_is_configured_before_anything_runs(dualmode: Dispatcher) -> None:
     dualmode("--log-level=debug --log-format=console --log-outputs=stdout")
-    assert dualmode.logs == [("debug", "console", ("stdout",))]
+    assert dualmode.logs == [("debug", "console", ("stdout",), None)]
 
 
 def test_main_returns_the_exit_code_of_the_member_or_proxy(dualmode: Dispatcher) -> None:
