@@ -14,6 +14,13 @@ clusterDomain: cluster.local
 resources:
   requests: {cpu: 500m, memory: 512Mi}
 
+# These four apply to all pods. The same keys under `backup` and `proxy` override them for those pods.
+# An existing ServiceAccount, for example one with a workload identity for the backups' bucket.
+serviceAccountName: ""
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+
 storage:
   # A repair keeps the damaged copy beside the new one, so allow three times the size of the store.
   size: 8Gi

@@ -39,6 +39,9 @@ EVERYTHING = {
         ({"restore": {"enabled": True}}, "needs backup.location"),
         ({"restore": {"enabled": True}, "backup": EVERYTHING["backup"]}, "needs restore.identitySecretName"),
         ({"restore": {"location": "s3://bucket/etcd"}}, "needs restore.enabled"),
+        ({"podLabels": {"app.kubernetes.io/name": "other"}}, "podLabels cannot set"),
+        ({"podAnnotations": {"dualmode/force-new-cluster": "true"}}, "only the one pod"),
+        ({"podAnnotations": {"prometheus.io/port": 2381}}, "podAnnotations"),
         ({"replicaCount": 5}, "replicaCount"),
         ({"backup": {"location": "/backups"}}, "location"),
     ],
@@ -71,6 +74,22 @@ def test_a_drill_reads_its_restore_location_and_writes_no_backups():
     assert flags <= set(member["args"])
     assert member["envFrom"] == [{"secretRef": {"name": "reader"}}]
     assert "CronJob" not in {kind for kind, _ in manifests}
+
+
+def test_all_pods_take_an_account_a_priority_and_metadata_which_the_backup_job_can_override():
+    def settings(text):
+        names = {"serviceAccountName": text, "priorityClassName": text}
+        return names | {key: {"both": text, text: "true"} for key in ("podLabels", "podAnnotations")}
+
+    values = EVERYTHING | settings("all") | {"backup": EVERYTHING["backup"] | settings("own")}
+    templates = pod_templates(render(**values))
+    assert len(templates) == 3
+    for template in templates:
+        metadata, spec = template["metadata"], template["spec"]
+        text = "own" if metadata["labels"]["app.kubernetes.io/component"] == "backup" else "all"
+        assert spec["serviceAccountName"] == spec["priorityClassName"] == text
+        assert metadata["annotations"] == {"both": text, "all": "true", text: "true"}
+        assert metadata["labels"].items() > metadata["annotations"].items()
 
 
 def pod_templates(manifests):

@@ -15,14 +15,40 @@ app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 app.kubernetes.io/component: {{ last . }}
 {{- end }}
 
-{{/* The settings that all pods share. */}}
+{{/* The metadata of one component's pods. Takes (list . COMPONENT OWN-VALUES). */}}
+{{- define "dualmode.podMetadata" -}}
+{{- $all := (first .).Values -}}
+{{- $labels := include "dualmode.labels" (initial .) | fromYaml -}}
+{{- range $name, $value := merge (dict) ((last .).podLabels | default dict) ($all.podLabels | default dict) -}}
+{{- if hasKey $labels $name -}}
+{{- fail (printf "podLabels cannot set %s, by which the chart selects its pods" $name) -}}
+{{- end -}}
+{{- $_ := set $labels $name $value -}}
+{{- end -}}
+labels: {{ toJson $labels }}
+{{- with merge (dict) ((last .).podAnnotations | default dict) ($all.podAnnotations | default dict) }}
+{{- if hasKey . "dualmode/force-new-cluster" }}
+{{- fail "podAnnotations cannot set dualmode/force-new-cluster: annotate only the one pod to force" }}
+{{- end }}
+annotations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The settings of one component's pods. Takes (list . OWN-VALUES). */}}
 {{- define "dualmode.pod" -}}
+{{- $all := (first .).Values -}}
+{{- range $name := list "serviceAccountName" "priorityClassName" -}}
+{{- with get (last $) $name | default (get $all $name) -}}
+{{ $name }}: {{ quote . }}
+{{ end -}}
+{{- end -}}
+# Workload identities mount a token of their own.
 automountServiceAccountToken: false
 # A Service named etcd would otherwise add variables such as ETCD_PORT.
 enableServiceLinks: false
-imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-nodeSelector: {{ toJson .Values.nodeSelector }}
-tolerations: {{ toJson .Values.tolerations }}
+imagePullSecrets: {{ toJson $all.imagePullSecrets }}
+nodeSelector: {{ toJson $all.nodeSelector }}
+tolerations: {{ toJson $all.tolerations }}
 securityContext:
   runAsNonRoot: true
   runAsUser: 65532

@@ -15,10 +15,9 @@ spec:
       # A job that hangs would otherwise block all later backups.
       activeDeadlineSeconds: 3000
       template:
-        metadata:
-          labels: {{- $labels | nindent 12 }}
+        metadata: {{- include "dualmode.podMetadata" (list $ "backup" .) | nindent 10 }}
         spec:
-          {{- include "dualmode.pod" $ | nindent 10 }}
+          {{- include "dualmode.pod" (list $ .) | nindent 10 }}
           restartPolicy: Never
           containers:
             - name: backup

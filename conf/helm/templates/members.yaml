@@ -23,10 +23,9 @@ spec:
   selector:
     matchLabels: {{- $labels | nindent 6 }}
   template:
-    metadata:
-      labels: {{- $labels | nindent 8 }}
+    metadata: {{- include "dualmode.podMetadata" (list . "member" dict) | nindent 6 }}
     spec:
-      {{- include "dualmode.pod" . | nindent 6 }}
+      {{- include "dualmode.pod" (list . dict) | nindent 6 }}
       affinity:
         podAntiAffinity:
           {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (fromYaml $labels)) }}

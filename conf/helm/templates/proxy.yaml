@@ -10,10 +10,9 @@ spec:
   selector:
     matchLabels: {{- $labels | nindent 6 }}
   template:
-    metadata:
-      labels: {{- $labels | nindent 8 }}
+    metadata: {{- include "dualmode.podMetadata" (list . "proxy" .Values.proxy) | nindent 6 }}
     spec:
-      {{- include "dualmode.pod" . | nindent 6 }}
+      {{- include "dualmode.pod" (list . .Values.proxy) | nindent 6 }}
       containers:
         - name: proxy
           {{- include "dualmode.container" . | nindent 10 }}
