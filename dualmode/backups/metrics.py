@@ -9,6 +9,8 @@ from dualmode.backups.taking import BackupResult
 from dualmode.runtime.directories import write_durably
 
 _FILE_NAME: Final = "backup.prom"
+#: The exporter runs as another user, and the file holds nothing secret.
+_MODE: Final = 0o644
 _FAILED: Final = "last_run_failed"
 
 
@@ -41,7 +43,7 @@ def write_metrics(directory: Path, taken: BackupResult | None, at: float) -> Non
     """
     path = directory / _FILE_NAME
     if taken is not None and not taken.problems:
-        write_durably(path, metrics_text(taken, at))
+        write_durably(path, metrics_text(taken, at), _MODE)
         return
     lines = path.read_text(encoding="ascii", errors="ignore").splitlines(keepends=True) if path.exists() else []
-    write_durably(path, "".join(line for line in lines if _FAILED not in line) + _failure(True))
+    write_durably(path, "".join(line for line in lines if _FAILED not in line) + _failure(True), _MODE)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -14,6 +15,7 @@ from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.link import finish
 from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.status import CallError
+from dualmode.ctl.progress import print_status
 from dualmode.ctl.session import Session
 from dualmode.ctl.snapshot_save import save
 from dualmode.errors import DualmodeError
@@ -23,6 +25,17 @@ _ALARM: Final = "/etcdserverpb.Maintenance/Alarm"
 #: The CORRUPT alarm among the errors in a member's status.
 _CORRUPT: Final = re.compile(r"(?:memberID:\s*([0-9]+)\s+)?alarm:\s*CORRUPT")
 _BEST_FIRST: Final = (Health.SOUND, Health.ISOLATED, Health.CORRUPT)
+
+
+def wait_for_cluster(session: Session, timeout_seconds: float) -> None:
+    """Return once an endpoint responds with a quorum, or after about `timeout_seconds`."""
+    deadline = time.monotonic() + timeout_seconds
+    while all(examine(session, endpoint).health is Health.ISOLATED for endpoint in session.endpoints):
+        if time.monotonic() >= deadline:
+            return
+        with suppress(OSError):  # The log may be on a disk that is full.
+            print_status(f"waiting up to {deadline - time.monotonic():.0f} s for a healthy endpoint")
+        time.sleep(1)
 
 
 def save_from_healthiest(session: Session, path: Path) -> Origin:

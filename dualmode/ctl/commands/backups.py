@@ -21,7 +21,7 @@ from dualmode.backups.retention import KeepRule, parse_rule
 from dualmode.backups.taking import BackupResult, Plan, command_line, take
 from dualmode.backups.verification import check_name, check_not_truncated, newest_revision_in, verify_backup
 from dualmode.config.durations import SECOND, format_duration
-from dualmode.ctl.backup_endpoints import save_from_healthiest
+from dualmode.ctl.backup_endpoints import save_from_healthiest, wait_for_cluster
 from dualmode.ctl.backup_source import IDENTITY, require_identity
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
@@ -56,6 +56,9 @@ def _take(call: Call, words: tuple[str, ...], to_command: str, every: float, kee
     if directory is not None:
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
     plan = Plan(location, to_command, keep, encryption.read_recipients(encrypt_for) if encrypt_for else ())
+    if every:  # After a boot, the members may start later than this job. That is no failure.
+        with suppress(DualmodeError, OSError):  # The first run reports these.
+            wait_for_cluster(session, min(every, _RETRY_SECONDS))
     while True:
         started = time.monotonic()
         pause_seconds = every
@@ -200,6 +203,11 @@ def _restore_file(
             if expected is not None:  # The backup and the data dir fail with the same exception.
                 verify_backup(expected, snapshot, Progress())
             raise
+    if not flags["bump_revision"]:
+        print_status(
+            "warning: clients that still watch the former cluster can miss events without an error. "
+            "Restart them, or restore with --bump-revision and --mark-compacted"
+        )
 
 
 BACKUP: Final = Command(
