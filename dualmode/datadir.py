@@ -72,6 +72,11 @@ class Listing:
     wal_dir: Path | None = None  #: The value of --wal-dir, if set.
     has_etcd_guard: bool = False  #: member/snap/db is a directory.
 
+    @property
+    def has_member_data(self) -> bool:
+        """Whether a dualmode member has stored data here, even if that is now damaged."""
+        return self.marker is not None or "store" in self.member_names
+
 
 def identify(listing: Listing) -> Mode | None:
     """Return the mode that owns the data directory, or None if it is new. Raises StartError if it is unusable."""

@@ -79,6 +79,7 @@ def choose(loaded: Loaded) -> Choice:
 
     Raises `ConfigError` with all configuration errors, or `StartError` if the data directory is unusable.
     """
+    _apply_packaged_data_dir(loaded)
     directory = data_dir(loaded.values, loaded.command)
     wal_dir = loaded.values["wal-dir"]
     datadir.check_name(loaded.values.as_given("data-dir"), directory)
@@ -103,6 +104,35 @@ def choose(loaded: Loaded) -> Choice:
     if mode is Mode.MEMBER and not (listing.has_log and listing.member_names):
         _check_data_dir_is_not_bypassed(loaded, directory)
     return Choice(mode, settings, loaded.notices_for(mode) + notices)
+
+
+def _apply_packaged_data_dir(loaded: Loaded) -> None:
+    """Use the data directory of an image or a unit if it holds the member's data, or if the user has chosen none.
+
+    Up to 0.3.0 the packages passed that directory as a flag, so a member may have its data there although a variable or
+    the file names another. Raises StartError if both directories have data, since either could be the outdated one.
+    """
+    default, source = loaded.packaged_data_dir, loaded.values.source("data-dir")
+    if default is None or source.kind == "flag":
+        return
+    packaged, configured = Path(default.text), data_dir(loaded.values, loaded.command)
+    is_configured = bool(loaded.values["data-dir"]) or os.path.exists(configured)
+    if is_configured:
+        # A directory that this user cannot even see was not written by this member.
+        if not (os.path.exists(packaged) and datadir.read_listing(packaged).has_member_data):
+            return
+        if os.path.exists(configured) and configured.samefile(packaged):
+            return
+        if datadir.read_listing(configured).has_member_data:
+            raise StartError(
+                f"both {configured} ({source}) and {packaged} (the default of this image or unit) hold a member's "
+                "data: move the outdated one aside, or select one with the flag --data-dir"
+            )
+        loaded.notices.append(
+            f"the data dir {configured} ({source}) is not used, because this member's data is in {packaged}. "
+            f"To use it, stop the member and move the contents of {packaged} to {configured}"
+        )
+    loaded.override(default)
 
 
 def _check_data_dir_is_not_bypassed(loaded: Loaded, empty_dir: Path) -> None:

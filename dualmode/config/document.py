@@ -31,6 +31,13 @@ Flags override environment variables, which override the configuration file. (et
   nested keys, listed below, work too. A list is a YAML sequence or a comma-separated string. Keys without a value are
   ignored, and strings are taken literally: `01` stays `01`.
 
+The log names each setting that another source overrides.
+
+The [image](containers.md) and the [unit](systemd.md) give a member other defaults, which rank below all three sources.
+They use the variables `DUALMODE_DEFAULT_CONFIG_FILE`, `DUALMODE_DEFAULT_DATA_DIR`,
+`DUALMODE_DEFAULT_LISTEN_CLIENT_URLS` and `DUALMODE_DEFAULT_ADVERTISE_CLIENT_URLS`. A member whose data is in that
+default directory keeps using it, with a warning, until you move the data or pass the flag `--data-dir`.
+
 Quotes and whitespace around a value are removed, because `docker run --env-file` preserves them. Passwords and key
 prefixes keep their spaces.
 

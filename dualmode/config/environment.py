@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from dualmode.config import packaged
 from dualmode.config.given import RawValue, ReadResult, Source, hint
 from dualmode.config.options import OPTIONS
 from dualmode.config.wrapping import trim, unquote
@@ -34,7 +35,7 @@ def read_environment(environ: Mapping[str, str]) -> ReadResult:
     if not any(prefix in variable for variable in environ for prefix in PREFIXES):
         return result
     environ = {trim(variable): text for variable, text in environ.items()}  # the first name may carry a BOM
-    known = set(_KNOWN_ELSEWHERE)
+    known = {*_KNOWN_ELSEWHERE, *packaged.VARIABLES}
     for option in OPTIONS:
         known.update(option.variables)
         for variable in reversed(option.variables):

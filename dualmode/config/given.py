@@ -12,7 +12,7 @@ from dualmode.runtime.frozen import frozen
 class Source:
     """The origin of a value. `str()` gives the name shown in errors and by `dualmode config`."""
 
-    kind: str  #: flag, environment, file or default
+    kind: str  #: flag, environment, file, packaged or default
     text: str
 
     def __str__(self) -> str:

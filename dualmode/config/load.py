@@ -1,4 +1,4 @@
-"""Loading of the configuration: flags override environment variables, which override the file.
+"""Loading of the configuration: flags override variables, which override the file and packaged defaults.
 
 etcd ignores flags and variables when it is given a file. Here all three sources are merged, and `dualmode config` shows
 where each value came from.
@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from dualmode.config import packaged
 from dualmode.config.advice import advice
 from dualmode.config.check import check
 from dualmode.config.environment import read_environment
@@ -17,7 +18,7 @@ from dualmode.config.flags import parse_flags
 from dualmode.config.given import RawValue, ReadResult
 from dualmode.config.option import Mode, Option
 from dualmode.config.options import BY_NAME
-from dualmode.config.overrides import Override, find_overrides, is_etcd_variable
+from dualmode.config.overrides import Override, find_overrides, hidden_settings, is_etcd_variable
 from dualmode.config.proxy_commands import ETCD_COMMANDS, addresses_with_scheme, join_repeated, without_member_variables
 from dualmode.config.resolve import PEER_TLS_OF_PROXIES, member_settings, proxy_settings, uses_peer_tls
 from dualmode.config.settings import MemberSettings, ProxySettings
@@ -41,6 +42,13 @@ class Loaded:
     extra: Values
     #: The values that would apply without the ETCD_* variables; the same as `values` if there is no file.
     without_etcd_variables: Values
+    #: The data directory of an image or a unit. Whether it applies depends on where the data is.
+    packaged_data_dir: RawValue | None = None
+
+    def override(self, raw: RawValue) -> None:
+        """Replace the value of an option, whichever source has set it."""
+        self.values.override(raw)
+        self.without_etcd_variables.override(raw)
 
     def settings(self, mode: Mode) -> MemberSettings | ProxySettings:
         """Validate the options and return the settings for `mode`. Raises ConfigError listing every error."""
@@ -97,19 +105,27 @@ def load(
         environment = without_member_variables(environment)
     elif sum(raw.option.name == "endpoints" for raw in flags.given) > 1:
         flags.notices.append("--endpoints is repeated and only the last value is used; separate endpoints with commas")
-    file = _read_file([*environment.given, *flags.given])
+    defaults = {} if command == Mode.PROXY else packaged.read_defaults(environ)
+    default_file = [defaults["config-file"]] if "config-file" in defaults else []
+    file = _read_file([*default_file, *environment.given, *flags.given])
     option_flags = [raw for raw in flags.given if raw.option.name not in extra]
     extra_values = Values(command, [raw for raw in flags.given if raw.option.name in extra], tuple(extra.values()))
-    given = [*file.given, *environment.given, *option_flags]
+    given = [*default_file, *file.given, *environment.given, *option_flags]
     values = _values(command, given, is_etcd_command)
+    if not command and values["proxy"] != "off":
+        defaults = {}
+    if default_urls := packaged.default_urls(defaults, values):
+        given = [*default_urls, *given]
+        values = _values(command, given, is_etcd_command)
     others = [raw for raw in given if not is_etcd_variable(raw.source)]
     return Loaded(
         command,
         values,
         errors=[*flags.errors, *environment.errors, *file.errors, *values.errors, *extra_values.errors],
-        notices=[*flags.notices, *environment.notices, *file.notices],
+        notices=[*flags.notices, *environment.notices, *file.notices, *hidden_settings(given)],
         extra=extra_values,
         without_etcd_variables=_values(command, others, is_etcd_command) if values["config-file"] else values,
+        packaged_data_dir=defaults.get("data-dir"),
     )
 
 

@@ -1,4 +1,4 @@
-"""Find the ETCD_* variables that override a configuration file.
+"""Find the settings that another source hides, and the ETCD_* variables that override a configuration file.
 
 etcd ignores its environment when it is given a file, so container images and systemd units export defaults such as
 ETCD_DATA_DIR without effect. dualmode applies them, which can change a deployment when only the binary was replaced.
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from dualmode.config.given import Source
+from dualmode.config.given import RawValue, Source
 from dualmode.config.option import Mode
 from dualmode.config.values import Values
 from dualmode.runtime.frozen import frozen
@@ -52,6 +52,28 @@ class Override:
 def is_etcd_variable(source: Source) -> bool:
     """Return whether a value comes from an ETCD_* variable."""
     return source.kind == "environment" and source.text.startswith("ETCD_")
+
+
+def hidden_settings(given: Sequence[RawValue]) -> list[str]:
+    """Return a warning for each of a user's settings that another source replaces with a different value.
+
+    `given` is in increasing order of precedence. `find_overrides` reports what ETCD_* variables replace in the file.
+    """
+    effective = {raw.option.name: raw for raw in given}
+    notices = []
+    for raw in given:
+        used = effective[raw.option.name]
+        is_override = raw.source.kind == "file" and is_etcd_variable(used.source)
+        if raw.source.kind != "packaged" and raw.source != used.source and not is_override and _differ(raw, used):
+            notices.append(f"{used.source} overrides {raw.source}")
+    return notices
+
+
+def _differ(raw: RawValue, other: RawValue) -> bool:
+    try:
+        return bool(raw.option.parse(raw.text) != other.option.parse(other.text))
+    except ValueError:
+        return True
 
 
 def find_overrides(values: Values, without_etcd_variables: Values, mode: Mode) -> list[Override]:

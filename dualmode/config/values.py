@@ -38,9 +38,10 @@ class Values:
             self._values[option.name] = option.kind.parse(option.default_for(command))
             self._sources[option.name] = DEFAULT
             if option.name in effective:
-                self._set(effective[option.name])
+                self.override(effective[option.name])
 
-    def _set(self, raw: RawValue) -> None:
+    def override(self, raw: RawValue) -> None:
+        """Replace the value of an option."""
         name = raw.option.name
         self._sources[name] = raw.source
         self._given[name] = raw

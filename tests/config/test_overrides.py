@@ -52,7 +52,7 @@ def test_each_etcd_variable_that_overrides_the_file_produces_a_notice() -> None:
         ETCD_MAX_TXN_OPS="10",  # Overridden by the flag.
         DUALMODE_MAX_WALS="4",
     )
-    named = sorted(notice.split()[0] for notice in choice.notices if " overrides " in notice)
+    named = sorted(notice.split()[0] for notice in choice.notices if "etcd would ignore" in notice)
     assert named == ["ETCD_QUOTA_BACKEND_BYTES", "ETCD_SNAPSHOT_COUNT"]
     assert choice.settings.core.snapshot_count == 6
 
