@@ -31,14 +31,18 @@ _MODES = ("member", "proxy")
 _ETCD_PROXIES = ("grpc-proxy", "gateway")
 
 
-def console() -> None:
-    """Run the `dualmode` program and exit with its code."""
+def console(run_mode: Runner | None = None) -> None:
+    """Run the `dualmode` program and exit with its code. `run_mode` replaces `start.run`."""
+    if os.getpid() == 1:
+        from dualmode.ctl.termination import exit_on_sigterm
+
+        exit_on_sigterm()
     _open_closed_standard_streams()
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")  # An unprintable character must not fail a command.
     try:
-        code = _run_as(os.path.basename(sys.argv[0]))
+        code = _run_as(os.path.basename(sys.argv[0]), run_mode)
         sys.stdout.flush()
     except KeyboardInterrupt:  # A running server handles the signal itself.
         code = _terminate_by(signal.SIGINT)
@@ -68,7 +72,7 @@ def _terminate_by(number: signal.Signals) -> int:
     return 128 + number
 
 
-def _run_as(program: str) -> int:
+def _run_as(program: str, run_mode: Runner | None) -> int:
     """Dispatch on the name of the program, so that links named `etcdctl` and `etcdutl` behave as those tools.
 
     A shell requests completions by setting the variable `_PROGRAM_COMPLETE`.
@@ -79,7 +83,7 @@ def _run_as(program: str) -> int:
         return complete(program, requested)
     if program in ("etcdctl", "etcdutl"):
         return _ctl(sys.argv[1:], program)
-    return main(sys.argv[1:], os.environ)
+    return main(sys.argv[1:], os.environ, run_mode)
 
 
 def main(argv: Sequence[str], environ: Mapping[str, str], run_mode: Runner | None = None) -> int:

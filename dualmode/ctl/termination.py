@@ -22,6 +22,15 @@ class _Termination:
         raise SystemExit(128 + number)
 
 
+def exit_on_sigterm() -> None:
+    """Make SIGTERM end a container's process 1, for which Linux ignores a signal without a handler."""
+    signal.signal(signal.SIGTERM, _exit)
+
+
+def _exit(number: int, frame: object) -> NoReturn:
+    os._exit(128 + number)
+
+
 @contextmanager
 def clean_up_on_signal() -> Iterator[None]:
     """Turn SIGTERM and SIGHUP into an exception inside the block, and re-raise the signal afterwards.
@@ -29,7 +38,7 @@ def clean_up_on_signal() -> Iterator[None]:
     This lets a command remove decrypted files or a partial data directory. A signal that is ignored, as under `nohup`,
     stays ignored.
     """
-    handled = [number for number in _SIGNALS if signal.getsignal(number) is signal.SIG_DFL]
+    handled = {number: before for number in _SIGNALS if (before := signal.getsignal(number)) in (signal.SIG_DFL, _exit)}
     if not handled or threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -39,7 +48,7 @@ def clean_up_on_signal() -> Iterator[None]:
     try:
         yield
     finally:
-        for number in handled:
-            signal.signal(number, signal.SIG_DFL)
+        for number, before in handled.items():
+            signal.signal(number, before)
         if termination.number:  # even if the exception was caught on the way
             os.kill(os.getpid(), termination.number)

@@ -1,0 +1,113 @@
+"""The image's entry point, which accepts the command lines of both dualmode's image and etcd's.
+
+etcd's image runs as root and has no entry point, so deployments that were written for it name a program, and have
+volumes that only root can write to. This image therefore starts as root too, and gives that up wherever it can.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import pwd
+import shutil
+import signal
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from dualmode import main, start
+from dualmode.config import packaged
+from dualmode.config.load import load
+from dualmode.config.resolve import data_dir
+from dualmode.config.settings import MemberSettings, ProxySettings
+from dualmode.container.health import socket_path
+from dualmode.ctl.termination import exit_on_sigterm
+from dualmode.errors import ConfigError, StartError
+from dualmode.urls import Url
+
+_USER: Final = "dualmode"
+#: The working directory of etcd's image. In this image it exists only if a volume is mounted there.
+_ETCD_WORKING_DIRECTORY: Final = Path("/var/lib/etcd")
+
+
+def run() -> None:
+    """Run the container's command, and exit with its code. conf/entrypoint calls this with SIGTERM blocked."""
+    exit_on_sigterm()
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+    command, arguments = main.split_command(sys.argv[1:])
+    if not command and arguments and shutil.which(arguments[0]):
+        if os.path.basename(arguments[0]) not in ("dualmode", "etcd"):
+            signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, and the program would inherit that.
+            os.execvp(arguments[0], arguments)  # noqa: S606
+        del sys.argv[0]
+        command, arguments = main.split_command(sys.argv[1:])
+    is_etcd = os.path.basename(sys.argv[0]) == "etcd"
+    if is_etcd:
+        for variable in packaged.VARIABLES:
+            os.environ.pop(variable, None)
+    directory = None if command in main.TOOLS else _member_data_dir(command, arguments)
+    if os.geteuid() == 0:
+        if directory is not None:
+            owner = next(path for path in (directory, *directory.parents) if os.path.exists(path)).stat()
+            _change_user(owner.st_uid, owner.st_gid)
+        elif not is_etcd:
+            account = pwd.getpwnam(_USER)
+            _change_user(account.pw_uid, account.pw_gid)
+    main.console(_run_with_health_socket)
+
+
+def _member_data_dir(command: str, arguments: Sequence[str]) -> Path | None:
+    """Return the data directory, or None if the command line does not start a member."""
+    loaded = load(command, arguments, os.environ)
+    if loaded.command == "proxy":
+        return None
+    configured = data_dir(loaded.values, loaded.command)
+    is_misplaced = not configured.is_absolute() and not os.path.exists(configured) and os.getcwd() == "/"
+    if is_misplaced and _ETCD_WORKING_DIRECTORY.is_dir():
+        # etcd would store the data on this volume. The packaged default yields to a directory that exists.
+        with suppress(OSError):  # A read-only volume is not meant for data.
+            (_ETCD_WORKING_DIRECTORY / configured).mkdir(mode=0o700, parents=True, exist_ok=True)
+            os.chdir(_ETCD_WORKING_DIRECTORY)
+    with suppress(ConfigError, StartError):  # The start reports these.
+        start.choose(loaded)
+    return data_dir(loaded.values, loaded.command).absolute()
+
+
+def _change_user(user_id: int, group_id: int) -> None:
+    """Give up root for another user, and keep the groups that the container was given."""
+    if user_id == 0:
+        return
+    try:
+        os.setgroups([group for group in os.getgroups() if group != 0])
+        os.setgid(group_id)
+        os.setuid(user_id)
+    except OSError as error:
+        sys.exit(
+            f"dualmode: cannot change to the user {user_id}: {error.strerror}. "
+            f"Run the container with --user {user_id}:{group_id}, or with the capabilities SETUID and SETGID"
+        )
+    os.environ["HOME"] = "/nonexistent"  # Root's home is no longer readable.
+
+
+def _run_with_health_socket(settings: MemberSettings | ProxySettings) -> int:
+    """Run a server that also serves the health check, where that is possible."""
+    has_workers = isinstance(settings, ProxySettings) and settings.workers > 1  # They cannot share a Unix socket.
+    with suppress(OSError):
+        path = socket_path()
+        if not has_workers and os.access(os.path.dirname(path), os.W_OK) and _is_first_server(path):
+            urls = (*settings.serving.metrics_urls, Url("unix", path=path))
+            settings = replace(settings, serving=replace(settings.serving, metrics_urls=urls))
+    return start.run(settings)
+
+
+def _is_first_server(path: str) -> bool:
+    """Return whether no other server of this container has the health socket. A script may start several."""
+    lock = os.open(f"{path}.lock", os.O_CREAT | os.O_RDONLY, 0o600)  # held until the process exits
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
