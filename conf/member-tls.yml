@@ -9,7 +9,6 @@
 # When authentication is enabled, the client certificate's common name (here, root) is the user name.
 
 name: default
-data-dir: default.etcd
 
 listen-client-urls: https://127.0.0.1:2379
 advertise-client-urls: https://127.0.0.1:2379
@@ -26,6 +25,8 @@ peer-transport-security:
   key-file: certs/peer-key.pem
   trusted-ca-file: certs/ca.pem
   client-cert-auth: true
+  # The peer port grants full access, and the same CA signs the certificates of clients.
+  allowed-cn: [peer]
 
 listen-peer-urls: https://127.0.0.1:2380
 initial-advertise-peer-urls: https://127.0.0.1:2380

@@ -6,8 +6,9 @@
 # The member's name. It must match its entry in initial-cluster.
 name: default
 
-# The data directory. A relative path is resolved from the working directory.
-data-dir: default.etcd
+# The data directory. A relative path is resolved from the working directory. The default is NAME.etcd, unless the image
+# or the systemd unit supplies one.
+# data-dir: default.etcd
 
 # One port serves gRPC, JSON under /v3/, metrics and health checks.
 listen-client-urls: http://127.0.0.1:2379
