@@ -58,7 +58,7 @@ show 10.0.0.2
 show 10.0.0.21
 stop $imported
 
-dualmode member --name e2 --data-dir /var/lib/dualmode --highest-cluster-version 3.5 2>without-options.log &
+dualmode member --name e2 --data-dir /var/lib/dualmode/data --highest-cluster-version 3.5 2>without-options.log &
 until grep -q "does not listen on its registered peer URL" without-options.log; do sleep 1; done
 kill -9 $(jobs -rp); wait
 

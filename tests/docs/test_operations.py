@@ -26,6 +26,29 @@ dualmode ctl user add alice --no-password; dualmode ctl user grant-role alice ro
 ETCDCTL_CERT=certs/client-alice.pem ETCDCTL_KEY=certs/client-alice-key.pem dualmode ctl user list
 kill $(cat m3.pid); wait $(cat m3.pid) || true; start m3 32; healthy
 """
+#: An application's certificate opens the client port, but not the peer port.
+AFTER_SET_UP = """
+dualmode certs create --client-cn app
+request() {
+    $PYTHON -c 'import http.client, ssl, sys
+context = ssl.create_default_context(cafile="certs/ca.pem")
+context.load_cert_chain(f"certs/{sys.argv[1]}.pem", f"certs/{sys.argv[1]}-key.pem")
+connection = http.client.HTTPSConnection(sys.argv[2], context=context, timeout=60)
+connection.request("GET", "/version")
+sys.exit(connection.getresponse().status != 200)' "$@"
+}
+request client-app 127.0.0.1:12379
+request peer 127.0.0.1:12380
+if request client-app 127.0.0.1:12380; then exit 1; fi
+rm certs/client-app*
+"""
+RESTORE = "Restoring a cluster"
+#: A watch resumes after a write that the restore has lost. It must fail instead of waiting for that revision.
+AROUND_RESTORE = """
+seen=$(dualmode ctl put lost write -w fields | awk '/"Revision"/ {{print $3}}')
+{restore}
+timeout 60 dualmode ctl watch lost --rev $((seen + 1)) 2>&1 | grep "required revision has been compacted"
+"""
 
 
 @pytest.mark.parametrize("heading", runbooks())
@@ -44,7 +67,10 @@ def test_the_manuals_runbooks_run_in_order_and_recover_from_each_injected_failur
     environment = operators_environment(tmp_path)
     checks = dict.fromkeys(FAILURES, "dualmode ctl get hello\n")
     checks[ROTATION] = AFTER_ROTATION.format(rotation=runbooks()[ROTATION])
-    steps = [commands + checks.get(heading, "") for heading, commands in blocks().items()]
+    checks["Setting up a secure cluster"] = AFTER_SET_UP
+    scripts = blocks()
+    scripts[RESTORE] = 2 * AROUND_RESTORE.format(restore=scripts[RESTORE])  # The same backup may be restored again.
+    steps = [commands + checks.get(heading, "") for heading, commands in scripts.items()]
     transcript = tmp_path / "transcript"
     with transcript.open("w") as output:  # not a pipe, which the members would keep open
         command = ["bash", "-e", "-c", moved("\n".join([*steps, "dualmode ctl get hello"]), own_address())]
