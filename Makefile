@@ -10,6 +10,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready-run
 READY_DEV := $(VENV)/.ready-dev
 READY_COMPILED := build/.ready-compiled
+READY_PLATFORMS := build/platforms/.ready
 READY_LOWEST := build/.ready-lowest
 # Two more workers than cores, because many tests wait for elections, leases and processes.
 JOBS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
@@ -22,10 +23,10 @@ PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
 NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
-.PHONY: member cluster proxy wheel image release can-compile compile-if-possible test test-slow test-all test-compiled test-image test-python test-released test-lowest lint lint-workflows guard sim sim-planted judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
+.PHONY: member cluster proxy wheel image release can-compile compile-if-possible test test-slow test-all test-compiled test-image test-platforms test-platforms-long test-python test-released test-lowest lint lint-workflows guard sim sim-planted judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 
 help: ## list the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 21
 
 $(VENV)/bin/python:
 	$(or $(INTERPRETER),$(error No supported Python is on the PATH. Install Python 3.11 to 3.14, or pass PYTHON=path)) -m venv $(VENV)
@@ -80,18 +81,28 @@ endef
 test-compiled: $(READY_DEV) $(READY_COMPILED) ## run every test against the compiled build
 	$(call test-installed,build/compiled,$(ARGS))
 
-image: $(READY) ## build the container image and unpack it in build/image (needs root and buildah; ARGS=--stand-ins needs no registry)
+image: $(READY) ## build the container image in build/image (needs root and buildah; ARGS: --stand-ins needs no registry, --plain is quicker)
 	$(BIN)/python -m tools.image $(ARGS)
 
 # The image's compiled modules are tested outside it too, which needs the same version of Python.
-IMAGE_PACKAGES = build/image/root/opt/dualmode/lib/python3.13/site-packages
-IMAGE_TESTS := tests/kubernetes/test_pods.py tests/installation/test_image.py
-test-image: $(READY_DEV) ## test the result of `make image` (VENV=build/venv-3.13 PYTHON=python3.13; ARGS adds tests of its compiled modules)
+IMAGE_PACKAGES = build/image/packages
+test-image: $(READY_DEV) ## run the tests against the compiled modules from `make image` (VENV=build/venv-3.13 PYTHON=python3.13)
 	@$(BIN)/python -c 'import sys; sys.exit(sys.version_info[:2] != (3, 13) and "pass VENV=build/venv-3.13 PYTHON=python3.13")'
 	rm -rf build/image/compiled && mkdir build/image/compiled
 	cp -r $(IMAGE_PACKAGES)/dualmode $(IMAGE_PACKAGES)/*__mypyc*.so build/image/compiled
-	$(call test-installed,build/image/compiled,$(IMAGE_TESTS) $(ARGS))
-test-image: export TEST_IMAGE = $(CURDIR)/build/image
+	$(call test-installed,build/image/compiled,$(ARGS))
+
+$(READY_PLATFORMS): tools/platforms.py tools/debian.py pyproject.toml requirements/locked.txt | $(READY)
+	$(BIN)/python -m tools.platforms
+	touch $@
+
+# Each file is one platform, whose tests share an enclosure.
+PLATFORM_TESTS = $(BIN)/python -m pytest -v -ra -n 2 --dist loadfile tests/platforms $(ARGS)
+test-platforms: $(READY_DEV) $(READY_PLATFORMS) ## run the units, the image from `make image` and the chart under systemd, Podman and a kubelet (needs root)
+	TEST_PLATFORMS=short $(PLATFORM_TESTS)
+
+test-platforms-long: $(READY_DEV) $(READY_PLATFORMS) ## the same, and the chart's repairs, resizing and restore (ARGS="-k kubernetes")
+	TEST_PLATFORMS=long $(PLATFORM_TESTS)
 
 test-python: $(READY_DEV) ## run the end-to-end and client tests on another Python (VENV=build/venv-3.14 PYTHON=python3.14)
 	$(BIN)/python $(PYTEST) tests/test_end_to_end.py tests/edge/tls tests/client/public $(ARGS)
@@ -124,7 +135,7 @@ lint: $(READY_DEV) ## run ruff, mypy --strict and import-linter
 
 lint-workflows: ## check the GitHub workflows and .ci/run (needs actionlint and shellcheck)
 	actionlint .github/workflows/*.yml
-	shellcheck .ci/run
+	shellcheck .ci/run tests/platforms/enclose.sh
 
 sim: $(READY_DEV) ## simulate clusters with injected faults, for SEEDS=100 seeds starting at FIRST=0
 	$(BIN)/python -m tests.sim --seeds $(SEEDS) --first $(FIRST) $(ARGS)

@@ -20,7 +20,14 @@ from tests.interop import forked
 from tests.interop.processes import ServerProcess
 
 #: Every test in these directories starts real servers or a browser.
-SLOW_DIRECTORIES = ("tests/differential/", "tests/interop/", "tests/soak/", "tests/status/browser/", "tests/week/")
+SLOW_DIRECTORIES = (
+    "tests/differential/",
+    "tests/interop/",
+    "tests/platforms/",
+    "tests/soak/",
+    "tests/status/browser/",
+    "tests/week/",
+)
 
 # By default Hypothesis fails examples that take too long by the wall clock, which is flaky on a busy machine.
 settings.register_profile("any-machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])

@@ -1,6 +1,6 @@
-"""Build conf/Containerfile with buildah, and unpack the image for the tests (`make image`). This needs root.
+"""Build conf/Containerfile with buildah, and export the image for the tests (`make image`). This needs root.
 
-build/image receives the image's file system as `root` and its configuration as `config.json`. No container engine is
+build/image receives the image as `dualmode.tar` and its Python packages as `packages`. No container engine is
 needed. With `--stand-ins`, no image registry is needed either: Debian 13, which has Python 3.13, replaces the base
 images. The build uses this machine's pip and apt settings, which are mounted and do not become part of the image.
 """
@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import argparse
 import ast
-import json
 import os
 import re
 import shutil
@@ -18,10 +17,12 @@ import sys
 import tempfile
 from pathlib import Path
 
+from tools import debian
+
 ROOT = Path(__file__).parents[1]
 CONTAINERFILE = ROOT / "conf" / "Containerfile"
 OUTPUT = ROOT / "build" / "image"
-DEBIAN_RELEASE = "trixie"
+ARCHIVE = OUTPUT / "dualmode.tar"
 #: The settings that pip needs to reach its index. Others may name files that the build does not have.
 PIP_SETTINGS = ("index-url", "trusted-host", "proxy", "cert", "timeout", "default-timeout")
 
@@ -46,23 +47,20 @@ class Buildah:
         subprocess.run([*self._command, subcommand, "--isolation=chroot", *words], check=True)
 
 
-def create_stand_ins(buildah: Buildah, directory: Path) -> None:
+def create_stand_ins(buildah: Buildah, needs_compiler: bool) -> None:
     """Create images under the names of the Containerfile's bases. Only the first has a C compiler."""
     full, slim = re.findall(r"^FROM (\S+)", CONTAINERFILE.read_text(encoding="utf-8"), re.MULTILINE)
     container = buildah("from", "scratch")
     root = Path(buildah("mount", container))
-    print(f"Installing Debian {DEBIAN_RELEASE} in place of {full} and {slim}", flush=True)
-    output_of("debootstrap", "--variant=minbase", DEBIAN_RELEASE, root)
+    debian.copy_base(root)
     (root / "usr/local/bin/python").symlink_to("/usr/bin/python3")
-    buildah("config", "--env=PATH=/usr/local/bin:/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin", container)
-    settings = directory / "apt.conf"
-    settings.write_text(output_of("apt-config", "dump", "--no-empty", "Acquire") + "\n")
-    for image, packages in ((slim, "python3 python3-venv ca-certificates"), (full, "gcc libc6-dev python3-dev")):
-        install = f"apt-get update -qq && apt-get install -qq --no-install-recommends {packages} >/dev/null"
-        script = f"export DEBIAN_FRONTEND=noninteractive; {install} && apt-get clean"
-        buildah.show("run", f"--volume={settings}:/etc/apt/apt.conf:ro", container, "sh", "-c", script)
-        buildah("commit", "--quiet", "--disable-compression", container, image)
-    buildah("rm", container)
+    for bytecode in list(root.glob("usr/lib/python3*/**/__pycache__")):  # The real images have none.
+        shutil.rmtree(bytecode)
+    buildah("config", f"--env=PATH={debian.PATH}", "--cmd=python3", container)
+    buildah("commit", "--quiet", "--disable-compression", container, slim)
+    if needs_compiler:
+        debian.install(root, ["gcc", "libc6-dev", "python3-dev"])
+    buildah("commit", "--quiet", "--disable-compression", "--rm", container, full)
 
 
 def pip_volumes(directory: Path) -> list[str]:
@@ -83,30 +81,33 @@ def pip_volumes(directory: Path) -> list[str]:
     return volumes
 
 
-def unpack(buildah: Buildah, image: str) -> None:
-    """Write the image's file system and configuration to `OUTPUT`."""
+def export(buildah: Buildah, image: str) -> None:
+    """Write the image and its Python packages to `OUTPUT`."""
+    shutil.rmtree(OUTPUT, ignore_errors=True)
     OUTPUT.mkdir(parents=True)
-    output_of("cp", "--archive", buildah("mount", buildah("from", "--pull-never", image)), OUTPUT / "root")
-    configuration = json.loads(buildah("inspect", "--type=image", image))["Docker"]["config"]
-    (OUTPUT / "config.json").write_text(json.dumps(configuration, indent=2))
+    buildah("push", "--quiet", image, f"docker-archive:{ARCHIVE}:localhost/{image}:latest")
+    root = Path(buildah("mount", buildah("from", "--pull-never", image)))
+    [packages] = root.glob("opt/dualmode/lib/python*/site-packages")
+    shutil.copytree(packages, OUTPUT / "packages")
 
 
 def main() -> None:
-    """Build and unpack the image."""
+    """Build and export the image."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--stand-ins", action="store_true", help="create the base images with debootstrap")
+    parser.add_argument("--plain", action="store_true", help="do not compile the hot path")
     arguments = parser.parse_args()
     if os.geteuid() != 0 or not shutil.which("buildah"):
         sys.exit("cannot build the image: run this as root, with buildah installed")
-    shutil.rmtree(OUTPUT, ignore_errors=True)
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         buildah = Buildah(directory)
         if arguments.stand_ins:
-            create_stand_ins(buildah, directory)
+            create_stand_ins(buildah, needs_compiler=not arguments.plain)
         options = [*pip_volumes(directory), *(["--pull-never"] if arguments.stand_ins else [])]
+        options += ["--build-arg=COMPILED=0"] if arguments.plain else []
         buildah.show("build", *options, "--format", "docker", "-t", "dualmode", "-f", CONTAINERFILE, ROOT)
-        unpack(buildah, "dualmode")
+        export(buildah, "dualmode")
 
 
 if __name__ == "__main__":

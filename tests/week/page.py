@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
@@ -35,9 +36,9 @@ _MEMBER_ADDRESS = re.compile(r"127\.0\.0\.1(?=:(?:([1-3])23\d\d|\$\{(\w+)\}))")
 _BACKGROUND_COMMAND = re.compile(r"^ *dualmode (?:member --config-file|backup take) ([\w$]+).* &$", re.MULTILINE)
 
 
-def runbooks() -> dict[str, str]:
+def runbooks(pages: Sequence[str] = PAGES) -> dict[str, str]:
     """Return the commands of each section that has any, by heading, exactly as the manual shows them."""
-    text = "\n".join((ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8") for page in PAGES)
+    text = "\n".join((ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8") for page in pages)
     found = {}
     for part in re.split(r"^##? ", text, flags=re.MULTILINE)[1:]:
         commands = re.findall(r"^```sh\n(.*?)^```", part, re.MULTILINE | re.DOTALL)

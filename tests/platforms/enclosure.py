@@ -1,0 +1,150 @@
+"""A Debian machine in namespaces and cgroups of its own. It has no route out, and leaves the host unchanged."""
+
+import secrets
+import subprocess
+import tempfile
+from pathlib import Path
+
+import psutil
+import pytest
+
+from dualmode.embed.member import wait_until
+from tests.week.page import runbooks
+from tools import debian, platforms
+
+TIMEOUT_SECONDS = 300
+#: The copy of the checkout, which is the working directory of all commands.
+CHECKOUT = "/root/checkout"
+_CHECKOUT_FILES = "conf dualmode requirements hatch_build.py hatch_readme.py pyproject.toml README.md LICENSE NOTICE"
+_NAMESPACES = ("--cgroup", "--mount", "--net", "--pid", "--uts", "--ipc")
+_ENVIRONMENT = {"PATH": debian.PATH, "HOME": "/root", "LC_ALL": "C.UTF-8", "PODMAN_IGNORE_CGROUPSV1_WARNING": "1"}
+
+
+class Shell:
+    """Root's shell on some machine. `prefix` is the command that enters the machine."""
+
+    def __init__(self, prefix):
+        self.prefix = prefix
+
+    def attempt(self, script, text="", timeout_seconds=TIMEOUT_SECONDS):
+        """Run a script with `text` as its input, and return the `CompletedProcess`."""
+        command = [*self.prefix, "timeout", str(timeout_seconds), "bash", "-eo", "pipefail", "-c"]
+        # Daemons would keep pipes open.
+        with tempfile.TemporaryFile("w+") as output, tempfile.TemporaryFile("w+") as errors:
+            streams = {"input": text, "stdout": output, "stderr": errors, "text": True}
+            result = subprocess.run(
+                [*command, f"cd {CHECKOUT}\n{script}"], env=_ENVIRONMENT, timeout=timeout_seconds + 30, **streams
+            )
+            output.seek(0)
+            errors.seek(0)
+            result.stdout, result.stderr = output.read(), errors.read()
+        return result
+
+    def run(self, script, text="", timeout_seconds=TIMEOUT_SECONDS):
+        """Run a script that must succeed, and return its output."""
+        result = self.attempt(script, text, timeout_seconds)
+        assert result.returncode == 0, (
+            f"{script}\nexit code {result.returncode}\n{result.stdout[-3000:]}{result.stderr[-3000:]}"
+        )
+        return result.stdout.strip()
+
+    def wait_for(self, command):
+        """Repeat a command until it succeeds, and return that attempt's output."""
+        return self.run(f'until output=$({command}); do sleep 1; done; echo "$output"')
+
+    def write(self, path, text):
+        """Create a file and its directory."""
+        self.run(f"mkdir -p $(dirname {path}); cat >{path}", text)
+
+    def start(self, name, command):
+        """Start a daemon that logs to /var/log/NAME.log."""
+        self.run(f"setsid --fork {command} >>/var/log/{name}.log 2>&1 </dev/null")
+
+
+class Enclosure(Shell):
+    """The machine. Its files are in `directory`, and `mounts` maps paths in it to the host's read-only files.
+
+    systemd needs cgroup version 2. Podman and the kubelet get version 1, whose controllers need no delegation.
+    """
+
+    def __init__(self, directory, mounts, cgroup_version):
+        self._directory = directory
+        mounts = mounts | {"/mnt/wheels": platforms.OUTPUT / "wheels"}
+        self._mounts = [f"{source}:{target}" for target, source in mounts.items()]
+        own = _own_cgroups()
+        if ("memory" if cgroup_version == 1 else "") not in own:
+            pytest.skip(f"needs cgroup version {cgroup_version}")
+        self._hierarchies = " ".join(own).strip() if cgroup_version == 1 else ""
+        self._cgroups = [parent / f"dualmode-test-{secrets.token_hex(4)}" for parent in own.values()]
+        self._process = None
+        checkout = directory / f"upper{CHECKOUT}"
+        checkout.mkdir(parents=True)
+        subprocess.run(["cp", "-r", *_CHECKOUT_FILES.split(), checkout], cwd=platforms.ROOT, check=True)
+
+    def __enter__(self):
+        try:
+            self._boot()
+        except BaseException:
+            self._cut_power()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        self._cut_power()
+
+    def install_dualmode(self):
+        """Install the checkout as the manual does, but from the downloaded wheels."""
+        self.run("export PIP_NO_INDEX=1 PIP_FIND_LINKS=/mnt/wheels\n" + runbooks(["systemd"])["Installing the program"])
+
+    def power_cycle(self):
+        """Kill all processes, and start again with the same disks, an empty /run and a new network."""
+        self._cut_power()
+        self._boot()
+
+    def _boot(self):
+        try:
+            subprocess.run(["unshare", *_NAMESPACES, "--fork", "true"], check=True)
+            for cgroup in self._cgroups:
+                cgroup.mkdir()
+                for name in ("cpuset.cpus", "cpuset.mems"):
+                    if (cgroup / name).exists() and (cgroup.parent / name).exists():
+                        (cgroup / name).write_text((cgroup.parent / name).read_text())
+        except (OSError, subprocess.CalledProcessError) as error:
+            pytest.skip(f"cannot create namespaces and cgroups: {error}")
+        join = ["sh", "-ec", "".join(f"echo $$ >'{one}/cgroup.procs'; " for one in self._cgroups) + 'exec "$@"', "sh"]
+        script = [Path(__file__).with_name("enclose.sh"), platforms.OUTPUT / "root", self._hierarchies, *self._mounts]
+        self._process = subprocess.Popen(
+            [*join, "unshare", *_NAMESPACES, "--kill-child", "bash", *script],
+            cwd=self._directory,
+            env=_ENVIRONMENT,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
+        assert self._process.stdout.readline() == b"ready\n", "the enclosure did not start"
+        [init] = psutil.Process(self._process.pid).children()
+        self.prefix = [*join, "nsenter", f"--target={init.pid}", *_NAMESPACES]
+
+    def _cut_power(self):
+        self.prefix = None  # The process ID may be used again.
+        if self._process is not None:
+            self._process.communicate(timeout=TIMEOUT_SECONDS)
+            self._process = None
+        wait_until(self._remove_cgroups, TIMEOUT_SECONDS, "the enclosure's cgroups are empty")
+
+    def _remove_cgroups(self):
+        for cgroup in self._cgroups:
+            for directory in sorted(cgroup.glob("**/"), reverse=True):
+                directory.rmdir()
+        return True
+
+
+def _own_cgroups():
+    """Return this process's cgroup in each mounted hierarchy, by its controllers. Version 2 has the empty name."""
+    mounts = [line.split() for line in Path("/proc/self/mounts").read_text().splitlines()]
+    found = {}
+    for line in Path("/proc/self/cgroup").read_text().splitlines():
+        _, controllers, path = line.split(":", 2)
+        for _, point, kind, options, *_ in mounts:
+            if (kind == "cgroup" and f",{controllers}," in f",{options},") or (kind == "cgroup2" and not controllers):
+                found[controllers] = Path(point + path)
+    return found

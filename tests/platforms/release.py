@@ -1,0 +1,85 @@
+"""An operator's view of the chart's release `etcd` in one namespace."""
+
+import base64
+import itertools
+import json
+import secrets
+from contextlib import contextmanager
+from pathlib import Path
+
+from dualmode.embed.member import wait_until
+from tests.platforms import node
+from tests.platforms.checks import etcdctl
+
+TIMEOUT_SECONDS = 600
+
+
+class Release:
+    """A release of up to five members. Creating this object provides their volumes."""
+
+    def __init__(self, enclosure, namespace):
+        self.host, self.namespace = enclosure, namespace
+        self.replicas = 3
+        for ordinal in range(5):
+            node.add_volume(enclosure, namespace, f"data-etcd-{ordinal}", self.volume(ordinal))
+
+    def volume(self, ordinal):
+        return f"/srv/{self.namespace}/{ordinal}"
+
+    def addresses(self, port=2379):
+        return [f"etcd-{one}.etcd-peers.{self.namespace}.svc.cluster.local:{port}" for one in range(self.replicas)]
+
+    def kubectl(self, words):
+        return self.host.run(f"kubectl -n {self.namespace} {words}", timeout_seconds=TIMEOUT_SECONDS)
+
+    def ctl(self, words):
+        return self.host.wait_for(f"{etcdctl(*self.addresses())} {words}")
+
+    def upgrade(self, **values):
+        self.replicas = values.get("replicas", self.replicas)
+        self.host.run(f"helm upgrade etcd conf/helm -n {self.namespace} --reuse-values -f -", json.dumps(values))
+        self.wait()
+
+    def voters(self):
+        """Return the IDs of the voters by name."""
+        members = json.loads(self.ctl("member list -w json"))["members"]
+        return {member.get("name"): member["ID"] for member in members if not member.get("isLearner")}
+
+    def wait(self):
+        """Wait until all pods are up to date and ready, and they are the cluster's voters."""
+        self.kubectl("rollout status statefulset/etcd")
+        names = {f"etcd-{ordinal}" for ordinal in range(self.replicas)}
+        wait_until(lambda: self.voters().keys() == names, TIMEOUT_SECONDS, "the pods are the voters")
+        self.ctl("endpoint health")
+
+    @contextmanager
+    def stopped(self, *ordinals):
+        """Delete pods, and keep their successors from being scheduled until the block ends."""
+        self.kubectl("cordon node")
+        self.kubectl("delete pod " + " ".join(f"etcd-{ordinal}" for ordinal in ordinals))
+        yield
+        self.kubectl("uncordon node")
+
+    @contextmanager
+    def under_load(self):
+        """Write during the block and until the cluster has recovered. Each member must then have every write."""
+        name = f"writer-{secrets.token_hex(4)}"
+        log, endpoints = f"/var/log/{name}.log", " ".join(f"https://{one}" for one in self.addresses()[:3])
+        self.host.write("application.py", Path(__file__).with_name("application.py").read_text())
+        self.host.run("rm -f stop")
+        self.host.start(name, f"/opt/dualmode/bin/python -P application.py {name}/ {endpoints}")
+        more_writes = f"lines=$(wc -l <{log}); until [ $(wc -l <{log}) -gt $((lines + 10)) ]; do sleep 1; done"
+        try:
+            self.host.run(more_writes)
+            yield
+            self.wait()
+            self.host.run(more_writes)
+        finally:
+            self.host.run("touch stop")
+        writes = [line.split() for line in self.host.run(f"grep ^{name} {log}").splitlines()]
+        for address in self.addresses():
+            found = json.loads(self.host.wait_for(f"{etcdctl(address)} get --prefix {name}/ -w json"))["kvs"]
+            stored = {(base64.b64decode(one["key"]).decode(), str(one["mod_revision"])) for one in found}
+            assert {(key, revision) for key, revision, _ in writes} - stored == set(), address
+        pause_seconds = max(float(later[2]) - float(earlier[2]) for earlier, later in itertools.pairwise(writes))
+        print(f"{len(writes)} writes, none lost; the longest pause was {pause_seconds:.1f} s")

@@ -1,0 +1,174 @@
+"""The chart under a real kubelet: docs/kubernetes.md, failures and resizing. The tests continue one release."""
+
+import json
+import time
+
+import pytest
+
+from dualmode.embed.member import wait_until
+from tests.kubernetes.chart import needs
+from tests.platforms import node
+from tests.platforms.checks import check_security, check_service, etcdctl, issue_test_certificates, long_scenario
+from tests.platforms.enclosure import Enclosure
+from tests.platforms.release import TIMEOUT_SECONDS, Release
+from tests.week.page import runbooks
+
+pytestmark = needs(*node.PROGRAMS)
+
+MANUAL = runbooks(["kubernetes"])
+#: All pods must fit on one small node.
+ONE_NODE = f"{node.IMAGE} --set antiAffinity=preferred --set resources.requests.cpu=100m"
+S3_ADDRESS = f"{node.ADDRESS}:9000"
+
+
+@pytest.fixture(scope="module")
+def installed(directory):
+    with Enclosure(directory, node.mounts(), cgroup_version=1) as enclosure:
+        node.install(enclosure)
+        release = Release(enclosure, "db")
+        enclosure.run(MANUAL["Installing"].replace("REGISTRY/dualmode:TAG", ONE_NODE), timeout_seconds=TIMEOUT_SECONDS)
+        yield release
+
+
+@pytest.fixture
+def release(installed):
+    """Return the release. Its pods and their logs are shown if the test fails."""
+    yield installed
+    logs = "kubectl -n db logs -l app.kubernetes.io/name=dualmode --prefix --tail 25"
+    print(installed.host.attempt(f"kubectl get pods -A -o wide; {logs}").stdout)
+
+
+def test_the_manuals_release_is_secure_and_keeps_its_keys_when_the_node_loses_power(release):
+    host = release.host
+    check_service(host, [*release.addresses(), "etcd.db.svc.cluster.local:2379"])
+    issue_test_certificates(host, "ca-key.pem")
+    check_security(host, release.addresses()[0], release.addresses(2380)[0])
+    host.power_cycle()
+    node.start(host)
+    check_service(host, release.addresses())
+    release.wait()
+
+
+def test_a_member_with_an_emptied_volume_is_replaced(release):
+    former = release.voters()["etcd-0"]
+    with release.under_load(), release.stopped(0):
+        release.host.run(f"rm -r {release.volume(0)}/data")
+    assert release.voters()["etcd-0"] != former
+
+
+@long_scenario
+def test_the_proxy_serves_a_user_with_a_password(release):
+    release.upgrade(proxy={"enabled": True, "replicas": 1})
+    release.ctl("user add admin:secret")
+    release.ctl("user grant-role admin root")
+    through_proxy = etcdctl("etcd-proxy.db.svc.cluster.local:2379")
+    assert release.host.wait_for(f"{through_proxy} --user admin:secret get hello") == "hello\nworld"
+    release.upgrade(proxy={"enabled": False})
+
+
+@long_scenario
+def test_a_member_with_a_damaged_store_is_replaced(release):
+    former = release.voters()["etcd-1"]
+    put = f"head -c 1000000 /dev/urandom | {etcdctl(*release.addresses())} put large/$number"
+    release.host.run(f"for number in $(seq 20); do {put}; done")
+
+    def is_replaced():
+        release.host.attempt(f"{etcdctl(release.addresses()[1])} get --prefix large/ >/dev/null")
+        return release.voters()["etcd-1"] != former
+
+    with release.under_load():
+        with release.stopped(1):
+            release.host.run(f"""
+                file=$(ls -S $(find {release.volume(1)}/data/member -name '*.sst' -o -name '*.blob') | sed -n 1p)
+                echo damage | dd of=$file bs=1 seek=$(($(stat -c %s $file) / 2)) conv=notrunc
+            """)
+        wait_until(is_replaced, TIMEOUT_SECONDS, "the start or a read finds the damage")
+
+
+@long_scenario
+def test_a_member_with_an_older_volume_is_replaced_although_all_pods_restart(release):
+    former, data = release.voters()["etcd-2"], f"{release.volume(2)}/data"
+    with release.under_load():
+        with release.stopped(2):
+            release.host.run(f"cp -a {data} /srv/older")
+        release.wait()
+        with release.stopped(0, 1, 2):
+            release.host.run(f"rm -r {data}; mv /srv/older {data}")
+    assert release.voters()["etcd-2"] != former
+
+
+@long_scenario
+@pytest.mark.parametrize("replicas", [5, 3])
+def test_the_cluster_is_resized(release, replicas):
+    with release.under_load():
+        release.upgrade(replicas=replicas)
+    assert len(release.voters()) == replicas
+
+
+@long_scenario
+def test_a_release_on_copies_of_the_volumes_stays_apart_from_the_original(release):
+    """Its certificates are from the same CA, so only the hosts and the token separate the two."""
+    host, voters, copy = release.host, release.voters(), Release(release.host, "staging")
+    with release.stopped(0, 1, 2):
+        host.run("cp -a /srv/db/{0,1,2} /srv/staging")
+    release.wait()
+    peers = "etcd-peers.staging.svc.cluster.local"
+    host.run(f"""
+        mkdir staging; cp tls/ca.pem ca-key.pem staging
+        dualmode certs create --dir staging --hosts '{peers},*.{peers}'
+        kubectl create namespace staging
+        kubectl -n staging create secret generic etcd-tls --from-file=staging
+        helm install etcd conf/helm -n staging --set tls.secretName=etcd-tls --set image={ONE_NODE}
+    """)
+    copy.wait()
+    for one in (release, copy):
+        one.ctl(f"put only-in/{one.namespace} ''")
+    with release.under_load():
+        release.upgrade(extraArgs=["--auto-compaction-retention=1h"])  # A rollout frees each identity in turn.
+    assert release.voters() == voters
+    for one in (release, copy):
+        assert one.ctl("get --prefix only-in/") == f"only-in/{one.namespace}"
+    host.run("kubectl delete namespace staging")
+
+
+@long_scenario
+def test_the_members_wait_after_quorum_loss_until_the_survivor_is_forced(release):
+    with release.stopped(0, 2):
+        release.host.run(f"rm -r {release.volume('{0,2}')}/data")
+    for ordinal in (0, 2):
+        release.host.wait_for(f"kubectl -n db logs etcd-{ordinal} | grep -e --force-new-cluster")
+    time.sleep(15)  # Nothing may happen.
+    assert release.host.run(f"find {release.volume('{0,2}')} -name '*.wal'") == ""
+    release.host.run(MANUAL["Recovering from quorum loss"], timeout_seconds=TIMEOUT_SECONDS)
+    release.wait()
+    check_service(release.host, release.addresses())
+
+
+@long_scenario
+def test_a_cluster_without_data_restores_the_backup_of_its_job(release):
+    host = release.host
+    host.run("mkdir -p /srv/s3/backups; kubectl -n db create serviceaccount backups")
+    host.start("s3", f"rclone serve s3 /srv/s3 --addr {S3_ADDRESS} --auth-key test,test")
+    # With an explicit endpoint and static credentials, the pods contact no cloud service.
+    endpoints = "".join(
+        f"--from-literal=AWS_{name}=http://{S3_ADDRESS} " for name in ("ENDPOINT_URL", "METADATA_ENDPOINT")
+    )
+    script = MANUAL["Backups"].replace("etcd-s3 ", f"etcd-s3 {endpoints}--from-literal=AWS_ALLOW_HTTP=true ")
+    create_key, _, rest = script.replace("...", "test").partition("\n")
+    backup = {
+        "location": "s3://backups/etcd",
+        "credentialsSecretName": "etcd-s3",
+        "encryptFor": host.run(f"{create_key}; age-keygen -y identity.txt"),
+        "serviceAccountName": "backups",
+    }
+    restore = {"enabled": True, "identitySecretName": "etcd-identity"}
+    host.write("backup-values.yaml", json.dumps({"forbidEmptyCluster": True, "backup": backup, "restore": restore}))
+    host.run(rest)
+    release.wait()
+    release.kubectl("create job now --from=cronjob/etcd-backup")
+    release.kubectl("wait --for=condition=Complete job/now --timeout=5m")
+    with release.stopped(0, 1, 2):
+        host.run(f"rm -r {release.volume('*')}/data")
+    release.wait()
+    check_service(host, release.addresses())
+    assert "Status: true" in release.ctl("auth status")

@@ -1,0 +1,49 @@
+"""Install systemd, Podman and containerd in build/platforms, for `make test-platforms`. This needs root.
+
+`root` receives Debian with those packages. `wheels` receives what `pip install` needs, as the tests have no network.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+from tools import debian
+
+ROOT = Path(__file__).parents[1]
+OUTPUT = ROOT / "build" / "platforms"
+PACKAGES = (
+    *("curl", "iproute2", "procps", "etcd-client", "age"),
+    *("systemd", "systemd-sysv", "systemd-container", "dbus"),
+    *("podman", "podman-compose", "runc", "netavark", "aardvark-dns", "nftables", "catatonit"),
+    *("containerd", "containernetworking-plugins", "iptables", "conntrack"),
+)
+
+
+def download_wheels(directory: Path) -> None:
+    """Download the wheels that building and running dualmode needs on Debian's Python."""
+    metadata = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    extras = metadata["project"]["optional-dependencies"]
+    wanted = [*metadata["build-system"]["requires"], *metadata["project"]["dependencies"]]
+    command = [sys.executable, "-m", "pip", "download", "-qq", "--python-version=3.13", "--only-binary=:all:"]
+    command += [f"--dest={directory}", f"--constraint={ROOT}/requirements/locked.txt"]
+    subprocess.run([*command, *wanted, *extras["backup"], *extras["object-storage"]], check=True)
+
+
+def main() -> None:
+    """Create the root file system and download the wheels."""
+    if os.geteuid() != 0 or not shutil.which("debootstrap"):
+        sys.exit("cannot install the platforms: run this as root, with debootstrap installed")
+    shutil.rmtree(OUTPUT, ignore_errors=True)
+    OUTPUT.mkdir(parents=True)
+    debian.copy_base(OUTPUT / "root")
+    debian.install(OUTPUT / "root", PACKAGES)
+    download_wheels(OUTPUT / "wheels")
+
+
+if __name__ == "__main__":
+    main()
