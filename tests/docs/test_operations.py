@@ -68,6 +68,7 @@ def test_the_manuals_runbooks_run_in_order_and_recover_from_each_injected_failur
     checks = dict.fromkeys(FAILURES, "dualmode ctl get hello\n")
     checks[ROTATION] = AFTER_ROTATION.format(rotation=runbooks()[ROTATION])
     checks["Setting up a secure cluster"] = AFTER_SET_UP
+    checks[RESTORE] += "dualmode ctl put old/key value\n"  # for the runbook that frees space
     scripts = blocks()
     scripts[RESTORE] = 2 * AROUND_RESTORE.format(restore=scripts[RESTORE])  # The same backup may be restored again.
     steps = [commands + checks.get(heading, "") for heading, commands in scripts.items()]
