@@ -221,6 +221,9 @@ class Link(ABC):
             connection.cancel(exchange)
             raise
         self._give_back(connection)
+        if (error := exchange.error) is not None and error.code == Code.CANCELLED and monotonic() >= now + timeout:
+            # etcd resets the stream at the deadline, which may be noticed before this client's own timer.
+            raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=error.may_have_left)
         return exchange.response()
 
     def stream(self, server: Server, path: str, metadata: Metadata, timeout: float, connect_seconds: float) -> Stream:

@@ -12,6 +12,7 @@ from typing import Any
 import grpc
 import pytest
 
+from dualmode.client import status
 from dualmode.client.core.endpoints import Server
 from dualmode.client.core.link import finish
 from dualmode.client.drivers.blocking import BlockingLink
@@ -103,3 +104,27 @@ def test_the_error_suggests_https_if_the_server_disconnects_without_responding()
         sock.close()
         with pytest.raises(CallError, match="it may require https://"):
             future.result(20)
+
+
+@pytest.mark.parametrize(("elapsed_seconds", "code"), [(0, Code.CANCELLED), (60, Code.DEADLINE_EXCEEDED)])
+def test_a_reset_at_the_deadline_is_a_timeout(
+    elapsed_seconds: int, code: Code, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """etcd resets a call when its deadline passes, and a busy client sees that before its own timer."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        server = Server(parse_address(f"http://127.0.0.1:{listener.getsockname()[1]}"), None)
+        future = pool.submit(call, server, b"x", timeout=60)
+        with listener.accept()[0] as connection:
+            connection.sendall(b"\0\0\0\4\0\0\0\0\0")  # the server's SETTINGS
+            while b"Echo" not in (received := connection.recv(65536)):
+                assert received
+            real_reset = status.from_reset
+
+            def late_reset(*arguments: Any) -> CallError:
+                monkeypatch.setattr("dualmode.client.core.link.monotonic", lambda: time.monotonic() + elapsed_seconds)
+                return real_reset(*arguments)
+
+            monkeypatch.setattr(status, "from_reset", late_reset)
+            connection.sendall(b"\0\0\4\3\0\0\0\0\1\0\0\0\x08")  # RST_STREAM with CANCEL
+            error = future.exception(60)
+    assert (error.code, error.may_have_left) == (code, True)
