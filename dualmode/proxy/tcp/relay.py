@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import socket
 import struct
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -62,4 +63,5 @@ async def _copy(source: HalfCloseableStream, target: HalfCloseableStream, counte
 
 def _reset_on_close(stream: HalfCloseableStream) -> None:
     if isinstance(stream, trio.SocketStream) and stream.socket.family != socket.AF_UNIX:
-        stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+        with suppress(OSError):  # Sandboxes may refuse it, and so does macOS once the peer has reset the connection.
+            stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
