@@ -16,10 +16,12 @@ from tests.sim.world import World
 
 #: The time that the cluster has to recover.
 _RECOVERY_SECONDS = 60.0
+#: RocksDB notices free space only after this time.
+_STORE_RETRY_SECONDS = 5.0
 
 
-async def wait_for_convergence(world: World, operator: Operator) -> None:
-    """Wait until all members are up and have applied the same entries.
+async def wait_for_convergence(world: World, operator: Operator) -> list[MemberProcess]:
+    """Wait until all members are up and have applied the same entries, and return the voters.
 
     Raises Violation if that does not happen, or if their states differ from each other or from the model.
     """
@@ -30,9 +32,16 @@ async def wait_for_convergence(world: World, operator: Operator) -> None:
                 world.start(node)
             leader = world.leader
             if leader is not None and (members := _members(world, leader)) and _have_converged(members, leader):
-                return compare(members, world.oracle, world.rng)
+                compare(members, world.oracle, world.rng)
+                return [one for one in members if not one.member.replica.is_learner]
             await trio.sleep(0.1)
     raise Violation(f"the cluster does not recover: {[_describe(process) for process in world.processes]}")
+
+
+async def outlast_faults(world: World) -> None:
+    """Wait for the messages and syncs that repaired faults have delayed, and for the timeouts that these can cause."""
+    await trio.sleep_until(max(world.network.busy_until, *(node.disk.busy_until for node in world.nodes.values())))
+    await trio.sleep(2 * world.plan.election_seconds + _STORE_RETRY_SECONDS * world.oracle.has_had_full_disk)
 
 
 def _members(world: World, leader: MemberProcess) -> list[MemberProcess]:

@@ -17,7 +17,7 @@ from tests.sim.network import Network
 from tests.sim.node import MemberProcess
 from tests.sim.reference.accounts import Identity
 from tests.sim.reference.calls import Call, brief
-from tests.sim.reference.oracle import Oracle, is_linearizable_read
+from tests.sim.reference.oracle import Oracle, is_linearizable_read, response_of
 from tests.sim.streams import ClientStream
 from tests.sim.trace import Violation
 
@@ -181,6 +181,29 @@ async def checked_call(
     )
 
 
+class MemberClient:
+    """A `healthy.Server` whose calls the oracle checks too."""
+
+    namespace = b""
+
+    def __init__(self, oracle: Oracle, process: MemberProcess) -> None:
+        self.name = process.node.name
+        self._oracle = oracle
+        self._process = process
+
+    async def call(self, method: str, request: Any) -> Any:
+        """See `healthy.Server`."""
+        return response_of(await checked_call(self._oracle, self._process, method, request))
+
+    async def watch(self, request: Any, on_response: Callable[[Any], None]) -> object:
+        """See `healthy.Server`."""
+        stream = ClientStream(self._process, lambda message: on_response(pb.WatchResponse.FromString(message)))
+        stream.request(request)
+        await stream.serve("Watch")
+        await trio.lowlevel.checkpoint()  # The stream's own scope can absorb the caller's cancellation.
+        return stream.error
+
+
 def _leadership(network: Network) -> tuple[int, int] | None:
     """Return the term and the leader, if all running members agree on them and the leader runs dualmode."""
     views = {(one.member.replica.node.term, one.member.replica.node.leader) for one in network.processes.values()}
@@ -188,14 +211,13 @@ def _leadership(network: Network) -> tuple[int, int] | None:
 
 
 def _check_confirmed(oracle: Oracle, process: MemberProcess, call: Call, first_index: int) -> None:
-    """Raise Violation if a linearizable read is served although no quorum has been heard from since it arrived.
+    """Raise Violation if a linearizable read is served although no quorum has confirmed a leader since it arrived.
 
     Such a read is stale only if the leader has just been replaced, which few runs achieve. The quorum may be one of any
     membership since the entry `first_index`.
     """
     if is_linearizable_read(call):
-        network = process.node.network
-        heard = {one for one, sent_at in network.heard_at.items() if sent_at >= call.began_at}
-        heard.add(process.node.member_id)
-        if not any(2 * len(heard & one.voters) > len(one.voters) for one in oracle.members.since(first_index)):
+        groups = process.node.network.confirmations.groups_for(process.node.member_id, call.began_at)
+        memberships = oracle.members.since(first_index)
+        if not any(2 * len(group & one.voters) > len(one.voters) for group in groups for one in memberships):
             raise Violation(f"{process.node.name} served {call} without a confirmation by a quorum")

@@ -36,7 +36,9 @@ class Disk:
         system_calls.MACHINES[self._mount] = self.files
         #: The factor by which a fault slows the disk.
         self.slowness = 1.0
-        self.stalled_until = 0.0
+        self.stalled_until = self.least_sync_seconds = 0.0
+        #: The time by which the waits that have begun are over.
+        self.busy_until = 0.0
 
     @property
     def _mount(self) -> str:
@@ -53,14 +55,18 @@ class Disk:
     @property
     def is_quick(self) -> bool:
         """Whether the next sync is done inline, in no simulated time."""
-        is_degraded = self.slowness > 1 or trio.current_time() < self.stalled_until
+        is_degraded = self.slowness > 1 or self.least_sync_seconds > 0 or trio.current_time() < self.stalled_until
         return not is_degraded and self._rng.random() >= self._slow_syncs
 
     async def wait(self) -> None:
-        """Sleep for the duration of a sync."""
-        await trio.sleep(self._rng.expovariate(1 / self._sync_seconds) * self.slowness)
+        """Sleep for half of a sync."""
+        await self._sleep(self.least_sync_seconds / 2 + self._rng.expovariate(1 / self._sync_seconds) * self.slowness)
         if self.stalled_until > trio.current_time():
-            await trio.sleep_until(self.stalled_until)
+            await self._sleep(self.stalled_until - trio.current_time())
+
+    async def _sleep(self, seconds: float) -> None:
+        self.busy_until = max(self.busy_until, trio.current_time() + seconds)
+        await trio.sleep(seconds)
 
     # --- Faults -------------------------------------------------------------------------------------------------
 

@@ -48,7 +48,7 @@ class EtcdLeader:
         """Return whether another etcd member has taken over, or a stall has delayed this leader's stepping down."""
         node, term = self._process.node, self._process.member.replica.node.term
         ledger: Any = node.observer
-        oldest_allowed = trio.current_time() - 2 * node.plan.election_ticks / 10
+        oldest_allowed = trio.current_time() - 2 * node.plan.election_seconds
         return any(
             leader in node.network.etcd_ids or ledger.led_since[later] < oldest_allowed
             for later, leader in ledger.leaders.items()

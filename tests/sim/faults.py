@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
 
 from tests.sim.node import Node
+from tests.sim.plan import AIMED_FAULTS
 
 if TYPE_CHECKING:
     from tests.sim.world import World
 
 #: The most faults that are aimed at one kind of moment, so that the cluster gets past it.
 _AIMED_PER_MOMENT = 3
+#: The steps by which a cluster recovers from a fault. The next fault of a chain strikes at one of them.
+_RECOVERY_MOMENTS = (
+    *("campaign", "vote", "election", "start", "rejected append", "log truncated"),
+    *("snapshot sent", "snapshot received", "snapshot installed"),
+)
 
 
 class FaultInjector:
@@ -59,6 +67,8 @@ class FaultInjector:
         }
         self._aimed_counts: Counter[str] = Counter()
         self._nursery: trio.Nursery | None = None
+        #: The faults that the current chain has left.
+        self._chained_faults = 0
         world.on_moment.append(self._aim)
 
     async def run(self, seconds: float) -> None:
@@ -82,15 +92,29 @@ class FaultInjector:
     def _aim(self, moment: str, node: Node) -> None:
         """Inject the faults that the plan aims at a moment which a member has just reached, some of the time."""
         world, rng = self._world, self._rng
+        if self._nursery is None:
+            return
+        if self._chained_faults and moment in _RECOVERY_MOMENTS and rng.random() < 0.4:
+            self._chained_faults -= 1
+            world.trace.note("chained fault")
+            self._strike(rng.choice(AIMED_FAULTS), moment, node)
         for name in (name for aimed_at, name in world.plan.aimed_faults if aimed_at == moment):
-            if self._nursery is None or self._aimed_counts[moment] >= _AIMED_PER_MOMENT or rng.random() < 0.6:
-                continue
-            self._aimed_counts[moment] += 1
-            world.trace.note("aimed fault", f"{name} at {moment} on {node.name}")
-            if name == "crash during a file operation":
-                node.crash_at_change(rng.randrange(rng.choice((4, 25))), rng.random() < 0.5)
-            else:
-                self._nursery.start_soon(self._inject_soon, name, node)
+            if self._aimed_counts[moment] < _AIMED_PER_MOMENT and rng.random() < 0.4:
+                self._aimed_counts[moment] += 1
+                self._chained_faults = world.plan.chained_faults
+                self._strike(name, moment, node)
+
+    def _strike(self, name: str, moment: str, node: Node) -> None:
+        assert self._nursery is not None
+        self._world.trace.note("aimed fault", f"{name} at {moment} on {node.name}")
+        if name == "crash during a file operation":
+            node.crash_at_change(self._rng.randrange(self._rng.choice((4, 25))), self._rng.random() < 0.5)
+        else:
+            self._nursery.start_soon(self._inject_soon, name, node)
+
+    def _later(self, seconds: float, action: Callable[[], None]) -> None:
+        """Schedule the next step of a fault, unless all faults have ended by then."""
+        self._world.network.later(seconds, lambda: self._nursery and action())
 
     async def _inject_soon(self, name: str, node: Node) -> None:
         await trio.sleep(self._rng.choice((0.0, 0.0, 0.002, 0.02)))
@@ -101,6 +125,7 @@ class FaultInjector:
         world = self._world
         world.network.heal()
         self.reset_network()
+        world.network.loss = world.network.reordering = world.network.long_delays = 0.0
         for node in world.nodes.values():
             disk = node.disk
             disk.slowness, disk.stalled_until = 1.0, 0.0
@@ -173,12 +198,11 @@ class FaultInjector:
     ) -> None:
         network = self._world.network
         self._world.trace.note("partition")
-        for one in ones:
-            for other in others:
-                network.cut(one.member_id, other.member_id)
-                if not is_one_way:
-                    network.cut(other.member_id, one.member_id)
-        network.later(seconds or self._rng.choice((0.3, 1.0, 3.0)), network.heal)
+        links = [(one.member_id, other.member_id) for one in ones for other in others]
+        seconds = seconds or self._rng.choice((0.3, 1.0, 3.0))
+        for link in links if is_one_way else links + [link[::-1] for link in links]:
+            network.cut(*link)
+            self._later(seconds, partial(network.restore, *link))
 
     async def _isolate_leader(self) -> None:
         if (leader := self._world.leader) is not None:
@@ -255,7 +279,7 @@ class FaultInjector:
         network.duplication = rng.choice((0.0, 0.2))
         network.reordering = rng.choice((0.0, 0.3, 1.0))
         network.delay_seconds = rng.choice((0.001, 0.03, 0.15))
-        network.later(rng.choice((0.5, 2.0)), self.reset_network)
+        self._later(rng.choice((0.5, 2.0)), self.reset_network)
 
     # --- Machines -----------------------------------------------------------------------------------------------
 
@@ -266,7 +290,7 @@ class FaultInjector:
         def recover() -> None:
             disk.slowness = 1.0
 
-        self._world.network.later(self._rng.choice((0.5, 2.0)), recover)
+        self._later(self._rng.choice((0.5, 2.0)), recover)
 
     async def _stalled_disk(self) -> None:
         await self._stall_disk(self._rng.choice(list(self._world.nodes.values())))
@@ -285,7 +309,7 @@ class FaultInjector:
             node.disk.files.failing_syncs = 1
             if self._rng.random() < 0.7:
                 seconds = self._rng.choice((0.3, 1.0))
-                self._world.network.later(seconds, lambda: node.crash_at_change(0, is_power_cut=True))
+                self._later(seconds, lambda: node.crash_at_change(0, is_power_cut=True))
 
     async def _full_disk(self) -> None:
         await self._fill_disk(self._rng.choice(list(self._world.nodes.values())))
@@ -294,11 +318,12 @@ class FaultInjector:
         disk = node.disk
         disk.files.is_full, disk.files.has_quota = True, self._rng.random() < 0.5
         self._world.trace.note("full disk")
+        self._world.oracle.has_had_full_disk = True
 
         def free_space() -> None:
             disk.files.is_full = False
 
-        self._world.network.later(self._rng.choice((0.5, 2.0)), free_space)
+        self._later(self._rng.choice((0.5, 2.0)), free_space)
 
     async def _transfer(self) -> None:
         if (leader := self._world.leader) is not None:

@@ -46,7 +46,7 @@ class LeaseHolder:
         self._rng = world.fork(name)
         self._fastest = 1 + world.plan.clock_drift
         # A successor covers up to two election timeouts of its predecessor, but measures them with its own clock.
-        drift, election_seconds = world.plan.clock_drift, world.plan.election_ticks / 10
+        drift, election_seconds = world.plan.clock_drift, world.plan.election_seconds
         self._drift_seconds = 2 * election_seconds * (1 / (1 - drift) - 1 / (1 + drift) ** 2)
         self.held: list[HeldLease] = []
         world.on_moment.append(self._renew_too_late)

@@ -2,25 +2,33 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 import trio
 
 from tests.sim.autopilot import AutopilotCheck
-from tests.sim.calls import PATIENT_SECONDS, checked_call
+from tests.sim.calls import PATIENT_SECONDS, MemberClient, checked_call
 from tests.sim.contenders import Contender, observe_election
+from tests.sim.credentials import AS_ROOT
+from tests.sim.healthy import HealthyPhase
 from tests.sim.large_store import fill_store
 from tests.sim.leases import LeaseHolder
 from tests.sim.membership_changes import Operator
+from tests.sim.node import MemberProcess
 from tests.sim.reference.accounts import Identity
 from tests.sim.trace import Violation
 from tests.sim.watchers import WatchClient
-from tests.sim.workload import Workload
+from tests.sim.workload import Workload, disarming_requests
 from tests.sim.world import World
 
 #: Enough for the longest TTL that is left to expire, an election timeout, a new leader and a lost proposal.
 _LEASE_EXPIRY_SECONDS = 40.0
 _EXPIRING_TTL_SECONDS = 3
+#: A random request can delete a large store, in steps that take simulated time.
+_RANDOM_REQUEST_SECONDS = 5.0
+#: With such steps of incremental work, a few keys take as long as thousands do in production.
+_SLOW_STEP_SECONDS = 0.01
 
 
 class Load:
@@ -95,6 +103,30 @@ class Load:
             await trio.sleep(0.2)
         for watcher in self._watchers:
             await watcher.finish()
+
+    async def use_healthy_cluster(self, voters: list[MemberProcess]) -> None:
+        """Run the healthy phase, followed by random requests that no fault excuses either. Raises Violation."""
+        world, oracle, plan = self._world, self._world.oracle, self._world.plan
+        servers = [MemberClient(oracle, process) for process in voters]
+
+        async def send(method: str, request: Any, identity: Identity) -> Any:
+            process = self._rng.choice(voters)
+            return await checked_call(oracle, process, method, request, identity, _RANDOM_REQUEST_SECONDS)
+
+        async def disarm_alarms() -> None:
+            for request in disarming_requests(oracle):
+                await send("Alarm", request, AS_ROOT)
+
+        oracle.healthy_since = trio.current_time()
+        await disarm_alarms()
+        for process in voters:
+            process.node.disk.step_seconds = self._rng.choice((0.0, _SLOW_STEP_SECONDS))
+        await HealthyPhase(servers, world.trace, self._rng, plan.apply_budget_keys, plan.clock_drift).run()
+        for process in voters:
+            process.node.disk.step_seconds = 0.0
+        await self._workload.run_in_healthy_cluster(send)
+        await disarm_alarms()
+        oracle.healthy_since = math.inf
 
     def check(self) -> None:
         """Run the final checks. Raises Violation."""

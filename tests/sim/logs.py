@@ -4,17 +4,33 @@ from __future__ import annotations
 
 import logging
 import sys
-import traceback
 from collections.abc import Iterator, MutableMapping
 from contextlib import contextmanager
 from typing import Any
 
 import structlog
 
-from tests.sim.trace import Violation
+from dualmode.errors import DualmodeError
+from tests.sim.trace import Violation, describe_error
 
 #: The text of the errors with which the disk of a crashed machine stops code that is still running.
 _AFTER_CRASH = "the machine is off"
+
+
+def logged_error(event: MutableMapping[str, Any]) -> BaseException | None:
+    """Return the exception whose traceback a log event carries, if any."""
+    if not (failure := event.get("exc_info")):
+        return None
+    return failure if isinstance(failure, BaseException) else sys.exception()
+
+
+def is_disk_error(error: BaseException, text: str) -> bool:
+    """Return whether `error` only reports the disk error `text`. A bug in the handling of that error does not."""
+    if isinstance(error, BaseExceptionGroup):
+        return all(is_disk_error(one, text) for one in error.exceptions)
+    if not isinstance(error, OSError | DualmodeError):
+        return False
+    return text in str(error) or (error.__cause__ is not None and is_disk_error(error.__cause__, text))
 
 
 @contextmanager
@@ -23,11 +39,8 @@ def failing_on_tracebacks(shows_log: object = False) -> Iterator[None]:
     before, found = structlog.get_config(), []
 
     def inspect(logger: Any, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-        if failure := event.get("exc_info"):
-            error = failure if isinstance(failure, BaseException) else sys.exception()
-            text = "".join(traceback.format_exception(error))
-            if _AFTER_CRASH not in text:
-                found.append(f"logged a traceback: {event.get('event')}\n{text}")
+        if (error := logged_error(event)) is not None and not is_disk_error(error, _AFTER_CRASH):
+            found.append(f"logged a traceback: {event.get('event')}\n{describe_error(error)}")
         if not shows_log:
             raise structlog.DropEvent
         return event

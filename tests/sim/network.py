@@ -7,6 +7,7 @@ member that is down are lost, and those that it sent before it went down still a
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
@@ -23,6 +24,7 @@ from dualmode.peer.member import Member
 from dualmode.peer.member_state import MemberState
 from dualmode.raft import Message, MessageType
 from dualmode.runtime.task_owner import TaskOwner
+from tests.sim.confirmations import Confirmations
 from tests.sim.loop import Clock
 from tests.sim.trace import Trace
 
@@ -57,26 +59,30 @@ class Network:
         self.delay_seconds = 0.001
         #: The share of messages that take 50 times as long.
         self.long_delays = 0.005
-        self._cut: dict[tuple[int, int], None] = {}
+        #: The number of faults that have cut each link.
+        self._cut: Counter[tuple[int, int]] = Counter()
         self._healed_at: dict[tuple[int, int], float] = {}
         self._last: dict[tuple[int, int], float] = {}
         self._stalled_until: dict[tuple[int, int], float] = {}
-        #: When each member sent the newest of its messages that have been delivered.
-        self.heard_at: dict[int, float] = {}
+        self.confirmations = Confirmations()
+        #: The time by which everything that was sent so far has arrived.
+        self.busy_until = 0.0
 
     # --- Link state ---------------------------------------------------------------------------------------------
 
     def cut(self, sender: int, to: int) -> None:
         """Drop all messages from `sender` to `to`."""
-        self._cut[sender, to] = None
+        self._cut[sender, to] += 1
 
     def stall(self, sender: int, to: int, seconds: float) -> None:
         """Delay messages from `sender` to `to` until `seconds` have passed, as TCP does during a short partition."""
         self._stalled_until[sender, to] = trio.current_time() + seconds
 
     def restore(self, sender: int, to: int) -> None:
-        """Repair one direction of a link."""
-        if (sender, to) in self._cut:
+        """Undo one `cut`. The link stays down while another fault has cut it too."""
+        if self._cut[sender, to] > 1:
+            self._cut[sender, to] -= 1
+        elif (sender, to) in self._cut:
             del self._cut[sender, to]
             self._healed_at[sender, to] = trio.current_time()
 
@@ -91,7 +97,7 @@ class Network:
 
         # The end of a stream follows the messages on it, and the redial takes a round trip.
         closed_at = max(trio.current_time() + self.delay(), self._last.get((member_id, observer), 0.0))
-        self.at(closed_at + 2 * self.delay(), report)
+        self._arrive_at(closed_at + 2 * self.delay(), report)
 
     def process_exited(self, member_id: int) -> None:
         """Close the sockets of a member whose machine is still up."""
@@ -103,7 +109,8 @@ class Network:
         """Repair all links."""
         for link in self._cut:
             self._healed_at[link] = trio.current_time()
-        self._cut = {}
+        self._cut.clear()
+        self._stalled_until.clear()
 
     def connected_since(self, one: int, other: int) -> float | None:
         """Return the time since which two members have been connected in both directions, or None."""
@@ -121,7 +128,9 @@ class Network:
         """Return a random message delay, which is usually short and occasionally long."""
         rng = self._rng
         seconds = self.delay_seconds * (0.5 + rng.expovariate(1.0))
-        return seconds * 50 if rng.random() < self.long_delays else seconds
+        seconds *= 50 if rng.random() < self.long_delays else 1
+        self.busy_until = max(self.busy_until, trio.current_time() + seconds)
+        return seconds
 
     # --- Delivery -----------------------------------------------------------------------------------------------
 
@@ -132,6 +141,10 @@ class Network:
     def at(self, due: float, action: Callable[[], None]) -> None:
         """Schedule `action` at the time `due`."""
         self._clock.at((int(due / _RESOLUTION_SECONDS) + 1) * _RESOLUTION_SECONDS, action)
+
+    def _arrive_at(self, due: float, action: Callable[[], None]) -> None:
+        self.busy_until = max(self.busy_until, due)
+        self.at(due, action)
 
     def send(self, process: MemberProcess, message: Message) -> None:
         """Send a Raft message from one member to another."""
@@ -155,7 +168,7 @@ class Network:
             due = max(trio.current_time(), self._stalled_until.get(link, 0.0)) + self.delay()
             if rng.random() >= self.reordering:
                 due = self._last[link] = max(due, self._last.get(link, 0.0))
-            self.at(due, partial(self._deliver, link, body, trio.current_time()))
+            self._arrive_at(due, partial(self._deliver, link, body, trio.current_time()))
 
     def _deliver(self, link: tuple[int, int], body: bytes, sent_at: float) -> None:
         sender, to = link
@@ -165,8 +178,8 @@ class Network:
         if process.receiver.is_removed(sender):
             self.later(self.delay(), lambda: self._report_removal(to, sender))
             return
-        self.heard_at[sender] = max(sent_at, self.heard_at.get(sender, 0.0))
         message = decode_message(body)
+        self.confirmations.record(message, sent_at)
         self.trace.note("deliver", f"{message.type.name} {_describe(message)}")
         process.transport.add_unknown_sender(sender)
         process.read(lambda: process.receiver.receive(message))
@@ -233,7 +246,8 @@ class SimulatedTransport:
 
     def active_since(self, member_id: int) -> float | None:
         """See PeerTransport."""
-        return self._network.connected_since(self.identity.member_id, member_id)
+        own_id = self.identity.member_id
+        return None if member_id == own_id else self._network.connected_since(own_id, member_id)
 
     def caller_fields(self, member_id: int) -> dict[str, str]:
         """See PeerTransport."""

@@ -85,7 +85,7 @@ class MemberProcess:
         options = CoreSettings(
             directory,
             heartbeat_seconds=0.1 / node.clock_rate,
-            election_seconds=plan.election_ticks / 10 / node.clock_rate,
+            election_seconds=plan.election_seconds / node.clock_rate,
             pre_vote=plan.pre_vote,
             snapshot_count=plan.snapshot_count,
             snapshot_catch_up_entries=plan.catch_up_entries,

@@ -51,6 +51,14 @@ AIMED_FAULTS = (
     "stall the leader's disk",
     "fill its disk",
 )
+#: The faults of `single_faults.py`.
+SINGLE_FAULTS = (
+    "lose a follower",
+    "stall the leader's disk",
+    "stop the leader",
+    "abandon a write",
+    "elect on slow disks",
+)
 _LEADER_FAULTS = (
     *("crash the leader", "isolate the leader", "leader refuses connections", "stalled links", "leadership transfer"),
     *("one-way partition", "partition", "crash several", "unreliable network", "stalled disk of the leader"),
@@ -61,18 +69,17 @@ FOCI = (
 )
 #: The share of runs with a member that stays alone. It serves several times as many requests per CPU second.
 _SINGLE_MEMBER_SHARES = {
-    "anything": 0.25,
-    "ranges": 0.85,
-    "storage": 0.3,
-    "watches": 0.5,
-    "accounts": 0.3,
-    "locks": 0.2,
+    "anything": 0.1,
+    "ranges": 0.7,
+    "storage": 0.2,
+    "watches": 0.3,
+    "accounts": 0.2,
+    "locks": 0.1,
 }
 #: The share of those that have a large store, unless their focus is elsewhere.
-_LARGE_STORE_SHARE = 0.2
+_LARGE_STORE_SHARE = 0.25
 #: A run with a focus leaves out the other clients, and the delays that keep its own from making progress.
 _BARE = {
-    "members": 3,
     "writers": 3,
     "watchers": 0,
     "lease_holders": 0,
@@ -133,6 +140,10 @@ class Plan:
     contenders: int = 0
     #: Pairs of a moment and the fault that often follows it.
     aimed_faults: tuple[tuple[str, str], ...] = ()
+    #: How many further faults follow an aimed one, each at a step of the recovery.
+    chained_faults: int = 0
+    #: The fault that strikes alone after the healthy phase, if any.
+    single_fault: str = ""
     #: The probability that the next fault follows within milliseconds.
     burstiness: float = 0.0
     #: The share of the size thresholds that are shrunk.
@@ -156,13 +167,18 @@ class Plan:
     #: Whether the leader promotes and removes members, instead of the operator.
     has_autopilot: bool = False
 
+    @property
+    def election_seconds(self) -> float:
+        """The election timeout."""
+        return self.election_ticks / 10
+
 
 def make_plan(seed: int, focus: str | None = None) -> Plan:
     """Return the plan for `seed`. Consecutive seeds take the foci in turn, unless `focus` is given."""
     rng, focus = random.Random(f"plan {seed}"), focus or FOCI[seed % len(FOCI)]
     plan = _any_plan(seed, rng)
     if focus != "anything":
-        plan = replace(plan, **_BARE | {"focus": focus} | _emphasis(focus, plan, rng))
+        plan = replace(plan, **_BARE | {"focus": focus, "members": max(3, plan.members)} | _emphasis(focus, plan, rng))
     if rng.random() < _SINGLE_MEMBER_SHARES.get(focus, 0):
         plan = replace(plan, members=1, changes_members=False, delay_seconds=0.0005, etcd_members=0, writers=3)
         if focus in ("anything", "ranges") and rng.random() < _LARGE_STORE_SHARE:
@@ -189,7 +205,7 @@ def _emphasis(focus: str, plan: Plan, rng: random.Random) -> dict[str, Any]:
     match focus:
         case "consensus":
             network = {name: getattr(plan, name) for name in ("loss", "delay_seconds", "sync_seconds", "etcd_members")}
-            changes = {"members": rng.choice((3, 3, 3, 5)), "changes_members": rng.random() < 0.2, "writers": 4}
+            changes = {"members": rng.choice((3, 3, 5)), "changes_members": rng.random() < 0.2, "writers": 4}
             return elections | network | changes | {"shortest_timeout_seconds": 0.15, "apply_budget_keys": 1000}
         case "ranges":
             sizes = {"shrunk_share": rng.choice((0.5, 1.0, 1.0)), "apply_budget_keys": rng.choice((2, 6, 20, 1000))}
@@ -215,7 +231,12 @@ def _emphasis(focus: str, plan: Plan, rng: random.Random) -> dict[str, Any]:
         case "locks":
             return rng.choice((snapshots, snapshots, elections)) | {"contenders": rng.choice((3, 5)), "writers": 1}
         case _:
-            changes = {"members": rng.choice((1, 2, 3, 3, 4)), "changes_members": True, "writers": 1, "rehearsals": 1.5}
+            changes = {
+                "members": rng.choice((1, 2, 3, 3, 4, 5)),
+                "changes_members": True,
+                "writers": 1,
+                "rehearsals": 1.5,
+            }
             faults = some_faults("isolate a follower", "isolate one", "crash")
             return snapshots | changes | {"faults": faults, "has_autopilot": rng.random() < 0.35}
 
@@ -224,7 +245,7 @@ def _any_plan(seed: int, rng: random.Random) -> Plan:
     names = list(FAULT_WEIGHTS)
     share = rng.choice((0.1, 0.25, 0.5))
     chosen = [name for name in names if rng.random() < share] or [rng.choice(names)]
-    members = rng.choice((1, 3, 3, 3, 3, 3, 3, 5))
+    members = rng.choice((1, 3, 3, 3, 3, 3, 5, 5))
     return Plan(
         seed=seed,
         members=members,
@@ -259,4 +280,6 @@ def _any_plan(seed: int, rng: random.Random) -> Plan:
         shrunk_share=rng.choice((0.0, 0.2, 0.5, 1.0)),
         shortest_timeout_seconds=rng.choice((0.15, 0.15, 0.5, 2.0)),
         step_seconds=rng.choice((0.0, 0.001, 0.005)),
+        chained_faults=rng.choice((0, 1, 3)),
+        single_fault=random.Random(f"{seed} single fault").choice(SINGLE_FAULTS),
     )

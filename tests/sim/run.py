@@ -8,7 +8,6 @@ import secrets
 import shutil
 import signal
 import tempfile
-import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -25,18 +24,20 @@ from dualmode.member.auth import assembly, passwords
 from dualmode.member.cluster import autopilot
 from dualmode.member.concurrency import local_client
 from tests.sim import loop
-from tests.sim.agreement import wait_for_convergence
+from tests.sim.agreement import outlast_faults, wait_for_convergence
 from tests.sim.autopilot import INTERVAL_SECONDS
 from tests.sim.calls import UnaryCall
+from tests.sim.expected_failures import ExpectedFailure
 from tests.sim.faults import FaultInjector
 from tests.sim.inspections import Inspector
 from tests.sim.load import Load
 from tests.sim.logs import failing_on_tracebacks
 from tests.sim.plan import Plan, make_plan
 from tests.sim.rows import Database, in_place_of_rocksdb
+from tests.sim.single_faults import inject_single_fault
 from tests.sim.system_calls import simulated
 from tests.sim.thresholds import shrunk, shrunk_for_a_large_store
-from tests.sim.trace import Trace, Violation
+from tests.sim.trace import Trace, describe_error
 from tests.sim.work import MeteredDatabase, WorkMeter
 from tests.sim.world import World
 
@@ -65,6 +66,11 @@ class Outcome:
     violation: str | None
     last_lines: tuple[str, ...]
 
+    @property
+    def expected_failures(self) -> list[ExpectedFailure]:
+        """The known bugs that the run has met."""
+        return [one for one in ExpectedFailure if one in self.counts]
+
 
 async def simulate(world: World) -> None:
     """Run the plan and check the result. Raises `Violation`, or any exception from a member."""
@@ -84,9 +90,11 @@ async def simulate(world: World) -> None:
             await injector.run(world.plan.seconds)
             injector.repair_all()
             world.is_over.set()
+            await outlast_faults(world)
         await wait_for_convergence(world, load.operator)
         await load.finish()
-        await wait_for_convergence(world, load.operator)
+        await load.use_healthy_cluster(await wait_for_convergence(world, load.operator))
+        await inject_single_fault(world, await wait_for_convergence(world, load.operator))
         load.check()
         await _cut_all_power(world)
         await wait_for_convergence(world, load.operator)
@@ -143,7 +151,7 @@ def run_plan(
         ):
             loop.run(plan.seed, main)
     except (Exception, BaseExceptionGroup) as error:
-        violation = "\n".join(_describe(error))
+        violation = describe_error(error)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
     return Outcome(plan.seed, trace.digest, seconds, dict(trace.counts), violation, tuple(trace.last_lines))
@@ -194,14 +202,6 @@ def _collect_garbage_occasionally() -> None:
     if number == 0:
         gc.freeze()
         gc.set_threshold(_COLLECTOR_THRESHOLD, 50, 50)
-
-
-def _describe(error: BaseException) -> list[str]:
-    if isinstance(error, BaseExceptionGroup):
-        return [line for one in error.exceptions for line in _describe(one)]
-    if isinstance(error, Violation):
-        return [str(error)]
-    return traceback.format_exception(error)
 
 
 def _ram_directory() -> str | None:

@@ -51,6 +51,7 @@ def frequent_faults_plan(seed: int, **changes: Any) -> Plan:
         has_large_store=False,
         shortest_timeout_seconds=2.0,
         aimed_faults=(),
+        single_fault="",
         burstiness=0.0,
         shrunk_share=0.0,
         apply_budget_keys=1000,

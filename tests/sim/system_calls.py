@@ -136,11 +136,15 @@ def _lock(descriptor: int, command: int, argument: Any = 0, *_: Any) -> Any:
     return argument
 
 
+#: A date after that of any run, so that no file looks abandoned.
+_MODIFIED_AT: Final = 4_000_000_000
+
+
 def _status(inode: File | Directory) -> os.stat_result:
     is_file = isinstance(inode, File)
     mode = (stat.S_IFREG | 0o600) if is_file else (stat.S_IFDIR | 0o700)
     size = len(inode.data) if isinstance(inode, File) else 0
-    return os.stat_result((mode, id(inode), 1, 1, os.getuid(), os.getgid(), size, 0, 0, 0))
+    return os.stat_result((mode, id(inode), 1, 1, os.getuid(), os.getgid(), size, 0, _MODIFIED_AT, 0))
 
 
 def _stat(path: str, **_: Any) -> os.stat_result:

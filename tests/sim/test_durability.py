@@ -7,12 +7,10 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-import trio
 
 from dualmode.member.replica.log_writer import LogWrite
 from dualmode.raft import MessageType
 from tests.sim.__main__ import describe_failure
-from tests.sim.disk import SimulatedDiskSync
 from tests.sim.node import MemberProcess
 from tests.sim.run import run_plan
 from tests.sim.scenarios import SEEDS, frequent_faults_plan, in_every_member, is_detected, single_fault_plan
@@ -61,13 +59,9 @@ def test_a_raft_message_released_before_its_disk_sync_is_detected(
     assert is_detected(map(frequent_faults_plan, SEEDS), violation, in_every_member(inject_bug))
 
 
-def test_a_leader_is_elected_although_a_sync_outlasts_the_election_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every disk sync of the simulated cluster takes 1.2 seconds. Failing to recover would count as a violation."""
-
-    async def sync_slowly(disk_sync: SimulatedDiskSync, sync: Callable[[], None]) -> None:
-        await trio.sleep(1.2)
-        sync()
-
-    monkeypatch.setattr(SimulatedDiskSync, "sync", sync_slowly)
-    outcome = run_plan(replace(single_fault_plan(0, "crash the leader"), slow_syncs=1.0, writers=1, lease_holders=0))
+def test_a_leader_is_elected_although_a_sync_outlasts_the_election_timeout() -> None:
+    """Every disk sync takes 1.2 seconds when the leader fails. Failing to elect another would count as a violation."""
+    plan = replace(single_fault_plan(0, "crash the leader"), seconds=0.0, single_fault="elect on slow disks")
+    outcome = run_plan(plan)
     assert outcome.violation is None, describe_failure(outcome)
+    assert outcome.counts["single fault"] == 1

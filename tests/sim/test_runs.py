@@ -123,7 +123,9 @@ def leases_expire_early(process: MemberProcess) -> None:
     """Run the lease clock at twice the correct rate."""
     member: Any = process.member
     now = member.lease_expiry._now
-    member.lease_expiry._now = member.lease._now = member.replica.applier._now = lambda: now() * 2
+    for owner in (member.lease_expiry, member.lease, member.replica.applier._leases):
+        assert owner._now is now
+        owner._now = lambda: now() * 2
 
 
 def watches_omit_events(process: MemberProcess) -> None:
@@ -165,7 +167,7 @@ NO_ELECTIONS: dict[str, Any] = {"faults": {"slow disk": 1}, "delay_seconds": 0.0
         pytest.param(
             in_every_member(one_member_applies_differently), "the model has", {}, id="one member applies differently"
         ),
-        pytest.param(in_every_member(leases_expire_early), "lease", NO_ELECTIONS, id="leases expire early"),
+        pytest.param(in_every_member(leases_expire_early), "expired", NO_ELECTIONS, id="leases expire early"),
         pytest.param(in_every_member(watches_omit_events), "the watch of", {}, id="watches omit events"),
         pytest.param(in_every_member(proposals_are_sent_twice), "twice", {}, id="proposals are sent twice"),
     ],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import traceback
 from collections import Counter, deque
 from collections.abc import Callable
 
@@ -11,6 +12,13 @@ import trio
 
 class Violation(Exception):  # noqa: N818  # it is not an error of the program that raises it
     """A run has violated a guarantee."""
+
+
+def describe_error(error: BaseException) -> str:
+    """Return the text of each violation in `error`, and the traceback of any other exception."""
+    if isinstance(error, BaseExceptionGroup):
+        return "\n".join(map(describe_error, error.exceptions))
+    return str(error) if isinstance(error, Violation) else "".join(traceback.format_exception(error))
 
 
 class Trace:

@@ -23,6 +23,7 @@ Send = Callable[[str, Any, Identity], Awaitable[Any]]
 
 #: After this many requests the clients slow down, which bounds the cost of a run.
 _BRISK_REQUESTS: Final = 600
+_HEALTHY_REQUESTS: Final = 15
 _LIGHT_VALUES: Final = VALUES[:-1]
 
 
@@ -67,6 +68,13 @@ class Workload:
                     nursery.start_soon(self._take_turn, send)
             await trio.sleep(rng.expovariate(1 / (self._pause_seconds if self._sent < _BRISK_REQUESTS else 0.2)))
 
+    async def run_in_healthy_cluster(self, send: Send) -> None:
+        """Log in again, and send a few requests without pauses. Raises Violation."""
+        self._tokens.clear()
+        goal = self._sent + _HEALTHY_REQUESTS
+        while self._sent < goal:
+            await self._take_turn(send)
+
     async def _set_up(self, send: Send) -> None:
         """Send the calls that create users and enable authentication. The first client to arrive sends them all."""
         requests, self._setup = self._setup, deque()
@@ -88,9 +96,13 @@ class Workload:
 
     async def disarm_alarms(self, send: Send) -> None:
         """Try once to disarm each raised alarm."""
-        for member_id, kind in sorted(self._oracle.state.alarms):
-            request = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=member_id, alarm=kind)
+        for request in disarming_requests(self._oracle):
             await self._send(send, Operation("Alarm", request, user=ROOT))
+
+    async def disable_auth(self, send: Send) -> None:
+        """Log in as root and disable authentication. That fails if root has no password."""
+        self._tokens.clear()
+        await self._send(send, Operation("AuthDisable", pb.AuthDisableRequest(), user=ROOT))
 
     def _update_known_state(self) -> None:
         """Aim the generator with the model's state, because clients do not learn the outcome of every request."""
@@ -120,3 +132,9 @@ class Workload:
         elif result == outdated and self._tokens.get(user) == token:
             self._tokens.pop(user, None)
         self.generator.learn(result)
+
+
+def disarming_requests(oracle: Oracle) -> list[Any]:
+    """Return the requests that disarm the raised alarms."""
+    alarms, action = sorted(oracle.state.alarms), pb.AlarmRequest.DEACTIVATE
+    return [pb.AlarmRequest(action=action, memberID=member_id, alarm=kind) for member_id, kind in alarms]

@@ -32,7 +32,7 @@ class World:
         self.plan = plan
         self.trace = trace
         self.rng = random.Random(f"world {plan.seed}")
-        minimum_ttl_seconds = math.ceil(1.5 * plan.election_ticks / 10)
+        minimum_ttl_seconds = math.ceil(1.5 * plan.election_seconds)
         self.oracle = Oracle(trace, minimum_ttl_seconds=minimum_ttl_seconds, unrecorded_prefixes=(QUEUES,))
         self.nodes: dict[str, Node] = {}
         self.ledger = Ledger(trace, self.oracle, self.nodes, self._note_moment)

@@ -22,7 +22,30 @@ _LEASE_SERVICE: Final = "member/lease/service.py"
 _RARE: Final = "more than 1,000 seeds did not expose it"
 _NEEDS_ETCDS_ORDER: Final = "only etcd reorders the confirmation of a watch and the other responses"
 
-BUGS: Final = (
+#: Bugs that dualmode never had. They make no response wrong, so only the checks of errors and delays can find them.
+INVENTED_BUGS: Final = (
+    Bug(
+        "every-write-is-refused",
+        "member/replica/pending_requests.py",
+        "if len(data) > self._max_request_bytes:",
+        "if kind in requests.NEEDS_SPACE: raise errors.LEADER_CHANGED\n        if len(data) > self._max_request_bytes:",
+    ),
+    Bug(
+        "half-of-all-writes-fail-after-a-leader-change",
+        "member/replica/pending_requests.py",
+        "if kind in requests.NEEDS_SPACE:",
+        "if kind in requests.NEEDS_SPACE:\n"
+        "            if self._counters.leader_changes > 1 and request_id % 2: raise errors.TIMEOUT",
+    ),
+    Bug(
+        "leases-expire-20-seconds-late",
+        "member/lease/expiry.py",
+        "while self._lessor.has_expired(self._now()):",
+        "while self._lessor.has_expired(self._now() - 20):",
+    ),
+)
+
+FORMER_BUGS: Final = (
     # --- Raft and the replica -----------------------------------------------------------------------------------
     Bug(
         "former-leader-applies-its-own-write",
@@ -60,7 +83,6 @@ BUGS: Final = (
         _REPLICA,
         "if self._log_writer.is_durable(self.node.term, self.node.vote):",
         "if True:",
-        missed="no seed makes every sync outlast the election timeout; test_durability.py does",
     ),
     Bug(
         "snapshot-leaves-applying-paused",
@@ -94,14 +116,12 @@ BUGS: Final = (
         "member/replica/pending_requests.py",
         "(awaited if proposal.reply.is_awaited else given_up)",
         "awaited",
-        missed="a write that its client has abandoned may be applied, as far as the checks know",
     ),
     Bug(
         "leader-exits-before-its-successor-commits",
         "member/peering.py",
         "while not self._is_succeeded:",
         "while False:",
-        missed="it only lengthens a failover, which the fast mode does not time",
     ),
     Bug(
         "first-cluster-version-is-retried-without-waiting",
@@ -270,7 +290,6 @@ BUGS: Final = (
         "member/lease/cluster_leader.py",
         "pending.wait_for_quorum",
         "pending.wait_until_readable",
-        missed="the fast mode does not require keep-alives to succeed while a disk is slow",
     ),
     Bug(
         "leases-are-listed-at-once",
@@ -536,3 +555,5 @@ BUGS: Final = (
         missed=_RARE,
     ),
 )
+
+BUGS: Final = (*INVENTED_BUGS, *FORMER_BUGS)

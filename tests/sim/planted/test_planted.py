@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.planted.bugs import BUGS
+from tests.sim.planted.bugs import BUGS, INVENTED_BUGS
 from tests.sim.planted.planting import ROOT, Bug, SourceCopy
 
 pytestmark = pytest.mark.plain
@@ -31,3 +31,14 @@ def test_a_search_runs_the_copy_with_the_bug(tmp_path: Path) -> None:
         finding = copy.simulate("fast", range(30))
     assert finding is not None
     assert str(tmp_path) in finding.violation
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", INVENTED_BUGS, ids=lambda bug: bug.name)
+def test_needless_errors_and_delays_are_found(tmp_path: Path, bug: Bug) -> None:
+    """Most seeds expose each of these."""
+    copy = SourceCopy(tmp_path)
+    with copy.planted(bug):
+        finding = copy.simulate(bug.mode, range(30))
+    assert finding is not None
+    assert "no fault explains" in finding.violation

@@ -6,9 +6,11 @@
     world.py         the machines and their processes
     faults.py        failures of machines, disks and the network, at random times and at rare moments
     procedures.py    what an operator does: replace, resize, force, restore, and copy or damage volumes
+    incidents.py     outages and mistakes, such as forcing the wrong member or listing a wrong host
     history.py       the record against which responses are checked
     applications/    the programs that use the cluster
     whole_api.py     clients of the whole API, checked against the reference model
+    calls.py         single attempts at calls
     namespace.py     the test's own mapping of a namespace's keys
     certificates.py  the common names of the proxy's clients
     thresholds.py    small values for the size thresholds of the proxy and the client
@@ -16,6 +18,8 @@
     witnesses.py     the invariants of a member that returns with its data
     connections.py   the check that an idle proxy closes its additional connections
     liveness.py      the checks that the cluster recovers
+    waits.py         the check that a quorum needs no operator
+    healthy.py       the healthy phase, in which nothing may fail
     run.py           the phases of a run
     reach.py         the share of dualmode's functions that the runs enter
 

@@ -2,7 +2,7 @@
 
 Some strike at random times. Others aim at a moment: a server logs when it does something rare, such as voting,
 installing a snapshot or starting a repair, so a message that is new in this run may trigger a fault. So may a
-paused entry.
+paused entry. In some runs further faults follow, at the messages of the recovery.
 """
 
 from __future__ import annotations
@@ -21,7 +21,10 @@ from tests.sim.program.world import Machine, World
 _AIMED: Final = ("kill", "power_cut", "crash_at_file_operation", "crash_at_file_operation", "isolate", "pause", "stop")
 #: A message counts as new this many times.
 _NEW_TIMES: Final = 2
+#: The probability that a message triggers the next fault of a chain.
+_CHAIN_PROBABILITY: Final = 0.1
 _CLIENT_PORT: Final = 2379
+_PEER_PORT: Final = 2380
 _VARIABLE_PARTS: Final = re.compile(r"\w*\d\w*")
 
 
@@ -33,6 +36,9 @@ class Faults:
         self._rng = world.plan.fork("faults")
         self._is_active = False
         self._logged: Counter[str] = Counter()
+        #: The faults that the current chain has left.
+        self._chained_faults = 0
+        self._link_faults = world.network.blocked_until, world.network.undialable_until
         if world.plan.faults:
             self._schedule()
 
@@ -47,21 +53,30 @@ class Faults:
             for owner, name in ((machine, "down_until"), (machine, "paused_until"), (machine.volume, "stalled_until")):
                 if getattr(owner, name) > KERNEL.now:
                     setattr(owner, name, math.inf)
-        blocked = self._world.network.blocked_until
-        blocked.update({link: math.inf for link, until in blocked.items() if until > KERNEL.now})
+        for blocked in self._link_faults:
+            blocked.update({link: math.inf for link, until in blocked.items() if until > KERNEL.now})
 
     def repair(self, machines: Iterable[Machine]) -> None:
         """End the faults of these machines and of the links among them."""
         machines = list(machines)
         for machine in machines:
             machine.repair()
-        for source, target in product(machines, machines):
-            self._world.network.blocked_until.pop((source.name, target.name), None)
+        for blocked, source, target in product(self._link_faults, machines, machines):
+            blocked.pop((source.name, target.name), None)
 
     def repair_all(self) -> None:
         world = self._world
         self.repair(world.all_members + world.servers)
-        world.network.blocked_until.clear()
+        for blocked in self._link_faults:
+            blocked.clear()
+        world.disturb()
+
+    def move_unnoticed(self, victim: Machine) -> None:
+        """Give a stopped member a new address. Its peers' DNS caches keep the old one until they are repaired."""
+        for machine in self._world.members:
+            if machine is not victim:
+                machine.host.dns_cache[victim.name] = [victim.host.address], math.inf
+        victim.host.change_address()
 
     def isolate(self, victim: Machine) -> None:
         """Cut a member off until it is repaired."""
@@ -84,7 +99,14 @@ class Faults:
     def _aim(self, message: str) -> None:
         rng, servers = self._rng, self._world.servers
         self._logged[kind := _VARIABLE_PARTS.sub("", message)] += 1
-        if not self._is_active or self._logged[kind] > _NEW_TIMES or rng.random() >= self._world.plan.aimed_faults:
+        if not self._is_active:
+            return
+        if self._chained_faults and rng.random() < _CHAIN_PROBABILITY:
+            self._chained_faults -= 1
+            self._world.trace.note("chained fault")
+        elif self._logged[kind] <= _NEW_TIMES and rng.random() < self._world.plan.aimed_faults:
+            self._chained_faults = self._world.plan.chained_faults
+        else:
             return
         own = [one for one in servers if one.process is KERNEL.running.process]
         fault, victim = rng.choice(_AIMED), rng.choice(own if own and rng.random() < 0.7 else servers)
@@ -131,6 +153,8 @@ class Faults:
         if victim.process is not None:
             self._power_cut(victim, until)
             victim.host.change_address()
+            victim.host.dns_cache.clear()
+            self._world.disturb(self._world.plan.dns_cache_seconds)
 
     def _pause(self, victim: Machine, until: float) -> None:
         if victim.process is not None:
@@ -160,9 +184,10 @@ class Faults:
         return [one.name for one in self._world.servers] + [one.host.name for one in self._world.applications]
 
     def _block(self, sources: Iterable[str], targets: Iterable[str], until: float) -> None:
-        for source, target in product(sources, targets):
-            if source != target:
-                self._world.network.blocked_until[source, target] = until
+        blocked = self._world.network.blocked_until
+        for link in product(sources, targets):
+            if link[0] != link[1]:
+                blocked[link] = max(until, blocked.get(link, 0))
 
     def _separate(self, side: list[str], other: list[str], until: float) -> None:
         self._block(side, other, until)
@@ -188,6 +213,15 @@ class Faults:
     def _block_link(self, victim: Machine, until: float) -> None:
         ends = [victim.name], [self._rng.choice(self._hosts())]
         self._block(*self._rng.sample(ends, 2), until)
+
+    def _block_dials(self, victim: Machine, until: float) -> None:
+        """Let the victim and its peers connect in only one direction, as a firewall does."""
+        peers = [one for one in self._world.members if one is not victim]
+        for source, target in product(*self._rng.sample(([victim], peers), 2)):
+            self._world.network.undialable_until[source.name, target.name] = until
+            for endpoint in list(source.host.endpoints):
+                if endpoint.remote == (target.host.address, _PEER_PORT):
+                    endpoint.reset()
 
     def _reset_connections(self, victim: Machine, _: float) -> None:
         for endpoint in list(victim.host.endpoints):

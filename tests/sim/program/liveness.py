@@ -40,6 +40,13 @@ async def keep_trying(what: str, limit_seconds: float, attempt: Callable[[], Awa
 
 async def check_quorum_serves(world: World, quorum: Sequence[Machine]) -> None:
     """Raise Violation unless a write, a keep-alive and a watch succeed in time at one of these members."""
+    if (problem := await why_not_served(world, quorum)) is not None:
+        raise Violation(problem)
+
+
+async def why_not_served(world: World, quorum: Sequence[Machine]) -> str | None:
+    """Return None as soon as one of these members serves, or a description of their errors when the time is up."""
+    failures: dict[str, str] = {}
     names = " ".join(one.name for one in quorum)
     world.trace.note("liveness", names)
 
@@ -51,12 +58,20 @@ async def check_quorum_serves(world: World, quorum: Sequence[Machine]) -> None:
             await client.watch("probe", from_revision=revision).next(_ATTEMPT_SECONDS)
 
     async def try_at(machine: Machine) -> None:
-        await keep_trying(f"the quorum {names} does not serve", QUORUM_SECONDS, lambda: probe(machine))
-        nursery.cancel_scope.cancel()
+        while True:
+            try:
+                await probe(machine)
+                nursery.cancel_scope.cancel()
+            except (CallError, TimeoutError) as error:
+                failures[machine.name] = machine.wait_reason or repr(error)
+            await trio.sleep(0.5)
 
-    async with trio.open_nursery() as nursery:
-        for machine in quorum:
-            nursery.start_soon(try_at, machine)
+    with trio.move_on_after(QUORUM_SECONDS):
+        async with trio.open_nursery() as nursery:
+            for machine in quorum:
+                nursery.start_soon(try_at, machine)
+        return None
+    return f"no recovery: the quorum {names} does not serve within {QUORUM_SECONDS:g} s: {failures}"
 
 
 async def read_whole_cluster(world: World) -> tuple[dict[str, int], list[Any]]:

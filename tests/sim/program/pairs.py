@@ -44,7 +44,7 @@ class Pairs:
         return self._vouching.keys() >= set(names)
 
     def excuse_all(self) -> None:
-        """Suspend the check, because the operator overrules the members or changes their number."""
+        """Suspend the check, because the operator overrules the members."""
         self.excused |= self._names
 
     @contextmanager

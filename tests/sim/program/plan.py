@@ -14,7 +14,7 @@ from typing import Any, Final
 
 FAULTS: Final = (
     *("kill", "power_cut", "stop", "crash_at_file_operation", "crash_all", "pause", "reschedule"),
-    *("isolate", "partition", "block_link", "reset_connections", "lose_dns", "lose_name"),
+    *("isolate", "partition", "block_link", "block_dials", "reset_connections", "lose_dns", "lose_name"),
     *("reset_in_flight", "pause_application", "stall_disk", "fail_sync", "set_date"),
 )
 #: Faults that the other end of a connection notices immediately. A repeated name is chosen more often.
@@ -34,6 +34,11 @@ _MANUAL_PROCEDURES: Final = ("replace", "resize", "force", "restart_all", "resta
 _UNATTENDED_PROCEDURES: Final = (
     *_MANUAL_PROCEDURES,
     *("roll_back", "forget_last_writes", "damage", "copy_volumes", "start_afresh", "alternate_outages"),
+)
+MANUAL_INCIDENTS: Final = ("restore_with_leftover_flag",)
+INCIDENTS: Final = (
+    *("blackout", "drain_nodes", "fork_log", "restart_forced_survivor", "force_wrong_member"),
+    *(*MANUAL_INCIDENTS, "list_wrong_host", "back_up_simultaneously"),
 )
 
 
@@ -56,7 +61,9 @@ class Plan:
     balancer_idle_seconds: float = 0
 
     latency_seconds: float
+    #: The size of the socket buffers of one direction of a connection.
     window_bytes: int
+    dns_cache_seconds: float
     splits: float
     sync_seconds: float
     tick_seconds: float
@@ -86,10 +93,14 @@ class Plan:
     fault_durations_seconds: tuple[float, ...] = (0.3, 1.0, 2.5, 5.0, 10.0)
     #: The probability of a fault when a process logs something for the first time.
     aimed_faults: float = 0.0
+    #: How many further faults follow an aimed one.
+    chained_faults: int = 0
     #: The operator runs each of these once, in this order.
     procedures: tuple[str, ...] = ()
+    #: One of `INCIDENTS`, which follows when the applications have finished.
+    incident: str = ""
     forms_under_faults: bool = False
-    #: Whether the run continues until no fault can excuse a failed request any more.
+    #: Whether the applications continue until no fault can excuse a failed request any more.
     settles: bool = False
 
     @property
@@ -133,11 +144,13 @@ def _draw(seed: int, focus: str, rng: random.Random) -> Plan:
             rng, ("--snapshot-count=30 --snapshot-catchup-entries=5", "--watch-progress-notify-interval=2s"), 0.6
         ),
         latency_seconds=rng.choice((0.0002, 0.001, 0.005)),
-        window_bytes=rng.choice((16 << 10, 256 << 10, 4 << 20)),
+        window_bytes=rng.choice((4 << 10, 16 << 10, 256 << 10, 4 << 20)),
         splits=rng.choice((0.0, 0.02, 0.3)),
         sync_seconds=rng.choice((0.0002, 0.002, 0.015)),
         tick_seconds=rng.choice((1e-6, 1e-6, 1e-5)),
         apply_budget_keys=rng.choice((1, 1, 4, 1024)),
+        dns_cache_seconds=rng.choice((0.0, 5.0, 30.0)),
+        chained_faults=rng.choice((0, 1, 3)),
     )
 
 
@@ -199,6 +212,7 @@ def _recipes(plan: Plan, rng: random.Random, applications: tuple[str, ...], **ch
     """Focus on the client's recipes, whose connections fail."""
     return replace(
         plan,
+        size=1 if "procedures" in changes else rng.choice((1, 3)),
         applications=applications,
         pause_seconds=0.05,
         calm_seconds=3.0,
@@ -213,7 +227,7 @@ def _life_cycle(plan: Plan, rng: random.Random, procedures: tuple[str, ...], is_
     """Focus on the decisions of members that start, by running each of these procedures under a light load."""
     return replace(
         plan,
-        size=3,
+        size=3 if "forget_last_writes" in procedures else rng.choice((3, 3, 3, 5)),
         is_unattended=is_unattended,
         has_auth=plan.has_auth and not is_unattended,
         member_flags=(*plan.member_flags, _SLOW_HEARTBEATS, *_some(rng, ("--pre-vote=false",), 0.2)),
@@ -229,6 +243,13 @@ def _life_cycle(plan: Plan, rng: random.Random, procedures: tuple[str, ...], is_
     )
 
 
+def _incident(plan: Plan, rng: random.Random) -> Plan:
+    """Focus on one outage or mistake, after a moment of light load."""
+    incident = rng.choice(INCIDENTS)
+    plan = _life_cycle(plan, rng, (), is_unattended=incident not in MANUAL_INCIDENTS)
+    return replace(plan, incident=incident, has_auth=False, fault_seconds=1.0, aimed_faults=0.0)
+
+
 def _mixed(plan: Plan, rng: random.Random) -> Plan:
     """Combine any deployment with any applications, faults and procedures."""
     is_unattended, has_cache = rng.random() < 0.55, rng.random() < 0.3
@@ -237,7 +258,7 @@ def _mixed(plan: Plan, rng: random.Random) -> Plan:
     procedures = _UNATTENDED_PROCEDURES if is_unattended else _MANUAL_PROCEDURES
     return replace(
         plan,
-        size=rng.choice((3, 3, 3, 5)),
+        size=rng.choice((3, 3, 5)),
         is_unattended=is_unattended,
         member_flags=(
             *plan.member_flags,
@@ -295,5 +316,7 @@ _ROTATION: Final = (
     _focus(_watches),
     _focus(_life_cycle, procedures=("alternate_outages", "roll_back", "start_afresh")),
     _focus(_life_cycle, procedures=("resize", "copy_volumes")),
+    _focus(_mixed),
+    *[_focus(_incident)] * 4,
     _focus(_mixed),
 )

@@ -35,7 +35,7 @@ from tests.sim.program.world import MOST_MEMBERS, PASSWORD, Machine, World, unti
 from tests.sim.trace import Violation
 
 _EXISTING: Final = "--initial-cluster-state=existing"
-_FORCE: Final = "--force-new-cluster"
+FORCE: Final = "--force-new-cluster"
 _REPLACE: Final = "--replace-lost-member"
 #: A member rightly refuses what looks like a newer format, so the number after this is never damaged.
 _FORMAT_FIELD: Final = b'{"format": '
@@ -81,7 +81,7 @@ class Operator:
         if self._plan.uses_whole_api:  # Its model would not expect the operator's requests.
             await until(lambda: all(one.is_ready for one in world.members))
         else:
-            await self._wait_until_whole()
+            await self.wait_until_whole()
         if self._plan.has_auth:
             async with world.client(world.members[0].url) as client:
                 for user in ("root", "app"):
@@ -102,7 +102,7 @@ class Operator:
         for procedure in self._plan.procedures:
             if procedure != "start_afresh":
                 await trio.sleep(self._rng.uniform(0, 1))
-                await self._wait_until_whole()
+                await self.wait_until_whole()
                 await self._run(procedure)
         self._is_busy = False
 
@@ -111,33 +111,21 @@ class Operator:
         members = self._world.members
         return [] if self._is_busy else self._rng.sample(members, len(members) // 2 + 1)
 
-    async def check_quorum(self, quorum: list[Machine]) -> None:
-        """Raise Violation unless these members serve, if need be after the way out that the manual gives."""
-        async with trio.open_nursery() as nursery:
-            if self._plan.is_unattended:
-                nursery.start_soon(self._start_anyway, quorum)
-            await check_quorum_serves(self._world, quorum)
-            nursery.cancel_scope.cancel()
-
-    async def _start_anyway(self, machines: list[Machine]) -> None:
-        while True:
-            await trio.sleep(_OBSERVATION_SECONDS)
-            self._world.trace.note("start anyway")
-            self._world.pairs.excuse_all()
-            for machine in machines:
-                with open(f"{machine.data_dir}/start-anyway", "wb"):  # noqa: ASYNC230 - the file is simulated
-                    pass
+    def allow_new_ids(self, machines: list[Machine]) -> None:
+        """Record that these members have a reason to be replaced."""
+        for machine in machines:
+            self._ids.pop(machine.name, None)
 
     async def check_cluster(self, history: History) -> None:
         """Raise Violation unless the cluster becomes whole, and every member has exactly the keys of the history."""
-        for response in await self._wait_until_whole():
+        for response in await self.wait_until_whole():
             history.check_header(response.header)
             await history.reach(response.header.revision)
             history.check_list("a member's keys", response.kvs, b"", b"\xff", response.header.revision)
 
     async def read_everything(self) -> tuple[int, list[Any]]:
         """Return the cluster's revision and keys."""
-        response = (await self._wait_until_whole())[-1]
+        response = (await self.wait_until_whole())[-1]
         return response.header.revision, list(response.kvs)
 
     async def replace_cluster(self, history: History) -> bool:
@@ -160,10 +148,10 @@ class Operator:
         self._world.trace.note("procedure", procedure)
         with self._world.disturbed():
             await getattr(self, f"_{procedure}")()
-            await self._wait_until_whole()
+            await self.wait_until_whole()
         self._world.pairs.excused.clear()
 
-    async def _wait_until_whole(self) -> list[Any]:
+    async def wait_until_whole(self) -> list[Any]:
         """Return each member's list of all keys. Raises Violation if a member was replaced without a cause."""
         limit_seconds = RECOVERY_SECONDS + self._plan.fault_seconds
         ids, lists = await keep_trying(
@@ -178,7 +166,7 @@ class Operator:
         self.has_suspended_faults = True
         self._faults.end()
         self._faults.repair_all()
-        await self._wait_until_whole()
+        await self.wait_until_whole()
 
     def _resume_faults(self) -> None:
         self.has_suspended_faults = False
@@ -196,7 +184,7 @@ class Operator:
     def _victim(self) -> Machine:
         """Return a member that may get a new ID."""
         victim = self._rng.choice(self._world.members)
-        self._ids.pop(victim.name, None)
+        self.allow_new_ids([victim])
         self._world.pairs.excused.add(victim.name)
         return victim
 
@@ -288,9 +276,9 @@ class Operator:
 
     async def _resize(self) -> None:
         world = self._world
-        world.pairs.excuse_all()
         before, world.size = world.size, 3 if world.size != 3 else MOST_MEMBERS
         added, surplus = world.all_members[before : world.size], world.all_members[world.size : before]
+        world.pairs.excused.update(one.name for one in surplus)  # They are stopped for good, so they are no witnesses.
         if not self._plan.is_unattended:
             for machine in added:
                 await self._add(machine)
@@ -341,7 +329,7 @@ class Operator:
                 victim.crash(is_power_cut=True)
 
         world.on_log = interrupt
-        await self._wait_until_whole()
+        await self.wait_until_whole()
         if "replacing.json" in os.listdir(f"{victim.data_dir}/member"):
             raise Violation(f"{victim.name} has kept the record that lets it add itself")
         self._resume_faults()
@@ -417,7 +405,7 @@ class Operator:
             copy.volume.mount(original.volume.files.after_kill().after_power_cut())
         self._start(copies, "--initial-cluster-token=copy")
         await trio.sleep(_OBSERVATION_SECONDS)
-        await self._wait_until_whole()
+        await self.wait_until_whole()
         for copy in copies:
             copy.is_wanted = False
             copy.crash(is_power_cut=False)
@@ -437,7 +425,7 @@ class Operator:
         await self._cut_all_power()
         self._faults.repair_all()
         world.pairs.excuse_all()
-        *others, survivor = sorted(world.members, key=_log_end)
+        *others, survivor = sorted(world.members, key=log_end)
         second = others[0] if self._plan.is_unattended and world.size == 3 and self._rng.random() < 0.7 else None
         for machine in others:
             del self._ids[machine.name]
@@ -448,7 +436,7 @@ class Operator:
             others, survivor = [one for one in world.members if one is not second], second
         else:
             await survivor.retire()
-            survivor.flags.append(_FORCE)
+            survivor.flags.append(FORCE)
             survivor.is_wanted = True
             if second is not None and not await until(lambda: survivor.is_ready, RECOVERY_SECONDS):
                 raise Violation(f"no cluster can be forced on {survivor.name}, which has the longest log")
@@ -458,8 +446,8 @@ class Operator:
                 machine.is_wanted = True
             else:
                 await self._add(machine)
-        await self._wait_until_whole()
-        survivor.flags.remove(_FORCE)
+        await self.wait_until_whole()
+        survivor.flags.remove(FORCE)
         await self._restart(survivor)  # The flag takes effect again only after a start without it.
 
     async def _cut_all_power(self) -> None:
@@ -510,22 +498,22 @@ class Operator:
             world.pairs.excuse_all()  # Entries that were committed but not yet applied are lost.
             directory = member.volume.files.directory(parent)
             directory.names["wal"] = directory.disk["wal"] = older_log
-            member.flags.append(_FORCE)
+            member.flags.append(FORCE)
             member.is_wanted = True
-            await self._wait_until_whole()
-            member.flags.remove(_FORCE)
+            await self.wait_until_whole()
+            member.flags.remove(FORCE)
         self._resume_faults()
 
     async def _is_forced_beside(self, machine: Machine, other: Machine) -> bool:
         """Try to force a new cluster on `machine` while `other` waits. If that is refused, stop it again."""
         other.is_wanted = True
         await trio.sleep(3)
-        machine.flags.append(_FORCE)
+        machine.flags.append(FORCE)
         machine.is_wanted = True
         if await until(lambda: machine.is_ready, _OBSERVATION_SECONDS):
             return True
         await machine.retire()
-        machine.flags.remove(_FORCE)
+        machine.flags.remove(FORCE)
         return False
 
     async def _restore(self) -> None:
@@ -581,7 +569,7 @@ class Operator:
         await self._restart(first)
 
 
-def _log_end(machine: Machine) -> tuple[int, int]:
+def log_end(machine: Machine) -> tuple[int, int]:
     """Return the term and the index of the last entry on a stopped member's volume."""
     member_dir = Path(machine.data_dir, "member")
     stored = StoredState.read(store_directories.select(member_dir, member_dir / "wal"))

@@ -1,9 +1,7 @@
-"""One run: form a cluster, load it under faults and procedures, check that it recovers, and perhaps restore it."""
+"""One run: form a cluster, load it under faults and procedures, perhaps restore it, and end with a healthy phase."""
 
 from __future__ import annotations
 
-import io
-import traceback
 from collections.abc import Callable
 from contextlib import redirect_stderr
 from dataclasses import replace
@@ -15,16 +13,19 @@ from tests.sim.program.applications import Applications, prepare
 from tests.sim.program.certificates import with_certificates
 from tests.sim.program.connections import ProxyConnections
 from tests.sim.program.faults import Faults
+from tests.sim.program.healthy import check_healthy
 from tests.sim.program.history import SETTLING_SECONDS, History
+from tests.sim.program.incidents import Incidents
 from tests.sim.program.plan import make_plan
 from tests.sim.program.procedures import Operator
 from tests.sim.program.system.install import seed_system
 from tests.sim.program.system.kernel import KERNEL
 from tests.sim.program.thresholds import shrunk_for
+from tests.sim.program.waits import check_serves_unaided
 from tests.sim.program.whole_api import observed, use_whole_api
 from tests.sim.program.witnesses import Witnesses
 from tests.sim.program.world import World, spawn, until
-from tests.sim.trace import Trace, Violation
+from tests.sim.trace import Trace, describe_error
 
 _LONGEST_RUN_SECONDS: Final = 900.0
 _CALM_SECONDS: Final = 6.0
@@ -43,11 +44,11 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
             world.pausing_entries(),
             world.pairs.observed(),
             Witnesses(world).observed(),
-            redirect_stderr(io.StringIO()),
+            redirect_stderr(world.standard_error),
         ):
             KERNEL.run(spawn("operator", world.operator_host, lambda: _run(world)))
     except (Exception, BaseExceptionGroup) as error:
-        violation = "\n".join(_describe(error))
+        violation = describe_error(error)
     return {
         "digest": trace.digest,
         "simulated_seconds": KERNEL.now,
@@ -69,6 +70,9 @@ async def _run(world: World) -> None:
             await operator.form_cluster(faults)
             if await operator.replace_cluster(await _use(world, operator, faults)):
                 await _use(world, operator, None)
+            if world.plan.incident and not await Incidents(world, operator, faults).run():
+                return
+            await check_healthy(world)
         await connections.check_idle()
 
 
@@ -110,13 +114,5 @@ async def _disturb(world: World, operator: Operator, faults: Faults) -> None:
         if (world.plan.faults or world.plan.aimed_faults) and (quorum := operator.choose_quorum()):
             with world.disturbed():
                 faults.repair(quorum)
-                await operator.check_quorum(quorum)
+                await check_serves_unaided(world, quorum)
         faults.repair_all()
-
-
-def _describe(error: BaseException) -> list[str]:
-    if isinstance(error, BaseExceptionGroup):
-        return [line for one in error.exceptions for line in _describe(one)]
-    if isinstance(error, Violation):
-        return [str(error)]
-    return ["".join(traceback.format_exception(error))]

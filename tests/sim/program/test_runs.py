@@ -28,6 +28,7 @@ SHORT = {
     "seconds_between_faults": 1.0,
     "aimed_faults": 0.0,
     "procedures": (),
+    "incident": "",
     "forms_under_faults": False,
     "settles": False,
     "uses_whole_api": False,

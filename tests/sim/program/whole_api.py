@@ -15,18 +15,15 @@ from unittest.mock import patch
 
 import httpx
 import trio
-from google.protobuf import json_format
 from google.protobuf.message import Message
 
 from dualmode import AsyncClient
-from dualmode.api import etcdserverpb as pb
-from dualmode.client.status import CallError
 from dualmode.errors import Code, RpcError
 from dualmode.raft import EntryType, RawNode
 from dualmode.storage.mvcc.store import Store
-from tests.differential.methods import METHODS
+from tests.sim.program.calls import ServerClient, call_once, post_once
 from tests.sim.program.faults import Faults
-from tests.sim.program.liveness import RECOVERY_SECONDS, NotYetError, keep_trying
+from tests.sim.program.healthy import run_healthy_phase, settle
 from tests.sim.program.namespace import Namespace
 from tests.sim.program.system.kernel import KERNEL
 from tests.sim.program.world import World, spawn, until
@@ -38,7 +35,6 @@ from tests.sim.workload import Send, Workload
 
 _CLIENTS: Final = 5
 _MOST_REQUESTS: Final = 600
-_TIMEOUT_SECONDS: Final = 2.0
 _STREAMS: Final = ("RangeStream", "LeaseKeepAlive")
 #: The methods that a read-only proxy serves whatever the request.
 _READS: Final = (
@@ -71,7 +67,7 @@ def observed(world: World) -> Iterator[Oracle]:
 
 
 async def use_whole_api(world: World, oracle: Oracle, faults: Faults) -> None:
-    """Run the workload under faults. Then check that every member serves again."""
+    """Run the workload under faults, and then in the healthy cluster, over the same connections."""
     # Each has its own mix of requests. The proxy treats each kind separately, so variety counts for more than depth.
     seed = 100 * world.plan.seed
     drawn = (Workload(oracle, other, has_certificates=False) for other in count(seed + 1))
@@ -89,22 +85,21 @@ async def use_whole_api(world: World, oracle: Oracle, faults: Faults) -> None:
             AsyncClient(world.members[0].url) as member,
             AsyncClient(world.servers[-1].url) as proxy,
             httpx.AsyncClient(base_url=world.servers[-1].url, verify=False, trust_env=False) as http,
-            trio.open_nursery() as nursery,
         ):
-            router = _Router(world, oracle, partial(_call, member), partial(_call, proxy), partial(_post, http))
+            router = _Router(
+                world, oracle, partial(call_once, member), partial(call_once, proxy), partial(post_once, http)
+            )
+            async with trio.open_nursery() as nursery:
+                for workload in workloads:
+                    nursery.start_soon(workload.run_client, router.send, is_over)
+            await settle(world)
+            oracle.healthy_since = KERNEL.now
             for workload in workloads:
-                nursery.start_soon(workload.run_client, router.send, is_over)
-
-    async def check_all_serve() -> None:
-        for machine in world.servers:
-            async with AsyncClient(machine.url) as client:
-                try:
-                    await _call(client, "Range", pb.RangeRequest(key=b"probe"), Identity())
-                except RpcError as error:
-                    if error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
-                        raise NotYetError(f"{machine.name}: {error}") from None
-                except ConnectionError:
-                    raise NotYetError(f"{machine.name} does not respond") from None
+                await workload.run_in_healthy_cluster(router.send)
+            await workloads[-1].disable_auth(router.send)
+            await workloads[-1].disarm_alarms(router.send)
+            if not oracle.state.accounts.is_enabled:
+                await run_healthy_phase(world, [ServerClient(world.members[0].name, member, oracle=oracle)])
 
     world.applications = [process := spawn("app1", world.add_host("app1"), run_clients)]
     faults.begin()
@@ -112,7 +107,6 @@ async def use_whole_api(world: World, oracle: Oracle, faults: Faults) -> None:
     faults.end()
     faults.repair_all()
     await until(lambda: not process.is_alive)
-    await keep_trying("the cluster does not serve", RECOVERY_SECONDS, check_all_serve)
 
 
 class _Router:
@@ -179,43 +173,3 @@ async def _check_refused(to_proxy: Send, method: str, request: Any, identity: Id
     except ConnectionError:
         pass
     raise Violation(f"the read-only proxy has not refused {method} {brief(request)}")
-
-
-async def _post(http: httpx.AsyncClient, method: str, request: Any, identity: Identity) -> Any:
-    """Make one attempt at a call as JSON. Raises the same as `_call`."""
-    headers = {"Authorization": identity.token} if identity.token else {}
-    body = json_format.MessageToJson(request)
-    try:
-        response = await http.post(METHODS[method].json_path, content=body, headers=headers, timeout=_TIMEOUT_SECONDS)
-    except httpx.TransportError:
-        raise ConnectionError from None
-    if response.status_code == httpx.codes.OK:
-        return json_format.Parse(response.text, METHODS[method].response())
-    if not response.text.startswith("{"):
-        is_refused = response.status_code == httpx.codes.NOT_IMPLEMENTED
-        raise RpcError(Code.UNIMPLEMENTED if is_refused else Code.UNAVAILABLE, response.text)
-    if (code := Code(response.json()["code"])) is Code.INTERNAL:
-        raise Violation(f"{method} failed with {response.text}")
-    raise RpcError(code, response.json()["message"])
-
-
-async def _call(client: AsyncClient, method: str, request: Any, identity: Identity) -> Any:
-    """Make one attempt at a call. Raises its `RpcError`, or `ConnectionError` if the client timed out."""
-    path = "/etcdserverpb.KV/RangeStream" if method == "RangeStream" else METHODS[method].grpc_path
-    stream = await client.cluster.stream(path, (("token", identity.token),) if identity.token else ())
-    messages = b""
-    try:
-        stream.send(request.SerializeToString(), is_last=True)
-        while (message := await stream.receive(_TIMEOUT_SECONDS)) is not None:
-            messages += message
-    except TimeoutError:
-        raise ConnectionError from None
-    except CallError as error:
-        if error.code is Code.INTERNAL:
-            raise Violation(f"{method} failed with {error}") from None
-        raise RpcError(error.code, error.message) from None
-    finally:
-        stream.cancel()
-    if method == "RangeStream":
-        return pb.RangeStreamResponse.FromString(messages).range_response
-    return METHODS[method].response.FromString(messages)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import errno
+import io
 import logging
 import math
+import os
 import re
 import signal
-import traceback
 from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
@@ -21,13 +24,14 @@ from dualmode.errors import StartError, StorageError
 from dualmode.main import main as dualmode_main
 from dualmode.member.state.paused_entry import PausedEntry
 from tests.sim.files import FileSystem
+from tests.sim.logs import is_disk_error, logged_error
 from tests.sim.program.pairs import Pairs
 from tests.sim.program.plan import Plan
 from tests.sim.program.system.disks import Volume
 from tests.sim.program.system.kernel import KERNEL, Process
 from tests.sim.program.system.network import Balancer, Host, Network
 from tests.sim.thresholds import with_apply_budget
-from tests.sim.trace import Trace, Violation
+from tests.sim.trace import Trace, Violation, describe_error
 
 PASSWORD: Final = "secret"
 MOST_MEMBERS: Final = 5
@@ -55,9 +59,12 @@ class Machine:
         self.is_wanted = False
         self.process: Process | None = None
         self.is_ready = False
+        #: The reason that the running process has last logged for a wait, unless it has become ready since.
+        self.wait_reason = ""
         self.started_at = self.stopped_at = self.down_until = self.paused_until = 0.0
         self._stopping_since = math.inf
         self._refused_starts = 0
+        world.machines[name] = self
         self._supervise()
 
     @property
@@ -85,7 +92,7 @@ class Machine:
         self._world.trace.note("start", f"{self.name} {' '.join(self.flags)}")
 
         def note_ready() -> None:
-            self.is_ready = True
+            self.is_ready, self.wait_reason = True, ""
 
         def main() -> int:
             try:
@@ -109,7 +116,7 @@ class Machine:
 
     def _end(self, files: FileSystem) -> None:
         self.volume.mount(files)
-        self.stopped_at = KERNEL.now
+        self.stopped_at, self.wait_reason = KERNEL.now, ""
         self.process, self.is_ready, self.paused_until, self._stopping_since = None, False, 0.0, math.inf
         self.down_until = max(self.down_until, KERNEL.now + _RESTART_SECONDS * KERNEL.rng.random())
 
@@ -144,10 +151,16 @@ class Machine:
         self._world.trace.note("volume deleted", self.name)
         self.volume.mount(FileSystem(KERNEL.rng))
 
+    def create_file(self, name: str) -> None:
+        """Create one of the files in the data directory with which an operator ends a wait."""
+        self._world.trace.note("operator's file", f"{self.name} {name}")
+        Path(self.data_dir, name).write_bytes(b"")
+
     def repair(self) -> None:
         """End the faults of the machine itself."""
         self.down_until = self.paused_until = self.volume.stalled_until = self.host.no_dns_until = 0.0
         self.host.unknown_until.clear()
+        self.host.dns_cache.clear()
         self.volume.files.failing_syncs, self.volume.files.before_change = 0, None
 
 
@@ -168,6 +181,10 @@ class World:
         self.network = Network(plan.latency_seconds, plan.window_bytes, plan.splits)
         #: The host of the operator and of the checks, which no fault affects.
         self.operator_host = self.add_host("operator")
+        self.operator_host.dns_cache_seconds = 0.0
+        self.machines: dict[str, Machine] = {}
+        #: What all commands have written to their standard error.
+        self.standard_error = io.StringIO()
         self.backups = Volume("storage").path + "/backups"
         self.scratch = Volume("scratch").path
         #: The number of members that the operator wants.
@@ -204,7 +221,7 @@ class World:
         return self.members + ([self.proxy] if self.proxy else [])
 
     def add_host(self, name: str) -> Host:
-        host = Host(self.network, name)
+        host = Host(self.network, name, self.plan.dns_cache_seconds)
         self.network.names[name] = lambda: [host.address]
         return host
 
@@ -284,19 +301,22 @@ class World:
         """Return whether no fault has been in effect after `moment`."""
         return not self._disturbances and self._disturbed_until <= moment
 
-    async def run_command(self, *arguments: str) -> int:
-        """Run a dualmode command on the operator's host, and return its exit status."""
-        process = Process("command", self.operator_host, lambda: dualmode_main(arguments, {}))
+    async def run_command(self, *arguments: str, host: Host | None = None) -> int:
+        """Run a dualmode command, by default on the operator's host, and return its exit status."""
+        process = Process("command", host or self.operator_host, lambda: dualmode_main(arguments, {}))
         await until(lambda: not process.is_alive)
         self.trace.note("command", f"{' '.join(arguments)}: {process.exit_code}")
         return process.exit_code
 
     def _note_log(self, _: Any, level: str, event: MutableMapping[str, Any]) -> Any:
         name, message = KERNEL.running.process.name, str(event.pop("event"))
-        if failure := event.pop("exc_info", None):
-            text = "".join(traceback.format_exception(failure)) if failure is not True else traceback.format_exc()
-            if "Input/output error" not in text:
-                KERNEL.abort(Violation(f"{name} logged a traceback: {message}\n{text}"))
+        machine = self.machines.get(name)
+        if (error := logged_error(event)) is not None:
+            has_disk_failed = machine is not None and machine.volume.files.failed_syncs
+            if not (has_disk_failed and is_disk_error(error, os.strerror(errno.EIO))):
+                KERNEL.abort(Violation(f"{name} logged a traceback: {message}\n{describe_error(error)}"))
+        if machine is not None and message in ("waiting to start", "waiting for a leader"):
+            machine.wait_reason = event["reason"]
         # The monitor of the event loop is a global, so it confuses the processes' loops.
         if message != "call" and not message.startswith("the event loop was blocked"):
             fields = " ".join(f"{key}={str(value)[:400]}" for key, value in event.items())

@@ -6,11 +6,12 @@ entry, and then:
     - Every member must have the model's revision after each entry.
     - A write must correspond to one entry, committed during the call, with the same result (`writes.py`).
     - A read must equal the model's in some state during the call (`reads.py`).
-    - An error must be the model's too, or one of the few that a fault can cause. Any other fails the run.
+    - An error must be the model's too, or have a fault that explains it. Any other fails the run.
 """
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
@@ -38,8 +39,10 @@ _SHORT_TTL_SECONDS: Final = 600
 _REQUEST_TIMEOUT_SECONDS: Final = 5.0
 _TIMEOUTS: Final = (errors.TIMEOUT, errors.TIMEOUT_LEADER_FAIL, errors.TIMEOUT_CONNECTION_LOST)
 _UNKNOWN_OUTCOMES: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED)
-#: Errors that faults can cause at any time, and which guarantee that the request has no effect.
-_TRANSIENT_REFUSALS: Final = (errors.LEADER_CHANGED, errors.TOO_MANY_REQUESTS, errors.NOT_SUPPORTED_FOR_LEARNER)
+#: Errors that faults can cause, and which guarantee that the request has no effect.
+_TRANSIENT_REFUSALS: Final = (errors.LEADER_CHANGED, errors.NOT_SUPPORTED_FOR_LEARNER)
+#: No member's clock runs faster than this.
+_FASTEST_CLOCK_RATE: Final = 1.1
 _AUTH_ERRORS: Final = (errors.PERMISSION_DENIED, errors.USER_EMPTY, errors.USER_NOT_FOUND, errors.INVALID_AUTH_TOKEN)
 #: The fields of an InternalRaftRequest that the model executes, besides those that start with "auth".
 _MODELLED_FIELDS: Final = ("put", "delete_range", "txn", "compaction", "lease_grant", "lease_revoke", "alarm")
@@ -82,6 +85,14 @@ class Oracle:
         self.lease_ends: dict[int, float] = {}
         #: The request that created each revision.
         self.writers: dict[int, Any] = {}
+        #: No fault excuses the failure of a call that begins at this time or later.
+        self.healthy_since = math.inf
+        self.has_had_full_disk = False
+        self._minimum_ttl_seconds = minimum_ttl_seconds
+        #: When a lease with each ID was first granted.
+        self._granted_at: dict[int, float] = {}
+        #: The tokens of the healthy phase, each with the last entry before its login.
+        self._healthy_tokens: dict[str, int] = {}
 
     # --- The log ------------------------------------------------------------------------------------------------
 
@@ -112,8 +123,10 @@ class Oracle:
     def _note_effect(self, request: Any, before: State) -> None:
         if self.revision > before.revision:
             self.writers[self.revision] = request
-        if isinstance(request, pb.LeaseGrantRequest) and request.TTL <= _SHORT_TTL_SECONDS:
-            self._short_leases.add(request.ID)
+        if isinstance(request, pb.LeaseGrantRequest):
+            self._granted_at.setdefault(request.ID, self._now())
+            if request.TTL <= _SHORT_TTL_SECONDS:
+                self._short_leases.add(request.ID)
         elif isinstance(request, pb.LeaseRevokeRequest):
             self.lease_ends[request.ID] = self._now()
 
@@ -198,6 +211,8 @@ class Oracle:
         """Check a response."""
         call.result, call.revision = without_header(response), response.header.revision
         self._trace.note("done", f"{call.number} {call.method} at {call.revision}")
+        if call.method == "Authenticate" and self._is_healthy(call):
+            self._healthy_tokens[response.token] = call.local_index or call.committed_index
         if found := defects(call.request):
             raise Violation(f"{call} should have failed: {RefusalError(*found)}")
         if not any(refusal is None for refusal in self._admissions(call)):
@@ -212,6 +227,8 @@ class Oracle:
         """Check an error. None stands for a lost connection or the client's own timeout."""
         if error is None or (error.code in _UNKNOWN_OUTCOMES and error != errors.LEADER_CHANGED):
             self._trace.note("unknown", f"{call.number} {call.method} {error or ''}")
+            if self._is_healthy(call):
+                raise Violation(f"no fault explains that {call} fails: {error or 'there is no response'}")
             if error in _TIMEOUTS and self._now() < call.began_at + _REQUEST_TIMEOUT_SECONDS:
                 call.last_index = self._committed_index
             return
@@ -223,6 +240,9 @@ class Oracle:
             call.last_index = self._committed_index
             self._writes.end_call(call)
 
+    def _is_healthy(self, call: Call) -> bool:
+        return call.began_at >= self.healthy_since
+
     def _admissions(self, call: Call) -> list[RefusalError | None]:
         states = self.states_since(call.local_index)
         if call.method != "LeaseKeepAlive":  # No other admission depends on more than the accounts.
@@ -230,13 +250,22 @@ class Oracle:
         return [reads.result_of(lambda state=state: reads.admit(call, state)) for state in states]
 
     def _is_refused_on_arrival(self, call: Call, error: RpcError) -> bool:
-        if error in _TRANSIENT_REFUSALS or error in defects(call.request):
+        if error in defects(call.request):
+            return True
+        # No run has enough requests to fill a queue.
+        if error == errors.TOO_MANY_REQUESTS or (error in _TRANSIENT_REFUSALS and self._is_healthy(call)):
+            raise Violation(f"no fault explains the refusal of {call}")
+        if error in _TRANSIENT_REFUSALS:
             return True
         if error == errors.NO_SPACE:  # A full disk refuses every writing transaction.
-            return adds_data(call.request) or (call.method == "Txn" and _is_logged(call))
+            may_be_full = self.has_had_full_disk and not self._is_healthy(call)
+            has_cause = may_be_full or any(state.alarms for state in self.states_since(call.local_index))
+            return has_cause and (adds_data(call.request) or (call.method == "Txn" and _is_logged(call)))
         if error == errors.AUTH_OLD_REVISION and call.identity.jwt_revision:
             return not all(state.accounts.is_current(call.identity) for state in self.states_since(call.local_index))
         if error == errors.INVALID_AUTH_TOKEN:  # A member forgets simple tokens when it restarts.
+            if (index := self._healthy_tokens.get(call.identity.token)) is not None:
+                return any(state.accounts is not self.state.accounts for state in self.states_since(index))
             return call.identity.token is not None and not call.identity.jwt_revision
         return any(refusal is not None and refusal.allows(error) for refusal in self._admissions(call))
 
@@ -249,9 +278,14 @@ class Oracle:
         elif call.method in reads.ACCOUNT_QUERIES:
             reads.check_account_query(call, self.states_since)
         elif call.method in reads.LEASE_QUERIES:
-            reads.check_lease_query(call, self.states_since)
+            reads.check_lease_query(call, self.states_since, self._remaining_seconds)
         else:
             self._check_maintenance(call)
+
+    def _remaining_seconds(self, lease_id: int, ttl_seconds: int) -> range:
+        """Return the remaining TTLs that a lease can have. A new leader extends it by less than the minimum TTL."""
+        age_seconds = (self._now() - self._granted_at[lease_id]) * _FASTEST_CLOCK_RATE
+        return range(ttl_seconds - math.floor(age_seconds) - 1, ttl_seconds + self._minimum_ttl_seconds)
 
     def _check_maintenance(self, call: Call) -> None:
         """Check what is known about the calls whose results the model does not compute."""
@@ -262,6 +296,13 @@ class Oracle:
             known = self._hashes.setdefault((result.hash_revision, result.compact_revision), result.hash)
             if known != result.hash:
                 raise Violation(f"{call}: the same history had the hash {known} before")
+
+
+def response_of(result: Any) -> Any:
+    """Return the response that `Oracle.check` has returned, or raise the error that it has caught."""
+    if result is None or isinstance(result, RpcError):
+        raise result or ConnectionError()
+    return result
 
 
 def is_linearizable_read(call: Call) -> bool:

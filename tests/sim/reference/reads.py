@@ -51,10 +51,11 @@ def check_account_query(call: Call, states_since: StatesSince) -> None:
     _check(call, states, lambda state: state.accounts.query(call.request, call.identity))
 
 
-def check_lease_query(call: Call, states_since: StatesSince) -> None:
+def check_lease_query(call: Call, states_since: StatesSince, remaining_seconds: Callable[[int, int], range]) -> None:
     """Check a keep-alive, a TTL query or a list of leases. Raises Violation.
 
     A missing lease must be missing during the call. A leader that has just been replaced may still know a revoked one.
+    `remaining_seconds` returns the possible remaining TTLs of a lease, given its ID and its granted TTL.
     """
     request, result, user = call.request, call.result, call.identity.user
     local = states_since(call.local_index)
@@ -73,6 +74,8 @@ def check_lease_query(call: Call, states_since: StatesSince) -> None:
     else:
         states = states_since(call.leader_index if result.grantedTTL else call.applied_index)
         _check(call, states, lambda state: _time_to_live(state, request, result.TTL))
+        if result.grantedTTL and result.TTL not in (possible := remaining_seconds(request.ID, result.grantedTTL)):
+            raise Violation(f"{call}: the remaining TTL must be {possible[0]} to {possible[-1]} s")
         if not any(all(state.accounts.may(user, READ, key) for key in result.keys) for state in local):
             raise Violation(f"{call} reveals keys that the user may not read")
 

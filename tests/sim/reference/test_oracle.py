@@ -68,6 +68,34 @@ def test_an_unexpected_error_is_a_violation(oracle: Oracle, method: str, error: 
         oracle.failed(oracle.begin(method, request, NOBODY), error)
 
 
+@pytest.mark.parametrize("error", [None, errors.LEADER_CHANGED(), errors.TIMEOUT(), errors.NO_SPACE()])
+def test_no_error_is_excused_in_a_healthy_cluster(oracle: Oracle, error: RpcError | None) -> None:
+    oracle.has_had_full_disk = True
+    oracle.failed(oracle.begin("Put", PUT, NOBODY), error)
+    oracle.healthy_since = 0.0
+    with pytest.raises(Violation):
+        oracle.failed(oracle.begin("Put", PUT, NOBODY), error)
+
+
+@pytest.mark.parametrize("error", [errors.NO_SPACE(), errors.TOO_MANY_REQUESTS()])
+def test_a_refusal_needs_its_own_cause_even_during_faults(oracle: Oracle, error: RpcError) -> None:
+    with pytest.raises(Violation):
+        oracle.failed(oracle.begin("Put", PUT, NOBODY), error)
+
+
+@pytest.mark.parametrize("wrong_seconds", [0, 58, 62])
+def test_a_remaining_ttl_must_fit_the_age_of_its_lease(oracle: Oracle, wrong_seconds: int) -> None:
+    def query(remaining_seconds: int) -> None:
+        call = oracle.begin("LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=1), NOBODY)
+        oracle.done(call, pb.LeaseTimeToLiveResponse(ID=1, TTL=remaining_seconds, grantedTTL=60))
+
+    oracle.begin("LeaseGrant", grant := pb.LeaseGrantRequest(ID=1, TTL=60), NOBODY)
+    commit(oracle, 1, lease_grant=grant)
+    query(59)
+    with pytest.raises(Violation, match="remaining TTL"):
+        query(wrong_seconds)
+
+
 def test_an_acknowledged_write_needs_an_entry(oracle: Oracle) -> None:
     with pytest.raises(Violation, match="has no log entry"):
         oracle.done(oracle.begin("Put", PUT, NOBODY), pb.PutResponse(header={"revision": 2}))
@@ -82,6 +110,7 @@ def test_a_write_with_an_unknown_outcome_may_be_applied_once(oracle: Oracle) -> 
 
 @pytest.mark.parametrize("error", [errors.LEADER_CHANGED(), errors.TIMEOUT_LEADER_FAIL(), errors.NO_SPACE()])
 def test_a_write_that_failed_before_its_timeout_must_not_be_applied(oracle: Oracle, error: RpcError) -> None:
+    oracle.has_had_full_disk = True
     oracle.failed(oracle.begin("Put", PUT, NOBODY), error)
     with pytest.raises(Violation, match="after it had failed"):
         commit(oracle, 1, put=PUT)

@@ -57,7 +57,7 @@ class Pollable:
 class Host:
     """A machine's network interface and its clock."""
 
-    def __init__(self, network: Network, name: str) -> None:
+    def __init__(self, network: Network, name: str, dns_cache_seconds: float = 0.0) -> None:
         self.network = network
         self.name = name
         self.address = ""
@@ -65,6 +65,9 @@ class Host:
         self.no_dns_until = 0.0
         #: The time until which this host's name server denies that a name exists.
         self.unknown_until: dict[str, float] = {}
+        self.dns_cache_seconds = dns_cache_seconds
+        #: The addresses of each name that this host has resolved, and the time until which it keeps them.
+        self.dns_cache: dict[str, tuple[list[str], float]] = {}
         self.date_offset_seconds = 0.0
         self.listeners: dict[int, Endpoint] = {}
         self.endpoints: dict[Endpoint, None] = {}
@@ -74,7 +77,7 @@ class Host:
         self.change_address()
 
     def change_address(self) -> None:
-        """Move to an unused address. DNS is not updated."""
+        """Move to an unused address. DNS caches keep the old one."""
         self.network.hosts.pop(self.address, None)
         self.address = self.network.new_address()
         self.network.hosts[self.address] = self
@@ -114,6 +117,8 @@ class Network:
         self.names: dict[str, Callable[[], list[str]]] = {}
         #: The time until which the packets from one host to another are lost.
         self.blocked_until: dict[tuple[str, str], float] = {}
+        #: The time until which one host cannot connect to another, although connections from that one work.
+        self.undialable_until: dict[tuple[str, str], float] = {}
         self._addresses = count(1)
 
     def new_address(self) -> str:
@@ -125,16 +130,24 @@ class Network:
     def is_open(self, source: Host, target: Host) -> bool:
         return target.is_up and self.blocked_until.get((source.name, target.name), 0) <= KERNEL.now
 
+    def can_dial(self, source: Host, target: Host) -> bool:
+        is_allowed = self.undialable_until.get((source.name, target.name), 0) <= KERNEL.now
+        return is_allowed and self.is_open(source, target) and self.is_open(target, source)
+
     def resolve(self, host: Host, name: str) -> list[str]:
         """Block for a DNS query, and return the addresses. Raises `socket.gaierror`."""
         if name == "localhost":
             return [LOOPBACK]
+        addresses, cached_until = host.dns_cache.get(name, ([], 0.0))
+        if KERNEL.now < cached_until:
+            return addresses
         if KERNEL.now < host.no_dns_until:
             KERNEL.block(_DNS_TIMEOUT_SECONDS)
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         KERNEL.block(2 * self.delay_seconds())
         if KERNEL.now < host.unknown_until.get(name, 0) or not (addresses := self.names.get(name, list)()):
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        host.dns_cache[name] = addresses, KERNEL.now + host.dns_cache_seconds
         return addresses
 
 
@@ -199,7 +212,7 @@ class Endpoint(Pollable):
                 self._fail(errno.ECONNREFUSED)
                 return
             target, self._idle_seconds = KERNEL.rng.choice(targets), balancer.idle_seconds
-        if target is None or not (network.is_open(self.host, target) and network.is_open(target, self.host)):
+        if target is None or not network.can_dial(self.host, target):
             KERNEL.after(retry_seconds, lambda: self._shake_hands(remote, 2 * retry_seconds))
         elif (listener := target.listeners.get(remote[1])) is None:
             self._fail(errno.ECONNREFUSED)
