@@ -52,7 +52,7 @@ def _compare(day: Day, oracles: list[Program], etcd: Path, directory: Path, judg
 @click.option("--first", default=0, help="The first seed.")
 @click.option("--seeds", default=9, help="The number of seeds.")
 @click.option("--minutes", type=float, help="Start new seeds for this long, instead of counting them.")
-@click.option("--day", "texts", multiple=True, help="Run this day, or this expected failure's, instead of seeds.")
+@click.option("--day", "texts", multiple=True, help="A day's text, the name of an expected failure, or `known`.")
 @click.option("--oracle", "names", multiple=True, default=("etcd", LAST_RELEASE), help="etcd or a commit; repeatable.")
 @click.option("--etcd", type=click.Path(path_type=Path, resolve_path=True), default=ETCD, help="The etcd executable.")
 @click.option("--outcomes-only", is_flag=True, help="Do not judge time and memory.")
@@ -61,6 +61,7 @@ def main(
 ) -> None:
     """Compare the chosen days, and keep the logs of those with unexpected findings."""
     numbers = itertools.count(first) if minutes else range(first, first + seeds)
+    texts = [known.name for known in KNOWN] if list(texts) == ["known"] else texts
     given = [(f"day-{number}", _parse(text)) for number, text in enumerate(texts)]
     if missing := missing_programs(etcd):
         raise click.ClickException(f"the comparison {missing}")

@@ -46,7 +46,7 @@ _CHANNEL_OPTIONS: Final = (
     ("grpc.max_reconnect_backoff_ms", 200),
 )
 #: Without TLS, JSON uses HTTP/1.1, where each call in flight takes a connection of the client's pool.
-_HTTP1_CALLS: Final = 100
+HTTP1_CALLS: Final = 100
 
 #: A function that returns the next response of a stream.
 Receive = Callable[[], Awaitable[Any]]
@@ -234,7 +234,7 @@ class JsonClient(_BridgedClient):
 
     async def open(self) -> None:
         await self._connect()
-        self._calls = asyncio.Semaphore(1 << 30 if self._access.tls else _HTTP1_CALLS)
+        self._calls = asyncio.Semaphore(1 << 30 if self._access.tls else HTTP1_CALLS)
 
     async def _unary(self, method: str, request: Any) -> Any:
         async with self._calls:

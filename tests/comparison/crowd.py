@@ -71,6 +71,8 @@ class Crowd:
                 clients = await site.reader(self._kind), await site.writer()
             self._applications.append(_Application(site, *clients, self._keys[number % len(self._keys)]))
         await site.together(application.start() for application in self._applications)
+        if site.outcome.failures:
+            raise CallError("the applications cannot start")
         await self.check()
 
     async def check(self) -> None:

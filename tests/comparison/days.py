@@ -134,8 +134,10 @@ def _burst(rng: Random, settings: Settings) -> Step:
     if client == "json" and settings.path in ("haproxy", "nginx"):  # They open a connection for each call in flight.
         most = 200
     count = min(most, _bytes_allowed(rng, settings, client) // size)
+    # HAProxy 2.6 stalls with large messages in both directions, also in front of etcd.
+    previous = [0, int(settings.path != "haproxy")]
     sizes = {"count": [count], "size_bytes": [size]}
-    return _step(rng, "burst", client=[client], **sizes, connections=[1, 1, 16], previous=[0, 1])
+    return _step(rng, "burst", client=[client], **sizes, connections=[1, 1, 16], previous=previous)
 
 
 def _activities(rng: Random, settings: Settings) -> list[Step]:

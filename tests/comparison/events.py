@@ -13,6 +13,7 @@ from typing import Final
 
 from benchmarks.costs import resident_mib
 from tests.comparison.activities import PROMPT_SECONDS, meanwhile, under
+from tests.comparison.clients import HTTP1_CALLS
 from tests.comparison.crowd import Crowd
 from tests.comparison.growth import check_growth
 from tests.comparison.outcomes import CallError
@@ -69,17 +70,17 @@ async def failovers(site: Site, client: str, faults: str, count: int = 1, applic
 
 async def quorum_loss(site: Site, client: str, reads: int) -> None:
     """Stop two members. Serializable reads must pass the linearizable ones that wait on the same connection."""
+    if client == "json" and not site.settings.tls:  # More would fill the client's own pool of connections.
+        reads = min(reads, HTTP1_CALLS - 1)
     reader = await site.reader(client)
     await reader.call("Range", key=site.prefix)
     with _failed(site, site.members[1], "kill"), _failed(site, site.members[2], "kill"), site.outcome.recording():
-        # A login needs a quorum, so a JWT cannot be renewed. HTTP/1.1 would queue the read in the client.
-        if site.settings.tokens != "jwt" and (client != "json" or site.settings.tls):
-            await site.retried("the survivor does not serve", reader.call, "Range", key=site.prefix, serializable=True)
-            async with meanwhile(reader.call("Range", key=site.prefix) for _ in range(reads)):
-                for key in (b"/a", b"/b", b"/c"):
-                    await asyncio.sleep(0.3)
-                    async with within(PROMPT_SECONDS, "a serializable read"):
-                        await reader.call("Range", key=key, serializable=True)
+        await site.retried("the survivor does not serve", reader.call, "Range", key=site.prefix, serializable=True)
+        async with meanwhile(reader.call("Range", key=site.prefix) for _ in range(reads)):
+            for key in (b"/a", b"/b", b"/c"):
+                await asyncio.sleep(0.3)
+                async with within(PROMPT_SECONDS, "a serializable read"):
+                    await reader.call("Range", key=key, serializable=True)
     await site.wait_until_serving(*site.members)
 
 

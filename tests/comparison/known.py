@@ -1,7 +1,7 @@
-"""The failures that this checkout is expected to have. Delete an entry with its fix.
+"""The failures that this checkout is expected to have. With a fix, delete the entry and test its example.
 
 Each entry requires a step, a symptom and the conditions that cause it, so that it hides no other failure.
-`python -m tests.comparison --day NAME` runs its example.
+`python -m tests.comparison --day NAME` runs its example, and `--day known` runs all of them.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ KNOWN: Final = (
         "path=namespace receive_buffer_mib=6; burst client=go count=200 size_bytes=1000000 connections=16 previous=1",
     ),
     Known(
-        "many-uploaders-exhaust-memory",
+        "many-large-calls-exhaust-memory",
         rf"burst: memory of the \w+: \d+ MiB against {RECOMMENDED_MIB}",
         lambda day, step: step.get("connections", 1) > 1 and _megabytes(step) >= 200,
         "path=direct; burst client=go count=500 size_bytes=1000000 connections=16",
@@ -89,7 +89,7 @@ KNOWN: Final = (
     Known(
         "stale-tokens-block-json-clients",
         "stale_tokens: a read with a valid token hangs: ",
-        lambda day, step: day.has_http_proxy and step["client"] == "json" and step["count"] >= 8,
+        lambda day, step: day.has_http_proxy and day.etcd_members and step["client"] == "json" and step["count"] >= 8,
         "path=proxy etcd_members=1 tokens=simple; stale_tokens client=json count=20",
         is_in_proxy=True,
     ),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import multiprocessing
 import os
 import time
@@ -13,6 +14,7 @@ from benchmarks.costs import cpu_seconds, forget_peak, peak_mib, resident_mib
 from tests.comparison.outcomes import Outcome, Usage
 
 _SAMPLE_SECONDS: Final = 0.1
+_SETTLE_SAMPLES: Final = 50
 
 
 class IdleClock:
@@ -31,6 +33,14 @@ class IdleClock:
     def seconds(self) -> float:
         """The idle time so far."""
         return self._samples.value * _SAMPLE_SECONDS
+
+    async def settle(self) -> None:
+        """Wait a few seconds at most for background work, such as a compaction, to finish."""
+        before = self._samples.value
+        for _ in range(_SETTLE_SAMPLES):
+            if self._samples.value > before:
+                return
+            await asyncio.sleep(_SAMPLE_SECONDS)
 
     def _sample(self) -> None:
         while True:

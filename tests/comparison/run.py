@@ -63,6 +63,7 @@ async def _run_steps(day: Day, program: Program, etcd: Path, directory: Path) ->
                 outcomes.append(site.outcome)
                 if not can_continue:
                     break
+                await idle_clock.settle()
     for log in directory.glob("*.log"):  # noqa: ASYNC240
         for line in log.read_text(errors="replace").splitlines():
             outcomes[-1].check(not any(map(line.__contains__, _BUG_MARKERS)), "a server has logged a bug", log.name)
