@@ -192,6 +192,12 @@ async def clean_up(site: Site, client: str, keys: int, readers: int = 0) -> None
         await root.call("Compact", revision=(await root.call("Put", **marker)).header.revision)
         await root.call("Put", key=services)
 
+    async def finish_compacting() -> None:
+        with site.outcome.recording():
+            await root.call("Compact", revision=(await root.call("Put", key=services)).header.revision, physical=True)
+
+    # A compaction continues in the background with pauses, and the next step would be charged for it.
+    site.stack.push_async_callback(finish_compacting)
     site.start_measuring()
     await site.together([*map(expect, watches, (_numbered(jobs, keys), [services])), sweep()])
 

@@ -35,7 +35,7 @@ class IdleClock:
         return self._samples.value * _SAMPLE_SECONDS
 
     async def settle(self) -> None:
-        """Wait a few seconds at most for background work, such as a compaction, to finish."""
+        """Wait a few seconds at most for background work, such as closing connections, to finish."""
         before = self._samples.value
         for _ in range(_SETTLE_SAMPLES):
             if self._samples.value > before:
