@@ -24,19 +24,22 @@ _QUICK_SECONDS: Final = 0.005
 
 async def inject_single_fault(world: World, voters: list[MemberProcess]) -> None:
     """Inject one fault into a cluster of three or more dualmode members, and check its effect. Raises Violation."""
-    rng, leader = world.fork("single fault"), world.leader
-    if not world.plan.single_fault or len(voters) < 3 or world.network.etcd_ids or world.plan.has_autopilot:
+    plan, rng, leader = world.plan, world.fork("single fault"), world.leader
+    if not plan.single_fault or len(voters) < 3 or world.network.etcd_ids or plan.has_autopilot:
         return
     assert leader is not None
-    inject = {
-        "lose a follower": _lose_follower,
-        "stall the leader's disk": _stall_leader_disk,
-        "stop the leader": _stop_leader,
-        "abandon a write": _abandon_write,
-        "elect on slow disks": _elect_on_slow_disks,
-    }[world.plan.single_fault]
-    world.trace.note("single fault", world.plan.single_fault)
-    await inject(world, leader, rng.sample([one for one in voters if one is not leader], len(voters) - 1))
+    inject, is_effect_certain = {
+        "lose a follower": (_lose_follower, True),
+        # A keep-alive needs the disk to clear a checkpoint.
+        "stall the leader's disk": (_stall_leader_disk, not plan.lease_checkpoints),
+        "stop the leader": (_stop_leader, max(plan.delay_seconds, plan.sync_seconds) <= _QUICK_SECONDS),
+        "abandon a write": (_abandon_write, True),
+        # Without pre-votes, Raft's candidates can split the vote for minutes, and more candidates make that likelier.
+        "elect on slow disks": (_elect_on_slow_disks, plan.pre_vote and len(voters) == 3),
+    }[plan.single_fault]
+    if is_effect_certain:
+        world.trace.note("single fault", plan.single_fault)
+        await inject(world, leader, rng.sample([one for one in voters if one is not leader], len(voters) - 1))
 
 
 async def _lose_follower(world: World, leader: MemberProcess, followers: list[MemberProcess]) -> None:
@@ -49,8 +52,6 @@ async def _lose_follower(world: World, leader: MemberProcess, followers: list[Me
 
 async def _stall_leader_disk(world: World, leader: MemberProcess, followers: list[MemberProcess]) -> None:
     """Stall the leader's disk under a write. A keep-alive needs no disk, so it must not wait."""
-    if world.plan.lease_checkpoints:  # A keep-alive may have to clear one.
-        return
     client, disk = MemberClient(world.oracle, leader), leader.node.disk
     lease = await call_promptly(client, "LeaseGrant", pb.LeaseGrantRequest(TTL=1000))
     await trio.sleep(world.plan.election_seconds)  # The leader must then ask a quorum again.
@@ -62,8 +63,6 @@ async def _stall_leader_disk(world: World, leader: MemberProcess, followers: lis
 
 async def _stop_leader(world: World, leader: MemberProcess, followers: list[MemberProcess]) -> None:
     """Shut the leader down gracefully, which must not leave the cluster without one."""
-    if max(world.plan.delay_seconds, world.plan.sync_seconds) > _QUICK_SECONDS:
-        return
     await leader.node.stop()
     if world.leader is None:
         raise Violation(f"{leader.node.name} has shut down without a successor")
@@ -88,8 +87,6 @@ async def _abandon_write(world: World, _: MemberProcess, followers: list[MemberP
 
 async def _elect_on_slow_disks(world: World, leader: MemberProcess, followers: list[MemberProcess]) -> None:
     """Lose the leader while every sync outlasts the election timeout. That only delays the election."""
-    if not world.plan.pre_vote or len(followers) > 2:  # Raft's candidates can then split the vote for minutes.
-        return
     for node in world.nodes.values():
         node.disk.least_sync_seconds = 1.2 * world.plan.election_seconds
     await leader.node.crash(is_power_cut=True)

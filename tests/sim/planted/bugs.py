@@ -522,7 +522,7 @@ FORMER_BUGS: Final = (
         "if self._forcing is None:",
         "if False:",
         mode="program",
-        missed="the operator always ends up forcing the longest log",
+        missed="no seed loses the record of a forcing before a member with a longer log returns",
     ),
     Bug(
         "second-forcing-forgets-the-first",
@@ -530,7 +530,6 @@ FORMER_BUGS: Final = (
         "log_end, own.forcing, secrets",
         "log_end, None, secrets",
         mode="program",
-        missed="no seed forces a cluster twice",
     ),
     Bug(
         "longest-log-never-learns-the-term",

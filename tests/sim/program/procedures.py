@@ -31,6 +31,7 @@ from tests.sim.program.liveness import (
     read_whole_cluster,
 )
 from tests.sim.program.system.kernel import KERNEL
+from tests.sim.program.waits import check_serves_unaided
 from tests.sim.program.world import MOST_MEMBERS, PASSWORD, Machine, World, until
 from tests.sim.trace import Violation
 
@@ -265,7 +266,10 @@ class Operator:
         await self._wait_for_pair(first, _ISOLATION_SECONDS if first.is_wanted else _OBSERVATION_SECONDS)
         self._faults.repair_all()
         first.is_wanted = True
-        await self._keep_down(second, _OBSERVATION_SECONDS)
+        second.is_wanted = False
+        second.crash(is_power_cut=False)
+        await check_serves_unaided(self._world, [one for one in self._world.members if one is not second])
+        second.is_wanted = True
         self._resume_faults()
 
     async def _keep_down(self, machine: Machine, seconds: float) -> None:
