@@ -23,7 +23,7 @@ PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
 NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
-.PHONY: member cluster proxy wheel image release can-compile compile-if-possible test test-slow test-all test-compiled test-image test-platforms test-platforms-long test-python test-released test-lowest lint lint-workflows guard sim sim-planted judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
+.PHONY: member cluster proxy wheel image release can-compile compile-if-possible test test-slow test-all test-compiled test-image test-platforms test-platforms-long test-python test-released test-lowest lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 21
@@ -142,6 +142,12 @@ sim: $(READY_DEV) ## simulate clusters with injected faults, for SEEDS=100 seeds
 
 sim-planted: $(READY_DEV) ## plant former bugs in a copy of the source, and simulate until each is found (ARGS=--list)
 	$(BIN)/python -m tests.sim.planted $(ARGS)
+
+comparison-programs: $(READY_DEV) ## fetch etcd and build the Go client for `make compare` (needs Debian)
+	$(BIN)/python -m tests.comparison.programs
+
+compare: comparison-programs ## compare seeded days with etcd and the last release (ARGS="--minutes 60")
+	$(BIN)/python -m tests.comparison $(ARGS)
 
 judge: $(READY_DEV) ## check linearizability for an hour while members fail (ARGS="--members 1 --seconds 600")
 	$(BIN)/python -m tests.judge $(ARGS)
