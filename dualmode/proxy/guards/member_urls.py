@@ -23,7 +23,7 @@ from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
 from dualmode.proxy.forwarding.refusals import refuse
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
-from dualmode.rpc.gateway.websocket_handshake import wants_websocket
+from dualmode.rpc.gateway.websocket_handshake import scheme_used, wants_websocket
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.method_table import RECEIVED_BYTES
 from dualmode.rpc.resolved_paths import resolved
@@ -82,7 +82,7 @@ def url_used(head: RequestHead, peer: PeerIdentity, listeners: Sequence[Url]) ->
     if named is None:
         is_wildcard = listener.host in ("", "0.0.0.0", "::")  # noqa: S104 - nothing is bound here
         return str(listener._replace(host=socket.gethostname()) if is_wildcard else listener)
-    scheme, default_port = ("https", 443) if peer.is_tls or head.scheme == b"https" else ("http", 80)
+    scheme, default_port = ("https", 443) if peer.is_tls or scheme_used(head) == b"https" else ("http", 80)
     return f"{scheme}://{named[1]}:{named[2] or (listener.port if is_grpc(head) else default_port)}"
 
 

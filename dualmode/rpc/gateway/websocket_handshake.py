@@ -71,10 +71,19 @@ def as_post(head: RequestHead) -> RequestHead:
     return RequestHead(b"POST", head.scheme, head.authority, head.path, kept, head.version)
 
 
+def scheme_used(head: RequestHead) -> bytes:
+    """Return the scheme with which the client reached the request's authority, where a balancer may terminate TLS.
+
+    A page of another origin cannot set these fields: WebSockets have no custom ones, and CORS does not allow them.
+    """
+    is_host_kept = head.get(b"x-forwarded-host") in (None, head.authority)
+    return b"https" if is_host_kept and head.get(b"x-forwarded-proto") == b"https" else head.scheme
+
+
 def is_cross_origin(head: RequestHead) -> bool:
     """Return whether a browser sent the request for a page that this server did not serve."""
     origin = head.get(b"origin")
-    return origin is not None and origin != head.scheme + b"://" + head.authority
+    return origin is not None and origin != scheme_used(head) + b"://" + head.authority
 
 
 def _token_of(head: RequestHead) -> bytes:

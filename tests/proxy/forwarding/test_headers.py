@@ -152,3 +152,12 @@ def test_a_grpc_timeout_is_rounded_up_to_two_significant_digits_or_left_unchange
     Malformed, zero-padded and already round values are left unchanged.
     """
     assert rounded_up(sent) == forwarded
+
+
+@pytest.mark.parametrize(
+    ("origin", "is_kept"), [(b"https://front", True), (b"http://front", False), (b"https://other", False)]
+)
+def test_behind_a_balancer_that_terminates_tls_only_its_own_pages_keep_their_cookie(origin: bytes, is_kept: bool):
+    cookie = (b"cookie", b"token=a")
+    head = RequestHead(b"GET", b"http", b"front", b"/", ((b"x-forwarded-proto", b"https"), (b"origin", origin), cookie))
+    assert (cookie in http_request(head, PeerIdentity("192.0.2.1:1", False))) == is_kept

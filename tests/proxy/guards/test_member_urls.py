@@ -26,6 +26,7 @@ from tests.rpc.fake_link import FakeLink
 
 PLAIN, TLS, UNIX = PeerIdentity("192.0.2.1:1", False), PeerIdentity("192.0.2.1:1", True), PeerIdentity("", False)
 GRPC = ((b"content-type", b"application/grpc"),)
+VIA_TLS = ((b"x-forwarded-proto", b"https"),)
 LISTENERS = [parse_url(url) for url in ("unix:///run/p", "http://192.0.2.9:1", "https://0.0.0.0:2")]
 KINDS = {"namespace": "--namespace=ns/", "read-only": "--proxy=readonly", "mapped": "--user-credentials={users}"}
 LIST = "/v3/cluster/member/list"
@@ -39,6 +40,9 @@ LIST = "/v3/cluster/member/list"
         (b"http", b"[::1]:9", GRPC, TLS, "https://[::1]:9"),
         (b"https", b"front", GRPC, TLS, "https://front:2"),
         (b"https", b"front", (), TLS, "https://front:443"),
+        (b"http", b"front", VIA_TLS, PLAIN, "https://front:443"),
+        (b"http", b"front:9", (*VIA_TLS, (b"x-forwarded-host", b"front:9")), PLAIN, "https://front:9"),
+        (b"http", b"back:1", (*VIA_TLS, (b"x-forwarded-host", b"front:9")), PLAIN, "http://back:1"),
         (b"http", b"#initially=[a:1;b:1]", GRPC, PLAIN, "http://192.0.2.9:1"),
         (b"https", b"", GRPC, TLS, "https://{hostname}:2"),
         (b"http", b"localhost", GRPC, UNIX, "unix:///run/p"),
