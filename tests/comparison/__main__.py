@@ -50,8 +50,8 @@ def _compare(day: Day, oracles: list[Program], etcd: Path, directory: Path, judg
 
 @click.command(help=__doc__, context_settings={"show_default": True})
 @click.option("--first", default=0, help="The first seed.")
-@click.option("--seeds", default=9, help="The number of seeds.")
-@click.option("--minutes", type=float, help="Start new seeds for this long, instead of counting them.")
+@click.option("--seeds", type=click.IntRange(1), default=9, help="The number of seeds.")
+@click.option("--minutes", type=click.FloatRange(0, min_open=True), help="Start new seeds for this long instead.")
 @click.option("--day", "texts", multiple=True, help="A day's text, the name of an expected failure, or `known`.")
 @click.option("--oracle", "names", multiple=True, default=("etcd", LAST_RELEASE), help="etcd or a commit; repeatable.")
 @click.option("--etcd", type=click.Path(path_type=Path, resolve_path=True), default=ETCD, help="The etcd executable.")

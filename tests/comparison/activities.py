@@ -13,6 +13,7 @@ from statistics import median
 from typing import Any, Final
 
 from benchmarks.costs import disk_mib, resident_mib
+from dualmode.api import etcdserverpb as pb
 from tests.comparison.clients import Client, Receive
 from tests.comparison.growth import check_growth
 from tests.comparison.outcomes import CallError
@@ -222,6 +223,23 @@ async def sessions(site: Site, client: str, leases: int) -> None:
     site.outcome.check({one.response_delete_range.deleted for one in result.responses} == {3}, "Txn deletes wrong keys")
 
 
+async def expiry(site: Site, client: str, ttl_seconds: int) -> None:
+    """Renew a lease once and abandon it. Its key may outlast the TTL by a tenth of the day's timeout."""
+    reader, writer = await site.reader(client), await site.writer()
+    events = await reader.watch(key=site.prefix)
+    lease = await writer.call("LeaseGrant", TTL=ttl_seconds)
+    await writer.call("Put", key=site.prefix, lease=lease.ID)
+    await events()
+    await asyncio.sleep(1)  # The renewal must move the expiry past a server's next check.
+    renew, sent_at = await writer.stream("LeaseKeepAlive"), time.monotonic()
+    async with within(site.settings.timeout_seconds, "LeaseKeepAlive"):
+        await renew(pb.LeaseKeepAliveRequest(ID=lease.ID))
+    async with within(lease.TTL + site.settings.timeout_seconds / 10, "the expiry of a lease"):
+        received = await events()
+    site.outcome.check([event.type == event.DELETE for event in received] == [True], "Watch returns wrong events")
+    site.outcome.check(time.monotonic() - sent_at >= lease.TTL, "a lease expires early")
+
+
 async def stale_tokens(site: Site, client: str, count: int) -> None:
     """Read beside clients whose simple tokens are from before a restore, and name an index that is yet to come."""
     stale, reader = await _connected(site, site.reader, client, 1), await site.reader(client)
@@ -276,5 +294,5 @@ async def steady(site: Site, client: str, seconds: int, per_second: int) -> None
 
 ACTIVITIES: Final = {
     function.__name__: function
-    for function in (burst, watchers, locks, queue, clean_up, sessions, stale_tokens, steady)
+    for function in (burst, watchers, locks, queue, clean_up, sessions, expiry, stale_tokens, steady)
 }

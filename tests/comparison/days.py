@@ -17,6 +17,14 @@ PROXIES: Final = {
     "tcp": ("--mode=tcp",),
 }
 PATHS: Final = ("direct", "haproxy", "nginx", *PROXIES)
+#: The settings and arguments that are not numbers.
+_CHOICES: Final = {
+    "path": PATHS,
+    "tokens": ("simple", "jwt"),
+    "client": ("go", "grpcio", "json"),
+    "faults": ("kill", "freeze", "partition"),
+    "volume": ("empty", "older", "foreign"),
+}
 
 
 @dataclass(frozen=True)
@@ -69,10 +77,9 @@ class Day:
     def parse(cls, text: str) -> Day:
         """Return the day that `text` describes. Raises TypeError or ValueError if it is malformed."""
         first, *steps = (part.split() for part in text.split(";"))
-        settings = Settings(**_values(first))
-        if settings.path not in PATHS or settings.tokens not in ("", "simple", "jwt") or not steps:
-            raise ValueError(f"a day needs a step, a path out of {', '.join(PATHS)}, and simple, jwt or no tokens")
-        return cls(settings, tuple(Step(name, _values(words)) for name, *words in steps))
+        if not steps or not all(steps):
+            raise ValueError("a day has the form `SETTINGS; STEP; STEP`, with at least one step")
+        return cls(Settings(**_values(first)), tuple(Step(name, _values(words)) for name, *words in steps))
 
     def __str__(self) -> str:
         defaults = asdict(Settings(path=""))
@@ -85,7 +92,17 @@ def _words(values: Mapping[str, Any]) -> list[str]:
 
 
 def _values(words: Iterable[str]) -> dict[str, Any]:
-    return {name: int(value) if value.isdigit() else value for name, value in (word.split("=") for word in words)}
+    return {name: _value(name, text) for name, _, text in (word.partition("=") for word in words)}
+
+
+def _value(name: str, text: str) -> int | str:
+    if name not in _CHOICES:
+        if not text.isdigit():
+            raise ValueError(f"expected NAME=NUMBER or one of {'=, '.join(_CHOICES)}=, but found {name}={text}")
+        return int(text)
+    if not set(text.split(",") if name == "faults" else [text]) <= set(_CHOICES[name]):
+        raise ValueError(f"the choices for {name} are {', '.join(_CHOICES[name])}")
+    return text
 
 
 def draw(seed: int) -> Day:
@@ -111,6 +128,8 @@ def draw(seed: int) -> Day:
     rng.shuffle(steps)
     if members == 3 and not etcd_members:
         steps.append(_outage(rng))
+    if rng.random() < 0.5:
+        steps.insert(0, _step(rng, "expiry", client=_CLIENTS, ttl_seconds=[4]))
     return Day(settings, tuple(steps))
 
 

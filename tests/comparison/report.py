@@ -48,6 +48,8 @@ def judge(day: Day, here: Sequence[Outcome], oracles: Mapping[str, Sequence[Outc
     ]
     if skipped := day.steps[len(here) - 1 :]:
         report.lines.append(f"  not run: {'; '.join(map(str, skipped))}")
+        if not report.expected and not report.unexpected:
+            report.unexpected.append("a failure that all programs share has cut the day short")
     return report
 
 

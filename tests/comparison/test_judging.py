@@ -83,6 +83,19 @@ def test_a_call_hangs_only_once_the_others_have_stopped_succeeding(monkeypatch: 
     assert asyncio.run(run()) == ["done", "done", "done", "Put hangs"]
 
 
+@pytest.mark.parametrize(
+    "text", ["tls=false; locks", "; locks client=goo", "; failovers faults=kill,frees", "; locks;"]
+)
+def test_a_mistyped_day_is_refused(text: str) -> None:
+    with pytest.raises(ValueError, match=r"NUMBER|choices|form"):
+        Day.parse(text)
+
+
+def test_a_day_that_no_program_finishes_does_not_pass() -> None:
+    report = compare(failing("a"), failing("a"), failing("a"), "; locks; burst")
+    assert report.unexpected == ["a failure that all programs share has cut the day short"]
+
+
 def test_an_oracle_that_does_not_start_excuses_nothing() -> None:
     report = judge(Day.parse("; locks"), [Outcome(), failing("a")], {"etcd": [failing("a")]}, False)
     assert report.unexpected == ["locks: Put fails, unlike etcd", "etcd did not start"]
