@@ -64,8 +64,10 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=0, help="first seed (default 0)")
     parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)), help="processes (default: all cores)")
     parser.add_argument("--until-failure", action="store_true", help="stop at the first seed that fails")
-    parser.add_argument("--log", default="error", help="with --seed, the log level of the members (default: error)")
+    parser.add_argument("--log", choices=log.LEVELS, default="error", help="the members' log level (default: error)")
     arguments = parser.parse_args()
+    if min(arguments.seeds, arguments.jobs) < 1:
+        parser.error("--seeds and --jobs must be at least 1")
     log.configure(arguments.log, "console")
     modes = [arguments.mode] if arguments.mode else list(MODES)
     if arguments.seed is not None:

@@ -198,6 +198,7 @@ class MemberClient:
     async def watch(self, request: Any, on_response: Callable[[Any], None]) -> object:
         """See `healthy.Server`."""
         stream = ClientStream(self._process, lambda message: on_response(pb.WatchResponse.FromString(message)))
+        stream.metadata.has_leader = True
         stream.request(request)
         await stream.serve("Watch")
         await trio.lowlevel.checkpoint()  # The stream's own scope can absorb the caller's cancellation.

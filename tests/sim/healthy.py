@@ -41,7 +41,7 @@ class Server(Protocol):
         """Make one attempt at a call. Raises its `RpcError`, or `ConnectionError` if there is no response."""
 
     async def watch(self, request: Any, on_response: Callable[[Any], None]) -> object:
-        """Send a request on a new watch stream, pass on its responses, and return the reason why it has ended."""
+        """Send a request on a new stream that requires a leader, pass on its responses, and return why it has ended."""
 
 
 async def call_promptly(server: Server, method: str, request: Any) -> Any:
@@ -158,6 +158,8 @@ class HealthyPhase:
         lease = await call_promptly(self._any(), "LeaseGrant", pb.LeaseGrantRequest(TTL=_SHORT_TTL_SECONDS))
         await self._put(self._any(), key, lease.ID)
         if self._rng.random() < 0.5:
+            # An immediate renewal would leave the lease due at the same check.
+            await trio.sleep_until(earliest_start + _EXPIRY_INTERVAL_SECONDS)
             earliest_start, _ = await self._renew(self._any(), lease)
         due_seconds = lease.TTL / self._slowest + _EXPIRY_INTERVAL_SECONDS
         await self._wait_for_watches("the expiry of a lease", lambda watch: key in watch.deleted_at, due_seconds)

@@ -54,6 +54,7 @@ AIMED_FAULTS = (
 #: The faults of `single_faults.py`.
 SINGLE_FAULTS = (
     "lose a follower",
+    "lose a read index",
     "stall the leader's disk",
     "stop the leader",
     "abandon a write",

@@ -30,6 +30,7 @@ async def inject_single_fault(world: World, voters: list[MemberProcess]) -> None
     assert leader is not None
     inject, is_effect_certain = {
         "lose a follower": (_lose_follower, True),
+        "lose a read index": (_lose_read_index, True),
         # A keep-alive needs the disk to clear a checkpoint.
         "stall the leader's disk": (_stall_leader_disk, not plan.lease_checkpoints),
         "stop the leader": (_stop_leader, max(plan.delay_seconds, plan.sync_seconds) <= _QUICK_SECONDS),
@@ -50,6 +51,13 @@ async def _lose_follower(world: World, leader: MemberProcess, followers: list[Me
         await call_promptly(MemberClient(world.oracle, process), "Range", pb.RangeRequest(key=_PUT.key))
 
 
+async def _lose_read_index(world: World, leader: MemberProcess, followers: list[MemberProcess]) -> None:
+    """Drop a follower's messages for a moment. Its read must ask the leader again instead of timing out."""
+    world.network.cut(followers[0].node.member_id, leader.node.member_id)
+    world.network.later(_POLL_SECONDS, world.network.heal)
+    await call_promptly(MemberClient(world.oracle, followers[0]), "Range", pb.RangeRequest(key=_PUT.key))
+
+
 async def _stall_leader_disk(world: World, leader: MemberProcess, followers: list[MemberProcess]) -> None:
     """Stall the leader's disk under a write. A keep-alive needs no disk, so it must not wait."""
     client, disk = MemberClient(world.oracle, leader), leader.node.disk
@@ -62,11 +70,17 @@ async def _stall_leader_disk(world: World, leader: MemberProcess, followers: lis
 
 
 async def _stop_leader(world: World, leader: MemberProcess, followers: list[MemberProcess]) -> None:
-    """Shut the leader down gracefully, which must not leave the cluster without one."""
+    """Shut the leader down gracefully. It must have a successor, which lets an inherited lease expire on time."""
+    client, plan = MemberClient(world.oracle, followers[0]), world.plan
+    lease = await call_promptly(client, "LeaseGrant", pb.LeaseGrantRequest(TTL=2))
     await leader.node.stop()
     if world.leader is None:
         raise Violation(f"{leader.node.name} has shut down without a successor")
-    await call_promptly(MemberClient(world.oracle, followers[0]), "Put", _PUT)
+    await call_promptly(client, "Put", _PUT)
+    # A new leader restarts the TTL, and adds up to two election timeouts.
+    await trio.sleep((lease.TTL + 2 * plan.election_seconds) / (1 - plan.clock_drift) + PROMPT_SECONDS)
+    if lease.ID in world.oracle.state.leases:
+        raise Violation(f"no fault explains that a lease of {lease.TTL} s still exists long after a leader change")
 
 
 async def _abandon_write(world: World, _: MemberProcess, followers: list[MemberProcess]) -> None:

@@ -85,7 +85,7 @@ class ServerClient:
 
     async def watch(self, request: Any, on_response: Callable[[Any], None]) -> object:
         """See `healthy.Server`."""
-        stream = await self._client.cluster.stream(WATCH, _metadata_of(self.identity))
+        stream = await self._client.cluster.stream(WATCH, (*_metadata_of(self.identity), ("hasleader", "true")))
         try:
             stream.send(request.SerializeToString())
             while (message := await stream.receive()) is not None:
