@@ -194,8 +194,8 @@ def _open_file(path: str, rotation: Rotation | None) -> TextIO:
     def log_error(message: str, **fields: object) -> None:
         get("server").error(message, **fields)
 
-    is_device_or_pipe = os.path.exists(path) and not os.path.isfile(path)
-    if rotation is None or is_device_or_pipe:
+    is_stream = path.startswith(("/dev/std", "/dev/fd/", "/proc/"))  # It may be redirected to a file.
+    if rotation is None or is_stream or (os.path.exists(path) and not os.path.isfile(path)):
         return LogFile(path, log_error)
     os.makedirs(os.path.dirname(path) or ".", exist_ok=True)  # etcd does so only for a rotated log.
     return RotatingLogFile(path, log_error, rotation)

@@ -57,6 +57,8 @@ class RotatingLogFile(LogFile):
         self._rotation = rotation
         self._thread_lock = threading.RLock()
         self._retry_at = 0.0
+        with suppress(OSError):  # Logging is not set up yet. The next rotation reports the error.
+            self._prune()
 
     def write(self, text: str) -> int:
         """Write and flush `text`, and rotate the file if it is full. Raises OSError if the write fails."""
@@ -94,6 +96,15 @@ class RotatingLogFile(LogFile):
         # Compressing takes seconds. If the process exits meanwhile, the next rotation repeats the work.
         threading.Thread(target=self._clean_up, name="log rotation", daemon=True).start()
 
+    def _prune(self) -> list[Path]:
+        """Delete the rotated files that are no longer kept, and return the others. Raises OSError."""
+        times = self._rotation.rotation_times(self._path, self._path.parent.iterdir())
+        kept = self._rotation.kept(times.values(), time.time())
+        for file, rotated_at in times.items():
+            if rotated_at not in kept:
+                file.unlink()
+        return [file for file, rotated_at in times.items() if rotated_at in kept]
+
     def _clean_up(self) -> None:
         """Delete the rotated files that are no longer kept, and compress the others."""
         import fcntl
@@ -103,12 +114,8 @@ class RotatingLogFile(LogFile):
             try:
                 with suppress(OSError):
                     fcntl.flock(directory, fcntl.LOCK_EX)  # One thread of one worker cleans up at a time.
-                times = self._rotation.rotation_times(self._path, self._path.parent.iterdir())
-                kept = self._rotation.kept(times.values(), time.time())
-                for file in sorted(times):  # Oldest first, so that deletions free the space for compressing.
-                    if times[file] not in kept:
-                        file.unlink()
-                    elif self._rotation.compresses and file.suffix != ".gz":
+                for file in self._prune():
+                    if self._rotation.compresses and file.suffix != ".gz":
                         _compress(file)
             finally:
                 os.close(directory)

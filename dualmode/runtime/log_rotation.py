@@ -59,13 +59,15 @@ def parse_rotation(text: str) -> tuple[Rotation, list[str]]:
         raise ValueError('invalid log rotation config: expected an object, such as {"maxsize": 100}')
     values = DEFAULTS | {key.lower(): value for key, value in given.items() if value is not None}
     for key, default in DEFAULTS.items():
-        if type(values[key]) is not type(default) or values[key] < 0:
-            expected = "true or false" if isinstance(default, bool) else "an integer of at least 0"
+        if type(values[key]) is not type(default):
+            expected = "true or false" if isinstance(default, bool) else "an integer"
             raise ValueError(f"invalid log rotation config: {key} must be {expected}")
+    if values["maxsize"] < 0:
+        raise ValueError("invalid log rotation config: maxsize must not be negative")
     rotation = Rotation(
         max_size_bytes=(values["maxsize"] or DEFAULTS["maxsize"]) * 1024 * 1024,
-        max_age_seconds=values["maxage"] * 24 * 3600,
-        max_files=values["maxbackups"],
+        max_age_seconds=max(0, values["maxage"]) * 24 * 3600,
+        max_files=max(0, values["maxbackups"]),
         uses_local_time=bool(values["localtime"]),
         compresses=bool(values["compress"]),
     )

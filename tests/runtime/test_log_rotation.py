@@ -85,7 +85,7 @@ def test_forked_workers_share_a_log(tmp_path):
     assert sorted(record["number"] for record in records(tmp_path)) == sorted(2 * list(range(1500)))
 
 
-@pytest.mark.parametrize("settings", ["{maxsize: 1}", "[]", '{"maxsize": "1"}', '{"maxage": -1}', '{"compress": 1}'])
+@pytest.mark.parametrize("settings", ["{maxsize: 1}", "[]", '{"maxsize": "1"}', '{"maxsize": -1}', '{"compress": 1}'])
 def test_invalid_settings_are_refused(tmp_path, settings, capsys):
     assert write_log(tmp_path / "m.log", settings, 0) == 2
     assert "log rotation config" in capsys.readouterr().err
@@ -94,3 +94,17 @@ def test_invalid_settings_are_refused(tmp_path, settings, capsys):
 def test_a_misspelt_key_is_reported(tmp_path):
     write_log(tmp_path / "m.log", '{"maxbackup": 1}', 0)
     assert "did you mean maxbackups" in records(tmp_path)[0]["msg"]
+
+
+def test_a_start_applies_the_limits_and_takes_a_negative_one_as_none(tmp_path):
+    """On a full disk, the log would never reach its next rotation."""
+    (tmp_path / "m-2001-01-01T00-00-00.000.log").touch()
+    assert write_log(tmp_path / "m.log", '{"maxage": 7, "maxbackups": -1}', 0) == 0
+    assert [file.name for file in tmp_path.iterdir()] == ["m.log"]
+
+
+def test_a_redirected_stream_is_not_rotated(tmp_path):
+    with (tmp_path / "out").open("a") as stream:
+        write_log(f"/dev/fd/{stream.fileno()}", '{"maxsize": 1}', 600)
+    assert [file.name for file in tmp_path.iterdir()] == ["out"]
+    assert len(records(tmp_path)) == 600
