@@ -350,3 +350,13 @@ def test_an_invalid_recipient_is_refused_with_its_line(member, tmp_path, capsys,
     assert f"{recipients}, line 2: " in error
     assert str(secret) not in error
     assert backups_in(tmp_path / "b") == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("minimum", "revision"), [(5000, 5000), (50, 102)])
+def test_a_restore_raises_the_revision_by_the_bump_or_to_the_minimum(member, tmp_path, capsys, minimum, revision):
+    assert run_backup("take", tmp_path / "b", "--endpoints", member.url) == 0
+    restore = ("restore", tmp_path / "b", f"--minimum-revision={minimum}", "--data-dir", tmp_path / "restored")
+    assert run_backup(*restore) != 0
+    assert run_backup(*restore, "--bump-revision=100", "--mark-compacted") == 0
+    assert f"up to revision {revision} " in capsys.readouterr().err

@@ -118,11 +118,18 @@ def restore_snapshot(
     initial_advertise_peer_urls: str,
     mark_compacted: bool,
     initial_memory_map_size: int,
+    minimum_revision: int,
     **plan: Any,
 ) -> None:
     file = _one_file("restore", words)
     if bool(plan["bump_revision"]) != mark_compacted:
         raise bad_arguments("--bump-revision and --mark-compacted must be used together")
+    if minimum_revision:
+        if not mark_compacted:
+            raise bad_arguments("--minimum-revision needs --bump-revision and --mark-compacted")
+        from dualmode.backups.verification import newest_revision_in  # slow to import
+
+        plan["bump_revision"] = max(plan["bump_revision"], minimum_revision - newest_revision_in(file))
     try:
         cluster: Mapping[str, Any] = parse_initial_cluster(initial_cluster)
         urls = parse_urls(initial_advertise_peer_urls)
@@ -209,6 +216,13 @@ def restore_command(needs_data_dir: bool = False) -> Command:
             number(
                 "bump-revision",
                 "Increase the latest revision by this amount. Requires --mark-compacted.",
+                0,
+                0,
+                _MAX_BUMP,
+            ),
+            number(
+                "minimum-revision",
+                "Increase --bump-revision as far as is needed to reach this revision.",
                 0,
                 0,
                 _MAX_BUMP,
