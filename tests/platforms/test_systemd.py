@@ -63,6 +63,7 @@ def test_the_manuals_cluster_is_secure_and_survives_a_reboot_and_the_loss_of_all
         machine.boot()
     check_service(enclosure, addresses)
 
+    m1.run(f"install -m 644 /dev/null {BACKUPS}/copied-by-root")
     take_backup(m1)
     assert m1.run(f"cd {BACKUPS}; {AS_EXPORTER} find -type f -readable") == "./backup.prom"
     for machine in cluster:
