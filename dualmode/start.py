@@ -116,12 +116,12 @@ def _apply_packaged_data_dir(loaded: Loaded) -> None:
     if default is None or source.kind == "flag":
         return
     packaged, configured = Path(default.text), data_dir(loaded.values, loaded.command)
-    is_configured = bool(loaded.values["data-dir"]) or os.path.exists(configured)
-    if is_configured:
-        # A directory that this user cannot even see was not written by this member.
-        if not (os.path.exists(packaged) and datadir.read_listing(packaged).has_member_data):
-            return
-        if os.path.exists(configured) and configured.samefile(packaged):
+    exists = os.path.exists(configured)
+    is_configured = bool(loaded.values["data-dir"]) or exists
+    not_used = f"the data dir {configured} ({source}) is not used"
+    # A directory that this user cannot even see was not written by this member.
+    if is_configured and os.path.exists(packaged) and datadir.read_listing(packaged).has_member_data:
+        if exists and configured.samefile(packaged):
             return
         if datadir.read_listing(configured).has_member_data:
             raise StartError(
@@ -129,8 +129,17 @@ def _apply_packaged_data_dir(loaded: Loaded) -> None:
                 "data: move the outdated one aside, or select one with the flag --data-dir"
             )
         loaded.notices.append(
-            f"the data dir {configured} ({source}) is not used, because this member's data is in {packaged}. "
-            f"To use it, stop the member and move the contents of {packaged} to {configured}"
+            f"{not_used}, because this member's data is in {packaged}. "
+            "Remove the setting, or stop the member and move its data; see docs/upgrading.md"
+        )
+    elif is_configured:
+        if exists or os.getcwd() != "/" or os.path.exists(configured.parts[0]):
+            return
+        # A unit cannot write to the root directory, and a container loses what it writes there.
+        loaded.notices.append(f"{not_used}, because it is relative; using {packaged}. Set an absolute path")
+    if os.path.exists(packaged / datadir.MARKER):
+        raise StartError(
+            f"the default data dir {packaged} is inside a member's data: pass --data-dir {packaged.parent}"
         )
     loaded.override(default)
 

@@ -29,6 +29,7 @@ from dualmode.errors import ConfigError, StartError
 from dualmode.urls import Url
 
 _USER: Final = "dualmode"
+_ROOT: Final = (0, 0)
 #: The working directory of etcd's image. In this image it exists only if a volume is mounted there.
 _ETCD_WORKING_DIRECTORY: Final = Path("/var/lib/etcd")
 
@@ -49,14 +50,15 @@ def run() -> None:
         for variable in packaged.VARIABLES:
             os.environ.pop(variable, None)
     directory = None if command in main.TOOLS else _member_data_dir(command, arguments)
-    if os.geteuid() == 0:
-        if directory is not None:
-            owner = next(path for path in (directory, *directory.parents) if os.path.exists(path)).stat()
-            _change_user(owner.st_uid, owner.st_gid)
-        elif not is_etcd:
-            account = pwd.getpwnam(_USER)
-            _change_user(account.pw_uid, account.pw_gid)
-    main.console(_run_with_health_socket)
+    account = pwd.getpwnam(_USER)
+    if (os.geteuid(), os.getegid()) == (0, account.pw_gid):  # the image's USER, which `--user root` would replace
+        if directory is None:
+            owner = _ROOT if is_etcd else (account.pw_uid, account.pw_gid)
+        else:
+            data = directory / "member"
+            owner = _ROOT if is_etcd and not os.path.exists(data) else _owner_of(data)
+        _change_user(*owner)
+    main.console(_run_server)
 
 
 def _member_data_dir(command: str, arguments: Sequence[str]) -> Path | None:
@@ -65,20 +67,36 @@ def _member_data_dir(command: str, arguments: Sequence[str]) -> Path | None:
     if loaded.command == "proxy":
         return None
     configured = data_dir(loaded.values, loaded.command)
-    is_misplaced = not configured.is_absolute() and not os.path.exists(configured) and os.getcwd() == "/"
-    if is_misplaced and _ETCD_WORKING_DIRECTORY.is_dir():
+    base = _ETCD_WORKING_DIRECTORY if os.getcwd() == "/" else Path.cwd()
+    if not configured.is_absolute() and not os.path.exists(configured) and _is_on_a_volume(base / configured):
         # etcd would store the data on this volume. The packaged default yields to a directory that exists.
         with suppress(OSError):  # A read-only volume is not meant for data.
-            (_ETCD_WORKING_DIRECTORY / configured).mkdir(mode=0o700, parents=True, exist_ok=True)
-            os.chdir(_ETCD_WORKING_DIRECTORY)
+            owner = _owner_of(base / configured)
+            (base / configured).mkdir(mode=0o700, parents=True, exist_ok=True)
+            os.chdir(base)
+            os.chown(configured, *owner)
     with suppress(ConfigError, StartError):  # The start reports these.
         start.choose(loaded)
     return data_dir(loaded.values, loaded.command).absolute()
 
 
+def _owner_of(path: Path) -> tuple[int, int]:
+    """Return the user and group of `path`, or of the directory in which it would be created."""
+    status = next(one for one in (path, *path.parents) if os.path.exists(one)).stat()
+    return status.st_uid, status.st_gid
+
+
+def _is_on_a_volume(path: Path) -> bool:
+    """Return whether `path` is below a mount point other than the root."""
+    path = path.resolve()
+    return any(map(os.path.ismount, (path, *path.parents)[:-1]))
+
+
 def _change_user(user_id: int, group_id: int) -> None:
     """Give up root for another user, and keep the groups that the container was given."""
     if user_id == 0:
+        with suppress(OSError):
+            os.setgid(0)
         return
     try:
         os.setgroups([group for group in os.getgroups() if group != 0])
@@ -92,8 +110,12 @@ def _change_user(user_id: int, group_id: int) -> None:
     os.environ["HOME"] = "/nonexistent"  # Root's home is no longer readable.
 
 
-def _run_with_health_socket(settings: MemberSettings | ProxySettings) -> int:
+def _run_server(settings: MemberSettings | ProxySettings) -> int:
     """Run a server that also serves the health check, where that is possible."""
+    if isinstance(settings, MemberSettings) and not _is_on_a_volume(settings.data_dir / "member"):
+        from dualmode.runtime.log import log  # slow to import, and not needed by tools
+
+        log.warning(f"the data dir {settings.data_dir} is not on a volume, so its data is lost with this container")
     has_workers = isinstance(settings, ProxySettings) and settings.workers > 1  # They cannot share a Unix socket.
     with suppress(OSError):
         path = socket_path()

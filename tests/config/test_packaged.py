@@ -73,7 +73,7 @@ def test_a_member_keeps_the_data_that_it_stored_while_its_setting_was_hidden(sou
     choice = start(source, data_dir=directory)
     assert choice.settings.data_dir == Path("data/member")
     [notice] = choice.notices
-    assert f"move the contents of data/member to {directory}" in notice
+    assert "this member's data is in data/member" in notice
 
 
 def test_data_in_both_directories_needs_a_flag():
@@ -99,3 +99,23 @@ def test_each_hidden_setting_is_named_without_its_value():
         "DUALMODE_MAX_WALS overrides member.yml line 2, max-wals",
         "--name overrides ETCD_NAME",
     ]
+
+
+def test_a_relative_data_dir_is_not_created_in_the_root_directory(tmp_path, monkeypatch):
+    """There it would be lost with the container. A path that leads into a mounted volume is used."""
+    monkeypatch.chdir("/")
+    mounted = (tmp_path / "own").relative_to("/")
+    for given, used in (("not-mounted.etcd", tmp_path), (mounted, mounted)):
+        choice = choose(load("", [], {"DUALMODE_DEFAULT_DATA_DIR": str(tmp_path), "ETCD_DATA_DIR": str(given)}))
+        assert (choice.settings.data_dir, len(choice.notices)) == (used, given != used)
+
+
+def test_no_empty_member_is_created_inside_another_members_data():
+    add_data("data")
+    with pytest.raises(StartError, match="--data-dir data"):
+        start()
+
+
+def test_a_default_advertised_url_beside_other_listeners_is_reported():
+    [notice] = start(listen_client_urls="http://0.0.0.0:4001").notices
+    assert "--advertise-client-urls" in notice

@@ -43,6 +43,7 @@ ETCD_SERVICES = {
     "shell": {"command": ["/bin/sh", "-c", f"exec etcd {URL_FLAGS} --data-dir /data"], "volumes": ["data:/data"]},
     "variables": {"environment": [*URL_VARIABLES, "ETCD_DATA_DIR=/etcd-data"], "volumes": ["./data:/etcd-data"]},
     "working-directory": {"environment": URL_VARIABLES, "volumes": ["data:/var/lib/etcd"]},
+    "own-working-directory": {"working_dir": "/etcd-data", "volumes": ["data:/etcd-data"]},
     "file": {"environment": ["ETCD_CONFIG_FILE=/etcd.yml"], "volumes": ["./etcd.yml:/etcd.yml:ro", "data:/var/etcd"]},
 }
 
@@ -139,7 +140,22 @@ def test_a_member_whose_data_dir_was_ignored_keeps_its_keys_after_the_upgrade(ho
         host.run(f"podman rm --force etcd; {run} dualmode")
         assert host.wait_for("etcdctl get hello") == "hello\nworld"
         assert "(ETCD_DATA_DIR) is not used" in host.run("podman logs etcd 2>&1")
-    host.run(MANUAL["The image of 0.3.0 and earlier"])
+    script = MANUAL["The image of 0.3.0 and earlier"]
+    assert "not on a volume" in host.attempt(script.replace("/etcd-data", "/typo")).stdout
+    host.run(script)
     host.run(f"podman rm --volumes etcd; {run} dualmode")
     assert host.wait_for("etcdctl get hello") == "hello\nworld"
     assert "ETCD_DATA_DIR" not in host.run("podman logs etcd 2>&1")
+
+
+def test_root_is_kept_on_request_and_for_data_that_root_has_written(host):
+    host.run("mkdir tls; podman run --user root -v ./tls:/tls dualmode certs create --dir /tls")
+    for user, command in (("--user root", "put hello world"), ("", "get hello | grep world")):
+        host.run(f"podman run -d --replace --name etcd --network host {user} -v data:/data dualmode --data-dir /data")
+        host.wait_for(f"etcdctl {command}")
+        assert host.run("podman exec etcd stat -c %U /proc/1") == "root"
+
+
+def test_a_member_warns_if_its_data_is_on_no_volume(host):
+    host.run("podman run -d --name etcd dualmode --data-dir /dta")
+    host.wait_for("podman logs etcd 2>&1 | grep '/dta is not on a volume'")
