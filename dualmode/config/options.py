@@ -484,7 +484,8 @@ GROUPS: Final = (
                    "Allow clients to send keepalive pings while they have no active call.", PROXY, "3.5"),
             Option("advertise-client-url", LIST, "",
                    "URLs or host:port addresses that the proxy returns from MemberList instead of the members. If "
-                   "empty, MemberList is forwarded.", PROXY, etcd_default="127.0.0.1:23790"),
+                   "empty, MemberList is forwarded; with --namespace, --proxy readonly or --user-credentials, it "
+                   "lists the URL that the client used for each member.", PROXY, etcd_default="127.0.0.1:23790"),
             Option("resolver-prefix", TEXT, "",
                    "Key prefix under which the proxy registers --advertise-client-url for service discovery. "
                    "Requires --resolver-ttl.", PROXY, keeps_spaces=True),
