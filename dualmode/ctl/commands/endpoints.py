@@ -32,7 +32,10 @@ async def endpoints_of(session: Session, cluster: bool) -> list[str]:
     if not cluster:
         return session.endpoints
     async with session.client() as etcd:
-        return [url for member in (await etcd.members()).members for url in member.clientURLs]
+        urls = [url for member in (await etcd.members()).members for url in member.clientURLs]
+    if len(set(urls)) < len(urls):
+        session.warn("several members list the same URL, such as a proxy's, so --cluster does not reach each of them")
+    return urls
 
 
 async def _query_each(

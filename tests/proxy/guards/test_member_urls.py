@@ -11,11 +11,13 @@ import grpc
 import httpx
 import pytest
 
+import dualmode
 from dualmode.api.descriptors import POOL
 from dualmode.api.methods import ROWS
 from dualmode.edge.mux import FixedRoute
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import PeerIdentity
+from dualmode.main import main
 from dualmode.proxy.guards.member_urls import GRPC_RESPONSES, MemberUrlGuard, url_used
 from dualmode.urls import parse_url
 from tests.interop.grpc_client import Client, connect, error_of
@@ -148,3 +150,11 @@ def test_the_advertised_url_is_listed_if_there_is_one(tmp_path, etcd, certificat
 def test_a_plain_proxy_lists_the_members(tmp_path, etcd):
     with start_proxy(tmp_path, etcd.url) as proxy, connect(proxy) as client:
         assert client.MemberList().members[0].clientURLs == [etcd.url]
+
+
+@pytest.mark.slow
+def test_ctl_warns_that_a_cluster_command_does_not_reach_each_member(tmp_path, certificates, capsys):
+    with dualmode.Cluster(2) as cluster, proxy_of("namespace", tmp_path, cluster.members[0], certificates) as proxy:
+        for url in (cluster.members[0].url, proxy.url):
+            assert main(["ctl", "--endpoints", url, "endpoint", "status", "--cluster"], {}) == 0
+            assert ("does not reach each" in capsys.readouterr().err) == (url == proxy.url)
