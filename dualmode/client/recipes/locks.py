@@ -162,7 +162,7 @@ class AsyncClaim(AsyncHold):
         if self._limit == 1 and any(one.is_open and one.is_caller for one in list(self._nested)):
             return True
         is_given_back = self._acquisition.is_released and not self._acquisition.is_lost
-        return pin.is_open and not is_given_back and self._first_entry.acquire(blocking=False)
+        return pin.is_open and pin.is_caller and not is_given_back and self._first_entry.acquire(blocking=False)
 
     def _keeps_pin(self, kind: Kind) -> bool:
         """Return whether this object still refers to its block's acquisition after it has made another."""
@@ -472,10 +472,11 @@ class AsyncLock(_AsyncExclusiveClaim):
     acquisition. So **without a handle, a pool job, or a task whose holder has released or acquired again, can write
     under the next holder's `condition` and release its lock**, with at most one warning in the log.
 
-    While its block runs, the first `with` statement on an `as` target uses its acquisition and releases it. Further
-    ones wait for the lock, but the target's `condition` stays that of its block. The target becomes the lock object
-    itself if you call `acquire()` on it, or enter it after the block or after the block's own `release()`. Once it is
-    known to be lost, entering it in another thread or task never has that effect.
+    In the block's own thread or task, the first `with` statement on an `as` target uses its acquisition and releases
+    it. Further ones, and those of other threads and tasks, wait for the lock, but the target's `condition` stays that
+    of its block. The target becomes the lock object itself if you call `acquire()` on it, or enter it after the block
+    or after the block's own `release()`. Once it is known to be lost, entering it in another thread or task never has
+    that effect.
     """
 
 

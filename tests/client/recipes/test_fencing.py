@@ -30,6 +30,14 @@ STYLES = [
     *product(("hold", "as", "hold, entered", "as, entered"), ("inline", "subtask", "thread", "pool")),
     *product(("acquire", "with"), ("inline", "subtask", "nested subtask", "thread")),
 ]
+#: These enter a block's target outside its task, which makes them contenders: they can only write after a loss.
+CONTENDERS = [("as, entered", place) for place in ("subtask", "thread", "pool")]
+REQUESTS = [
+    (style, fate)
+    for style in STYLES
+    for fate in ("kept", "revoked", "noticed")
+    if style not in CONTENDERS or fate != "kept"
+]
 
 
 class Requests:
@@ -37,7 +45,7 @@ class Requests:
 
     def __init__(self, run: Any, client: Any, lock: Any, pool: ThreadPoolExecutor, rng: random.Random) -> None:
         self._run, self._client, self._lock, self._pool = run, client, lock, pool
-        self._pending = list(product(STYLES, ("kept", "revoked", "noticed")))
+        self._pending = list(REQUESTS)
         rng.shuffle(self._pending)
         self.results: list[tuple[str, str, str, bool]] = []
 
@@ -54,7 +62,7 @@ class Requests:
                     await write()
                     continue
                 assert await subject.wait_lost(60)
-                await self._beside_a_successor(write)
+                await (write() if (entry, place) in CONTENDERS else self._beside_a_successor(write))
 
     def _next(self) -> Any:
         try:
@@ -122,6 +130,6 @@ def test_a_guarded_write_succeeds_only_if_its_own_acquisition_is_held(
                 requests = Requests(run, client, lock, pool, random.Random(f"{seed} {kind} {run.__name__}"))
                 await run_concurrently(*[requests.serve] * WORKERS)
                 assert [result for result in requests.results if result[3] != (result[2] == "kept")] == []
-                assert (len(requests.results), await client.count(name)) == (3 * len(STYLES), 0)
+                assert (len(requests.results), await client.count(name)) == (len(REQUESTS), 0)
 
     run(program)

@@ -286,3 +286,10 @@ def test_further_with_statements_on_the_target_of_a_block_exclude_each_other_and
             assert isinstance(pool.submit(write).exception(), TimeoutError)
             assert write() == (1, True)
         assert write() == pool.submit(write).result() == (1, False)
+
+
+def test_another_thread_that_enters_the_target_never_runs_beside_the_block(client: dualmode.Client, name: str) -> None:
+    """A program may name the target `lock` and share it with contenders."""
+    with client.lock(name, timeout=0) as lock, ThreadPoolExecutor(1) as pool:
+        assert isinstance(pool.submit(lock.__enter__).exception(), TimeoutError)
+        assert client.transact(lock.condition)
