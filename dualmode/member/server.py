@@ -68,8 +68,8 @@ from dualmode.peer.identity_headers import is_before
 from dualmode.raft import RawNode
 from dualmode.rpc.calls import Method, Reply
 from dualmode.rpc.departed_clients import DepartedClients
-from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.step_scheduler import StepScheduler
+from dualmode.runtime.fair_queue import Party
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.budget import DEFAULT_BUDGET, ApplyBudget

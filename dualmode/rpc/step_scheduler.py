@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import Final
+from typing import Any, Final
 
 import trio
 
-from dualmode.rpc.fair_queue import FairQueue, Party, wait_in
+from dualmode.runtime.fair_queue import FairQueue, Party
 
 #: The number of large responses built concurrently. Each holds a view of the store and up to about 8 MiB.
 MAX_CONCURRENT_LARGE_RESPONSES: Final = 16
@@ -44,7 +44,7 @@ class StepScheduler:
     async def step(self, party: Party) -> None:
         """Wait until the caller may do one step of work, which lasts until its next await."""
         if self._is_taken:
-            await wait_in(self._waiting, party)
+            await _wait_in(self._waiting, party)
         else:
             self._is_taken = True
             try:
@@ -87,7 +87,7 @@ class Places:
         if self._has_share(party):
             self._count(party, 1)
         else:
-            await wait_in(self._waiting, party)
+            await _wait_in(self._waiting, party)
         try:
             yield
         finally:
@@ -107,3 +107,15 @@ class Places:
             del self._of_party[party]
         if not self._of_user[party.user]:
             del self._of_user[party.user]
+
+
+async def _wait_in(queue: FairQueue[trio.lowlevel.Task], party: Party) -> None:
+    """Add the current task to `queue`, and wait until it has been taken and rescheduled."""
+    task = trio.lowlevel.current_task()
+    queue.add(party, task)
+
+    def give_up(_: Any) -> trio.lowlevel.Abort:
+        queue.remove(party, task)
+        return trio.lowlevel.Abort.SUCCEEDED
+
+    await trio.lowlevel.wait_task_rescheduled(give_up)

@@ -8,8 +8,8 @@ import pytest
 import trio
 import trio.testing
 
-from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.step_scheduler import Places
+from dualmode.runtime.fair_queue import Party
 
 
 @pytest.mark.parametrize(("connections", "share"), [(1, 8), (16, 12)])

@@ -8,8 +8,8 @@ import trio
 import trio.lowlevel
 import trio.testing
 
-from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.step_scheduler import StepScheduler
+from dualmode.runtime.fair_queue import Party
 from tests.rpc.iterations import IterationCounter
 
 

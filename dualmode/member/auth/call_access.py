@@ -18,7 +18,7 @@ from dualmode.member.state.auth.permissions import Permissions
 from dualmode.member.state.auth.user_permissions import KeySet
 from dualmode.member.state.kv.transaction import Transaction
 from dualmode.rpc.calls import ClientCall
-from dualmode.rpc.fair_queue import Party
+from dualmode.runtime.fair_queue import Party
 
 #: Set by etcd's JSON gateway, which connects to members with a certificate of its own.
 _FOREIGN_GATEWAY = "grpcgateway-accept"

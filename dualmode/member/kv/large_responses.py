@@ -28,9 +28,9 @@ from dualmode.member.state.kv.deferred_ranges import DeferredRanges
 from dualmode.member.state.kv.ranges import ReadTooLargeError, count_field
 from dualmode.member.state.kv.transaction import Transaction
 from dualmode.rpc.calls import ClientCall, ServerStream, UnaryCall
-from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.large_response import reader_timeout
 from dualmode.rpc.step_scheduler import StepScheduler
+from dualmode.runtime.fair_queue import Party
 from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc.store import Store
 

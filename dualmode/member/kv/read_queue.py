@@ -21,9 +21,9 @@ from dualmode import errors, limits
 from dualmode.edge.flusher import Flusher
 from dualmode.member.replica.reads import Read
 from dualmode.rpc.calls import ClientCall, UnaryCall
-from dualmode.rpc.fair_queue import FairQueue, Party
 from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS, UNREAD
 from dualmode.rpc.step_scheduler import StepScheduler
+from dualmode.runtime.fair_queue import FairQueue, Party
 from dualmode.runtime.waking import WakeUp
 
 #: The time that the reads of one round may take before the rest are queued.

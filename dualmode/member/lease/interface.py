@@ -10,7 +10,7 @@ from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.auth.user_permissions import KeySet
 from dualmode.member.state.requests import Request
 from dualmode.rpc.calls import Reply, ServerStream, UnaryCall
-from dualmode.rpc.fair_queue import Party
+from dualmode.runtime.fair_queue import Party
 
 #: Propose (serialized request, decoded request, reply). Raises `RpcError` if the proposal is refused.
 Propose = Callable[[bytes, Request, Reply], None]

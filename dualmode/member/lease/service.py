@@ -33,10 +33,10 @@ from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
-from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.reserve import Reserve
 from dualmode.rpc.step_scheduler import StepScheduler
+from dualmode.runtime.fair_queue import Party
 
 #: How long the leader waits for a quorum before it asks for a retry (etcd: 1 s). It waits for pending entries until the
 #: request times out, because a slow disk would be just as far behind at the next attempt.

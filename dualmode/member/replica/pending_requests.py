@@ -32,9 +32,9 @@ from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.requests import Request
 from dualmode.raft import ConfChange, Entry
 from dualmode.rpc.calls import ClientCall, Reply
-from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.reserve import Reserve
+from dualmode.runtime.fair_queue import Party
 
 #: Maximum number of proposals waiting for a batch. Further ones need a place in the `Reserve`.
 WAITING_PROPOSALS: Final = 50_000

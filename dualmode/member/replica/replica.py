@@ -51,8 +51,8 @@ from dualmode.raft import (
 )
 from dualmode.raft.quorum import quorum_of
 from dualmode.rpc.calls import ClientCall, Reply
-from dualmode.rpc.fair_queue import Party
 from dualmode.runtime import log
+from dualmode.runtime.fair_queue import Party
 from dualmode.runtime.log_limiter import LogLimiter
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.changes import Commit

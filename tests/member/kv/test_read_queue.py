@@ -8,9 +8,9 @@ from trio.testing import wait_all_tasks_blocked
 
 from dualmode.edge.flusher import Flusher
 from dualmode.member.kv.read_queue import UNREAD_BYTES, ReadQueue
-from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS, UNREAD
 from dualmode.rpc.step_scheduler import StepScheduler
+from dualmode.runtime.fair_queue import Party
 
 
 @pytest.mark.parametrize(("read_bytes", "served"), [(0, 0), (1, 3), (3, 3)])

@@ -7,17 +7,12 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
-
-import trio
-
-from dualmode.runtime.frozen import frozen
+from typing import Generic, NamedTuple, TypeVar
 
 Waiting = TypeVar("Waiting")
 
 
-@frozen
-class Party:
+class Party(NamedTuple):
     """The origin of a request: its user (or its host, if it is anonymous) and its connection."""
 
     user: str
@@ -66,15 +61,3 @@ class FairQueue(Generic[Waiting]):
             del parties[party]
         if not parties:
             del self._users[party.user]
-
-
-async def wait_in(queue: FairQueue[trio.lowlevel.Task], party: Party) -> None:
-    """Add the current task to `queue`, and wait until it has been taken and rescheduled."""
-    task = trio.lowlevel.current_task()
-    queue.add(party, task)
-
-    def give_up(_: Any) -> trio.lowlevel.Abort:
-        queue.remove(party, task)
-        return trio.lowlevel.Abort.SUCCEEDED
-
-    await trio.lowlevel.wait_task_rescheduled(give_up)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dualmode.rpc.fair_queue import FairQueue, Party
+from dualmode.runtime.fair_queue import FairQueue, Party
 
 ANN_FIRST_CONNECTION = Party("ann", "1")
 ANN_SECOND_CONNECTION = Party("ann", "2")
