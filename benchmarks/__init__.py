@@ -14,6 +14,7 @@ BENCHMARKS: Final = {
     "workloads": ("workloads", "CPU per operation of one member, for many kinds of request"),
     "interference": ("interference", "Latency of small requests during large reads and maintenance"),
     "pauses": ("pauses", "How long reads and keep-alives wait while very large entries are applied"),
+    "revisions": ("revisions", "CPU per change in revisions of 10 to 100,000 changes"),
     "leases": ("reference.leases", "Whether leases survive a leader kill and a reconnect storm"),
     "scale": ("scale", "One member with very many connections or leases"),
     "pagination": ("pagination", "What each read cache contributes to a paginated list"),

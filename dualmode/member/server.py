@@ -73,7 +73,6 @@ from dualmode.runtime.fair_queue import Party
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.budget import DEFAULT_BUDGET, ApplyBudget
-from dualmode.storage.mvcc.changes import Commit
 from dualmode.throttling.guard import RefusalLog
 
 
@@ -200,7 +199,8 @@ class MemberServer:
         hooks = ReplicaHooks(
             next_request_id=self.request_ids.next,
             admit=self.space_guard.admit if self.prefix_quotas is None else self._admit,
-            publish=self.watch_hub.publish if self.prefix_quotas is None else self._publish,
+            publish=self.watch_hub.publish,
+            continue_publishing=self.watch_hub.continue_publishing,
             party_of=self.access.party_of,
             on_applied=self._on_applied,
             install=lambda ready, snapshot: self.snapshot_receiver.install(ready, snapshot),
@@ -222,11 +222,6 @@ class MemberServer:
         """Check a request against the prefix quotas as well as the store's quota."""
         assert self.prefix_quotas is not None
         return self.prefix_quotas.admit(request, self.space_guard.admit(request, reply))
-
-    def _publish(self, commits: list[Commit]) -> None:
-        assert self.prefix_quotas is not None
-        self.prefix_quotas.take(commits)
-        self.watch_hub.publish(commits)
 
     def _make_node(self) -> RawNode:
         settings = self.settings
@@ -312,8 +307,6 @@ class MemberServer:
         applier.missing_checks.load()
         self.management.reload()
         self.lessor.load(self.store.leases.all())
-        if self.prefix_quotas is not None:
-            self.prefix_quotas.start_over()
         self.watch_hub.replace_history(self.store)
         self.log_compactor.replaced(snapshot)
         self._compacted = self.store.compacted

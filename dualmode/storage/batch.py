@@ -24,12 +24,13 @@ class RecordFamily:
 class Batch:
     """A set of changes that is written atomically."""
 
-    __slots__ = ("_records", "rows")
+    __slots__ = ("_records", "range_deletions", "rows")
 
     def __init__(self, records: RecordFamily) -> None:
         self._records = records
         #: The binding's batch. Hot paths may put rows of the main family into it directly.
         self.rows = WriteBatch(raw_mode=True)
+        self.range_deletions = 0
 
     def put(self, key: bytes, value: bytes) -> None:
         """Add or overwrite a row."""
@@ -47,6 +48,7 @@ class Batch:
 
     def delete_range(self, low: bytes, high: bytes) -> None:
         """Delete all rows in [low, high)."""
+        self.range_deletions += 1
         if low < RECORDS_FROM:
             self.rows.delete_range(low, min(high, RECORDS_FROM))
         if high > RECORDS_FROM:

@@ -23,6 +23,9 @@ from dualmode.storage.rocksdb import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_B
 STORE_CHECK_BYTES: Final = 1024 * 1024
 #: With this much free space, no process can fill the disk during one flush (at most half a second).
 STORE_AMPLE_SPACE_BYTES: Final = 1024 * 1024 * 1024
+#: The deleted ranges of keys after which a memtable is flushed, whatever its size. Each takes almost no memory, but
+#: costs every read across it a seek until RocksDB compacts it, and only a flush leads to that.
+STORE_RANGE_DELETIONS: Final = 64
 
 
 class FlushControl:
@@ -40,6 +43,7 @@ class FlushControl:
         self._failures = failures
         self._statvfs = statvfs
         self._unseen_bytes = 0
+        self._range_deletions = 0
         #: Whether space is so low that a write may fail or have to wait.
         self._is_low_on_space = False
         #: RocksDB's count of background errors when it was last seen to accept a write.
@@ -50,6 +54,12 @@ class FlushControl:
         self._unseen_bytes += size_bytes
         if self._unseen_bytes >= STORE_CHECK_BYTES:
             self._unseen_bytes = 0
+            self._flush_if_large()
+
+    def note_range_deletions(self, count: int) -> None:
+        """Account for written deletions of ranges of keys, and start a flush if the memtable has too many."""
+        self._range_deletions += count
+        if self._range_deletions >= STORE_RANGE_DELETIONS:
             self._flush_if_large()
 
     def note_refusal(self) -> None:
@@ -111,7 +121,7 @@ class FlushControl:
 
     def _flush_if_large(self) -> None:
         size_bytes, large_bytes = self._number("cur-size-active-mem-table"), STORE_MEMTABLE_BYTES
-        if size_bytes < large_bytes:
+        if size_bytes < large_bytes and self._range_deletions < STORE_RANGE_DELETIONS:
             return
         if size_bytes < 3 * large_bytes and self._free_bytes() < 4 * large_bytes:
             return  # another process may be filling the disk, and the flush can wait
@@ -119,6 +129,7 @@ class FlushControl:
             self.check_for_flush()
         except NoSpaceError:
             return
+        self._range_deletions = 0
         self._database.flush(False)
 
     def _number(self, name: str) -> int:

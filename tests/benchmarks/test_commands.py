@@ -84,6 +84,12 @@ def test_the_interference_benchmark_prints_a_row_for_every_phase() -> None:
 
 
 @pytest.mark.slow
+def test_the_revisions_benchmark_measures_sizes_on_both_sides_of_the_apply_budget(tmp_path) -> None:
+    output = run("revisions", "--program=plain", "--largest=300", "--changes=100", f"--json={tmp_path}/figures.json")
+    assert row_names(output) == [f"{size} changes" for size in (10, 30, 100, 200, 300)]
+
+
+@pytest.mark.slow
 def test_the_pauses_benchmark_measures_a_deleting_transaction() -> None:
     assert row_names(run("pauses", "--program=plain", "--scale=0.01", "--only=Txn")) == list(pauses.EVENTS)[1:2]
 

@@ -94,30 +94,6 @@ KNOWN: Final = (
         is_in_proxy=True,
     ),
     Known(
-        "compaction-cancels-current-watch",
-        "clean_up: Watch is cancelled: compacted",
-        lambda day, step: step["keys"] > 256,
-        "path=direct; clean_up client=go keys=10000",
-    ),
-    Known(
-        "busy-member-applies-slowly",
-        "clean_up: CPU time of the members: .*",
-        lambda day, step: step["keys"] > 256 and step.get("readers"),
-        "path=direct; clean_up client=go keys=10000 readers=300",
-    ),
-    Known(
-        "small-deletion-resets-key-counts",
-        "queue: (a metric disappears: etcd_debugging_mvcc_keys_total|CPU time of the members: .*)",
-        lambda day, step: step["batch"] > 256,
-        "path=direct; queue client=go keys=20000 batch=300",
-    ),
-    Known(
-        "deletions-scan-ended-leases",
-        "sessions: CPU time of the members: .*",
-        lambda day, step: step["leases"] >= 20,
-        "path=direct; sessions client=go leases=200",
-    ),
-    Known(
         "intact-majority-waits-for-witness",
         "power_cut: a member does not serve: it waits: .*start-anyway.*",
         lambda day, step: day.unattended and step["returning"] == 2,

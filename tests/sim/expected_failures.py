@@ -12,7 +12,6 @@ from enum import StrEnum
 class ExpectedFailure(StrEnum):
     """A known bug. Its value is the kind of event under which a trace records it."""
 
-    COMPACTION_CANCELS_CURRENT_WATCH = "a compaction after a large deletion cancels an up-to-date watch"
     INTACT_MAJORITY_WAITS = "an intact majority waits for absent witnesses"
     RETURNED_MEMBER_IS_IGNORED = "a member that has returned cannot stand in for a partner of a pair"
     READY_MEMBER_COUNTS_AS_ABSENT = "a serving member counts as absent because its peers cannot dial it"

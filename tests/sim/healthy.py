@@ -14,7 +14,6 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
-from tests.sim.expected_failures import ExpectedFailure
 from tests.sim.reference.calls import brief
 from tests.sim.trace import Trace, Violation
 
@@ -91,13 +90,11 @@ class HealthyPhase:
         servers: Sequence[Server],
         trace: Trace,
         rng: random.Random,
-        apply_budget_keys: int,
         clock_drift: float = 0.0,
     ) -> None:
         self._servers = servers
         self._trace = trace
         self._rng = rng
-        self._is_batch_large = apply_budget_keys < _BATCH_KEYS
         self._slowest, self._fastest = 1 - clock_drift, 1 + clock_drift
         self._watches = [_Watch(server) for server in servers]
         #: The events that every watch must receive.
@@ -175,19 +172,12 @@ class HealthyPhase:
         revision = (await call_promptly(server, "Txn", puts)).header.revision
         self._events += [(revision, key) for key in keys]
         await self._wait_for_watches("its events", lambda watch: watch.events == self._events)
-        before, low = list(self._events), _key_at(server, b"batch/")
+        low = _key_at(server, b"batch/")
         deletion = await call_promptly(server, "DeleteRange", pb.DeleteRangeRequest(key=low, range_end=low + _END))
         self._events += [(deletion.header.revision, key) for key in keys]
         await call_promptly(server, "Compact", pb.CompactionRequest(revision=await self._put(server, b"key")))
         await self._put(server, b"key")
-
-        def is_overtaken(watch: _Watch) -> bool:
-            is_compacted = watch.cancellation is not None and watch.cancellation.compact_revision
-            return bool(self._is_batch_large and is_compacted and watch.events == before)
-
-        await self._wait_for_watches("its events", lambda watch: watch.events == self._events or is_overtaken(watch))
-        for watch in filter(is_overtaken, self._watches):
-            self._trace.note(ExpectedFailure.COMPACTION_CANCELS_CURRENT_WATCH, watch.server.name)
+        await self._wait_for_watches("its events", lambda watch: watch.events == self._events)
 
     async def _wait_for_watches(self, what: str, has_it: Callable[[_Watch], bool], due_seconds: float = 0.0) -> None:
         deadline = trio.current_time() + due_seconds + PROMPT_SECONDS

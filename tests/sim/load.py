@@ -121,7 +121,7 @@ class Load:
         await disarm_alarms()
         for process in voters:
             process.node.disk.step_seconds = self._rng.choice((0.0, _SLOW_STEP_SECONDS))
-        await HealthyPhase(servers, world.trace, self._rng, plan.apply_budget_keys, plan.clock_drift).run()
+        await HealthyPhase(servers, world.trace, self._rng, plan.clock_drift).run()
         for process in voters:
             process.node.disk.step_seconds = 0.0
         await self._workload.run_in_healthy_cluster(send)

@@ -45,6 +45,10 @@ class Batch(list[tuple[str, bytes, bytes]]):
     def rows(self) -> Batch:
         return self
 
+    @property
+    def range_deletions(self) -> int:
+        return sum(kind == "delete_range" for kind, _, _ in self)
+
     def put(self, key: bytes, value: bytes) -> None:
         self.append(("put", key, value))
 

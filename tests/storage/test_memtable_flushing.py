@@ -9,7 +9,7 @@ import pytest
 
 from dualmode.errors import NoSpaceError
 from dualmode.storage.failures import FailureLatch
-from dualmode.storage.memtable_flushing import STORE_AMPLE_SPACE_BYTES, FlushControl
+from dualmode.storage.memtable_flushing import STORE_AMPLE_SPACE_BYTES, STORE_RANGE_DELETIONS, FlushControl
 from dualmode.storage.rocksdb import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
 
 MIB = 1 << 20
@@ -69,6 +69,13 @@ def test_a_large_memtable_is_flushed_while_writes_continue() -> None:
     harness.write(2 * MIB)
     assert harness.database.flushes == 1
     assert harness.flushing.can_write
+
+
+def test_range_deletions_flush_a_small_memtable() -> None:
+    harness = FlushHarness()
+    for _ in range(3 * STORE_RANGE_DELETIONS - 1):
+        harness.flushing.note_range_deletions(1)
+    assert harness.database.flushes == 2
 
 
 def test_writes_pause_during_a_flush_on_a_nearly_full_disk() -> None:

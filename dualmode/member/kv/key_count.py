@@ -61,13 +61,13 @@ async def finish_count(counts: Counts, pending: CountIncompleteError, turn: Turn
 
     The caller then repeats its query. Keys written in the meantime may require another count.
 
-    Raises `ReadTooLargeError` if the counts are reset meanwhile. The caller must then count in a view of the store,
+    Raises `ReadTooLargeError` if its progress is lost meanwhile. The caller must then count in a view of the store,
     because a series of large revisions would restart this count indefinitely.
     """
-    began, stores = time.perf_counter(), counts.stores
+    began, setbacks = time.perf_counter(), counts.setbacks
     while not counts.advance(pending):
         if time.perf_counter() - began > counts.bounds.step_seconds:
             await turn()
-            if counts.stores != stores and pending.past is None:  # A count of an older revision has its own view.
+            if counts.setbacks != setbacks and pending.past is None:  # A count of an old revision has its own view.
                 raise ReadTooLargeError
             began = time.perf_counter()

@@ -82,6 +82,9 @@ class RangeCache:
         self._left_bytes = self._left_keys = 0
         #: The end, limit and revision of the last page that was too large. The list's other pages are not attempted.
         self._large_list: tuple[bytes | None, int, int] | None = None
+        #: The lowest and highest key of the staged revision so far, and whether segments between them have been filled.
+        self._staged: tuple[bytes, bytes] | None = None
+        self._has_filled_staged = False
 
     def has(self, revision: int) -> bool:
         """Return whether `read` can serve `revision`, where 0 is the current one."""
@@ -277,6 +280,7 @@ class RangeCache:
         """Record the commits of an apply batch. None means that the changes are unknown, and clears the cache."""
         if commits is None:
             self._keep([])
+            self._staged, self._has_filled_staged = None, False
             return
         lows = self._lows
         if not lows:
@@ -289,6 +293,28 @@ class RangeCache:
                     self._note(index, change, commit.revision)
         if self.size_bytes > self._budget_bytes:
             self._evict()
+
+    def on_staged(self, page: Commit) -> None:
+        """Drop the segments that a page of the staged revision changes."""
+        keys = [change.key for change in page.changes]
+        lows = self._lows
+        for key in keys:
+            if not lows:
+                break
+            index = bisect_right(lows, key) - 1
+            if index >= 0 and _is_before(key, self._segments[index].high):
+                self._drop(index)
+        if self._staged is not None:
+            keys.extend(self._staged)
+        self._staged = min(keys), max(keys)
+
+    def on_published(self) -> None:
+        """Drop the segments that reads may have filled with keys whose page had already passed."""
+        staged = self._staged
+        if staged is not None and self._has_filled_staged:
+            for index in range(bisect_right(self._lows, staged[1]) - 1, self._first(staged[0]) - 1, -1):
+                self._drop(index)
+        self._staged, self._has_filled_staged = None, False
 
     def _note(self, index: int, change: Change, revision: int) -> None:
         segment = self._segments[index]
@@ -327,6 +353,9 @@ class RangeCache:
                 made = self._made_of(kvs[:-1], low, end)
                 kvs, low = kvs[-1:], end
         made += self._made_of(kvs, low, high)
+        staged = self._staged
+        if staged is not None and made[0].low <= staged[1] and _is_before(staged[0], high):
+            self._has_filled_staged = True
         self._segments[index:index] = made
         self._lows[index:index] = [segment.low for segment in made]
         self.size_bytes += sum(segment.size_bytes for segment in made)

@@ -29,7 +29,7 @@ class ReadCaches:
         self.views = PinnedViews(store)
         self.records = RangeCache(store, self.past, self.views, False, SEGMENTS_BYTES, range_limit=range_limit)
         self.keys = RangeCache(store, self.past, self.views, True, KEYS_ONLY_SEGMENTS_BYTES, range_limit=range_limit)
-        store.on_change = self.on_change
+        store.listeners.append(self)
 
     def on_change(self, commits: list[Commit] | None) -> None:
         """Update the caches after an apply batch. None means that the changes are unknown, and clears them."""
@@ -42,3 +42,18 @@ class ReadCaches:
             self.past.on_change(commits, is_idle=not (self.records.size_bytes or self.keys.size_bytes))
         self.records.on_change(commits)
         self.keys.on_change(commits)
+
+    def on_staged(self, page: Commit) -> None:
+        """Prepare the caches for a page of the staged revision."""
+        self.counts.on_staged(page)
+        # Undoing a change that has not taken effect yet restores the current value, so the log may have it early.
+        if page.revision > self.past.start:
+            self.past.on_change([page], is_idle=not (self.records.size_bytes or self.keys.size_bytes))
+        self.records.on_staged(page)
+        self.keys.on_staged(page)
+
+    def on_published(self) -> None:
+        """Make the staged pages take effect."""
+        self.counts.on_published()
+        self.records.on_published()
+        self.keys.on_published()

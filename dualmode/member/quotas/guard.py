@@ -136,6 +136,7 @@ class PrefixQuotas:
         #: The number of refused writes, by option.
         self.refusals = {"max-prefix-keys": 0, "max-prefix-bytes": 0}
         self._met = RefusalLog("refused a write that exceeds a prefix quota")
+        store.listeners.append(self)
 
     @property
     def usages(self) -> list[Usage]:
@@ -157,16 +158,25 @@ class PrefixQuotas:
             return reply
         return _Reservation(reply, growth, estimate.deleted, self._claimed)
 
-    def take(self, commits: list[Commit]) -> None:
-        """Update the usage from the commits of an apply batch."""
-        if not self._usages.take(commits):
-            self._uncounted.set()
-
-    def start_over(self) -> None:
-        """Recount all prefixes, after the store has been replaced."""
+    def on_change(self, commits: list[Commit] | None) -> None:
+        """Update the usage from the commits of an apply batch. None starts a recount of all prefixes."""
+        if commits is not None:
+            self._usages.take(commits)
+            return
         for usage in self._usages.all:
             usage.start_over()
         self._uncounted.set()
+
+    def on_staged(self, page: Commit) -> None:
+        """Record a page of the staged revision."""
+        for change in page.changes:
+            for usage in self._usages.of(change.key):
+                usage.stage(change.key, change.previous, None if change.is_delete else change.kv)
+
+    def on_published(self) -> None:
+        """Make the staged pages count."""
+        for usage in self._usages.all:
+            usage.publish()
 
     async def run(self) -> None:
         """Count prefixes in the background whenever necessary, until cancelled."""

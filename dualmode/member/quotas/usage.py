@@ -1,8 +1,7 @@
 """The number of keys and bytes under each prefix that has a quota.
 
-Only live keys count, with the size of their key and value. Start-up, a snapshot from the leader and a very large
-deletion trigger an incremental recount. Changes at or after `counted_to` are ignored, because the recount will see
-their result.
+Only live keys count, with the size of their key and value. Start-up and a snapshot from the leader trigger an
+incremental recount. Changes at or after `counted_to` are ignored, because the recount will see their result.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from dualmode.api.key_range import prefix_end
 from dualmode.config.settings import PrefixLimit
 from dualmode.errors import LimitReached
 from dualmode.storage.mvcc import keyvalue
-from dualmode.storage.mvcc.changes import Change, Commit, LargeCommit
+from dualmode.storage.mvcc.changes import Change, Commit
 from dualmode.storage.mvcc.store import Store
 
 #: How much one step of a recount reads: about 1 ms of work.
@@ -33,11 +32,14 @@ class Usage:
         #: Keys below this one have been counted. None means that the count is complete.
         self.counted_to: bytes | None = b""
         self._step_keys = 1
+        #: The keys and bytes that the staged revision adds so far, or None if it has not changed this prefix.
+        self._staged: tuple[int, int] | None = None
 
     def start_over(self) -> None:
         """Discard the totals and start a recount."""
         self.keys = self.size_bytes = 0
         self.counted_to = b""
+        self._staged = None
 
     def change(self, key: bytes, before: bytes | None, after: bytes | None) -> None:
         """Record that a key's KeyValue changed from `before` to `after`, where None means absent."""
@@ -45,8 +47,25 @@ class Usage:
             self.keys += (after is not None) - (before is not None)
             self.size_bytes += size_of(after) - size_of(before)
 
+    def stage(self, key: bytes, before: bytes | None, after: bytes | None) -> None:
+        """Record a change of the staged revision, which takes effect with `publish`."""
+        keys, size_bytes = self._staged or (0, 0)
+        if self.counted_to is None or key < self.counted_to:
+            keys += (after is not None) - (before is not None)
+            size_bytes += size_of(after) - size_of(before)
+        self._staged = keys, size_bytes
+
+    def publish(self) -> None:
+        """Add the changes of the staged revision to the totals."""
+        keys, size_bytes = self._staged or (0, 0)
+        self.keys += keys
+        self.size_bytes += size_bytes
+        self._staged = None
+
     def count_page(self, store: Store) -> None:
         """Do one step of the recount. Must be called between apply batches."""
+        if self._staged is not None:
+            return  # The store does not show the result of the ignored changes yet.
         prefix, low = self.limit.prefix, self.counted_to
         assert low is not None, "the count is already complete"
         found = store.select(low or prefix or b"\0", prefix_end(prefix), limit=self._step_keys)
@@ -86,45 +105,26 @@ class Usages:
         found = (self._by_prefix.get(key[:length]) for length in self._lengths if length <= len(key))
         return [usage for usage in found if usage is not None]
 
-    def take(self, commits: Iterable[Commit]) -> bool:
-        """Record applied commits. Return False if a prefix needs a recount."""
-        is_whole = True
+    def take(self, commits: Iterable[Commit]) -> None:
+        """Record applied commits."""
         for commit in commits:
-            if isinstance(commit, LargeCommit):
-                is_whole = not self._forget(commit.low, commit.high) and is_whole
-            elif len(commit.changes) == 1:
+            if len(commit.changes) == 1:
                 self._take(commit.changes[0], commit.changes[0])
             else:
                 last = {change.key: change for change in commit.changes}
                 first = {change.key: change for change in reversed(commit.changes)}
                 for key, change in first.items():
                     self._take(change, last[key])
-        return is_whole
 
     def _take(self, first: Change, last: Change) -> None:
         """Record one commit's net effect on a key, given its first and last change to that key."""
         for usage in self.of(first.key):
             usage.change(first.key, first.previous, None if last.is_delete else last.kv)
 
-    def _forget(self, low: bytes, high: bytes | None) -> bool:
-        """Start a recount of the prefixes that overlap a large deletion in [low, high).
-
-        Return whether there are any.
-        """
-        hit = [one for one in self.all if _overlap(one.limit.prefix, low, high)]
-        for usage in hit:
-            usage.start_over()
-        return bool(hit)
-
 
 def size_of(kv: bytes | None) -> int:
     """Return the size of a KeyValue's key and value, or 0 for None."""
     return 0 if kv is None else len(keyvalue.key_of(kv)) + len(keyvalue.value_of(kv))
-
-
-def _overlap(prefix: bytes, low: bytes, high: bytes | None) -> bool:
-    end = prefix_end(prefix)
-    return (high is None or prefix < high) and (end == b"\0" or low < end)
 
 
 def _refusal(option: str, allowed: str, limit: PrefixLimit) -> LimitReached:

@@ -2,7 +2,8 @@
 
 A batch's effects and its applied index reach the store atomically, so a crash always leaves the state after some entry.
 A batch ends when its budget of keys and bytes is spent. An entry that exceeds a whole budget is paused: it is executed
-in steps between other work, and published in a batch of its own.
+in steps between other work, and published in a batch of its own. The next entry then waits until the watches have read
+that revision, also in steps.
 """
 
 from __future__ import annotations
@@ -55,6 +56,7 @@ class BatchApplier:
         waiting: WaitingProposals,
         changes: ProposedChanges,
         publish: Callable[[list[Commit]], None],
+        continue_publishing: Callable[[], bool],
     ) -> None:
         self._node = node
         self._applier = applier
@@ -62,6 +64,9 @@ class BatchApplier:
         self._waiting = waiting
         self._changes = changes
         self._publish = publish
+        self._continue_publishing = continue_publishing
+        #: Whether the watches may still be reading the revision of a paused entry.
+        self._is_publishing = False
         #: The configuration as of the applied index.
         self.conf_state = conf_state
         #: Called when this member applies its first entry as the leader, after all entries of its predecessors.
@@ -75,6 +80,8 @@ class BatchApplier:
 
         The store's applied index shows how many fitted. If an entry is paused, its steps must be complete.
         """
+        if self._is_publishing and not self.step():
+            return
         paused = self.paused
         if paused is not None:
             self._finish(paused, entries[0])
@@ -106,6 +113,18 @@ class BatchApplier:
         if commits:  # Watch events are queued after the responses, so a writer does not wait for thousands of watchers.
             self._publish(commits)
 
+    def step(self) -> bool:
+        """Continue the paused entry or its delivery to watches, and return whether the next batch may be applied."""
+        if self._is_publishing:
+            self._is_publishing = not self._continue_publishing()
+            return not self._is_publishing
+        paused = self.paused
+        try:
+            return paused is None or paused.step()
+        except NoSpaceError:
+            self.paused = None  # The next batch starts it again, when the store has space.
+            return True
+
     def _put_off(self, index: int, request: Request | None, proposal: Proposal | None) -> None:
         """Leave an entry that exceeds the budget for the next batch, or pause it if it is the first of this one."""
         assert request is not None, "an empty entry needs no budget"
@@ -125,6 +144,7 @@ class BatchApplier:
             _respond([(proposal.reply, outcome)])
         if commits:
             self._publish(commits)
+            self._is_publishing = True
 
     def _apply_unknown(self, entry: Entry, responses: Responses) -> bool:
         """Apply an entry with no proposal at its index, and return whether it fitted into the batch.
@@ -232,14 +252,8 @@ class ApplyScheduler:
         return applied_index
 
     def step(self) -> bool:
-        """Continue the paused entry, and return whether the next batch may be applied."""
-        paused = self._batches.paused
-        assert paused is not None, "no entry is paused"
-        try:
-            return paused.step()
-        except NoSpaceError:
-            self._batches.paused = None  # The next batch starts it again, when the store has space.
-            return True
+        """Do one step of the work that the next batch waits for, if any, and return whether none is left."""
+        return self._batches.step()
 
     def installed(self, conf_state: ConfState) -> None:
         """Continue from a snapshot that has replaced the store."""

@@ -70,9 +70,10 @@ STALLED_DISK_ELECTION_TIMEOUTS: Final = 1.5
 #: One election timeout later it reports no leader, as a partitioned member would, so that its clients leave.
 HUNG_DISK_ELECTION_TIMEOUTS: Final = STALLED_DISK_ELECTION_TIMEOUTS + 1
 
-#: The event-loop iterations that other tasks get after each spent budget. A forwarded keep-alive takes several on each
-#: member, and would otherwise wait for another batch in each of them.
-ITERATIONS_BETWEEN_BUDGETS: Final = 8
+#: While entries wait to be applied, applying and the other tasks take turns. The others get this many event-loop
+#: iterations, because a forwarded keep-alive takes several on each member, but no further one after this much time.
+OTHERS_TURN_ITERATIONS: Final = 9
+OTHERS_TURN_SECONDS: Final = 0.005
 
 _log = log.get("replica")
 
@@ -123,6 +124,8 @@ class ReplicaHooks:
     party_of: Callable[[ClientCall], Party]
     #: Receives the revisions of each apply batch.
     publish: Callable[[list[Commit]], None]
+    #: Does one step of delivering a paused entry's revision, and returns whether it is delivered.
+    continue_publishing: Callable[[], bool]
     #: Called after each apply batch.
     on_applied: Callable[[], None]
     #: Replaces this member's state with a snapshot from the leader.
@@ -169,7 +172,9 @@ class Replica:
             admit=hooks.admit,
             party_of=hooks.party_of,
         )
-        self._batches = BatchApplier(node, conf_state, applier, pending.waiting, pending.changes, hooks.publish)
+        self._batches = BatchApplier(
+            node, conf_state, applier, pending.waiting, pending.changes, hooks.publish, hooks.continue_publishing
+        )
         self.on_term_begun = self._batches.on_term_begun
         self.applying = ApplyScheduler(store, self._batches, pending.reads, counters, flusher, hooks.on_applied)
         #: Whether Raft withholds committed entries because the last batch left some. The task lets applying continue.
@@ -570,14 +575,32 @@ class Replica:
             self._wake_up()
 
     async def _continue_applying(self) -> None:
-        """Yield to other tasks, then run one step of the paused entry or allow the next batch."""
-        await trio.sleep(self.applier.budget.pause_seconds)
-        for _ in range(ITERATIONS_BETWEEN_BUDGETS):
-            await trio.lowlevel.checkpoint()
+        """Yield to other tasks, then spend as much time as they took on the entries that wait to be applied."""
+        turn_seconds = min(await self._yield_to_others(), self.applier.budget.turn_seconds)
         if not self.store.backend.can_write:
             await trio.sleep(STORE_FULL_RETRY_SECONDS)
-        elif self.applying.paused is None or self.applying.step():
-            self._resume_applying()
+            return
+        deadline = trio.current_time() + turn_seconds
+        while True:
+            if self.applying.step():
+                self._resume_applying()
+                if self._is_blocked or self._is_stalled or self._error is not None:
+                    return
+                self._handle_readies()
+            if not self._is_applying_held or trio.current_time() >= deadline or not self.store.backend.can_write:
+                return
+
+    async def _yield_to_others(self) -> float:
+        """Give the other tasks their turn, and return how many seconds they took."""
+        if self.applier.budget.pause_seconds:
+            await trio.sleep(self.applier.budget.pause_seconds)
+        began, took_seconds = trio.current_time(), 0.0
+        for _ in range(OTHERS_TURN_ITERATIONS):
+            await trio.lowlevel.checkpoint()
+            took_seconds = trio.current_time() - began
+            if took_seconds >= OTHERS_TURN_SECONDS:
+                break
+        return took_seconds
 
     def _resume_applying(self) -> None:
         self._is_applying_held = False

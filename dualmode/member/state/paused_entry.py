@@ -80,7 +80,7 @@ class PausedEntry:
     ) -> None:
         self.request = request
         self.reader = reader
-        self.staged = StagedRevision(store.backend, store.revision, budget)
+        self.staged = store.stage(budget)
         #: The serialized response without its header, or the error of an entry that has changed nothing.
         self.outcome: bytes | RpcError = b""
         #: The operations of a transaction that were executed.

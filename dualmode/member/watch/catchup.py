@@ -148,7 +148,7 @@ class CatchUp:
             if covered < group.cursor:
                 self._groups.remove(group)
                 step_changes = self._bounds.large_slice_changes
-                self._large.append(LargeRevision(self.history, group.cursor, group.index.release(), step_changes))
+                self._large.append(LargeRevision(self.history, group.cursor, group.index, step_changes))
                 return
             group.cursor = covered + 1
             with self.history.previous_records() as look_back:

@@ -16,6 +16,7 @@ from dualmode.member.watch.catchup import CatchUp, History
 from dualmode.member.watch.delivery import Delivery
 from dualmode.member.watch.encoding import Commit
 from dualmode.member.watch.index import WatchIndex
+from dualmode.member.watch.large_revision import LargeRevision
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
 from dualmode.rpc.calls import ClientCall, ServerStream
 from dualmode.rpc.connection_budget import ConnectionBudget
@@ -66,8 +67,9 @@ class WatchHub:
         self._header_field = header_field
         self._bounds = bounds
         self._memory = ConnectionBudget(bounds.connection_bytes)
-        #: The last published revision, which all synced watchers have received.
+        #: The last published revision, which all synced watchers have received unless it is `_publishing`.
         self.revision = history.revision
+        self._publishing: LargeRevision | None = None
         self.synced = WatchIndex()
         self._delivery = Delivery(header_field, self._pause, fragment_bytes, bounds.response_bytes)
         self._catch_up = CatchUp(history, self._delivery, self._on_caught_up, self._end_compacted, bounds)
@@ -104,7 +106,12 @@ class WatchHub:
     # --- The replica -------------------------------------------------------------------------------------------
 
     def publish(self, commits: Sequence[Commit]) -> None:
-        """Deliver the commits of an apply batch, given in revision order."""
+        """Deliver the commits of an apply batch, given in revision order.
+
+        After a `LargeCommit`, nothing may be applied until `continue_publishing` returns True. So no compaction can
+        overtake a synced watcher.
+        """
+        assert self._publishing is None, "the previous revision has not been delivered"
         if not commits:
             return
         self.revision = commits[-1].revision
@@ -115,20 +122,30 @@ class WatchHub:
             self._delivery.deliver(self.synced, commits, self.revision)
 
     def _publish_large(self, commit: LargeCommit) -> None:
-        """Move the watchers that a large commit affects to catch-up, which reads it from the store in slices."""
-        low, high, revision = commit.low, commit.high, commit.revision
-        for watcher in list(self.synced.watchers()):
-            is_touched = (high is None or watcher.low < high) and (watcher.high is None or low < watcher.high)
-            if is_touched and watcher.from_revision <= revision:
-                self.synced.remove(watcher)
-                watcher.from_revision = revision
-                self._lag(watcher)
-                self._start_catching_up(watcher)
+        if self.synced.overlaps(commit.low, commit.high):
+            step_changes = self._bounds.large_slice_changes
+            self._publishing = LargeRevision(self._history, commit.revision, self.synced, step_changes)
+            self.wake()
+
+    def continue_publishing(self) -> bool:
+        """Read a page of the last revision, unless the synced watchers have it, and return whether they have it now."""
+        large = self._publishing
+        if large is None:
+            return True
+        if not large.step():
+            return False
+        self._delivery.turn += 1
+        large.deliver(self._delivery)
+        self._publishing = None
+        for stream in [stream for stream in self._streams if stream.is_progress_requested]:
+            self._send_progress_if_synced(stream)
+        return True
 
     def replace_history(self, history: History) -> None:
         """Switch to a store that has jumped ahead, as after a snapshot from the leader. Synced watchers catch up."""
         self._history = self._catch_up.history = history
-        next_revision = self.revision + 1
+        next_revision = self.revision + 1 if self._publishing is None else self.revision
+        self._publishing = None
         self.revision = history.revision
         for watcher in list(self.synced.watchers()):
             if watcher.from_revision <= self.revision:
@@ -240,7 +257,7 @@ class WatchHub:
         for stream in list(self._streams):
             if stream.paused:
                 self.drained(stream)
-            if stream.progress_due <= now:
+            if stream.progress_due <= now and self._publishing is None:
                 stream.progress_due = now + self._progress_seconds()
                 self._notify_of_progress(stream)
 
@@ -254,7 +271,7 @@ class WatchHub:
                 watcher.is_quiet = True
 
     def _send_progress_if_synced(self, stream: WatchStream) -> None:
-        if not stream.is_progress_requested or stream.lagging:
+        if not stream.is_progress_requested or stream.lagging or self._publishing is not None:
             return
         stream.is_progress_requested = False
         present = [watcher for watcher in stream.watchers.values() if not watcher.is_ended]
@@ -270,10 +287,11 @@ class WatchHub:
     @property
     def has_catching_up(self) -> bool:
         """Whether `catch_up` has work to do."""
-        return self._catch_up.has_work
+        return self._publishing is not None or self._catch_up.has_work
 
     def catch_up(self) -> None:
         """Do about a millisecond of catch-up work."""
+        self.continue_publishing()
         self._catch_up.slice(self.revision)
 
     def _lag(self, watcher: Watcher) -> None:
@@ -304,6 +322,7 @@ class WatchHub:
     def _on_caught_up(self, watcher: Watcher) -> None:
         """Move a watcher that has caught up to the synced index."""
         self._cease_lagging(watcher)
+        watcher.from_revision = max(watcher.from_revision, self.revision + 1)
         self.synced.add(watcher)
         self._send_progress_if_synced(watcher.stream)
 

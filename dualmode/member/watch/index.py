@@ -147,6 +147,14 @@ class WatchIndex(WatcherCollection):
         self._tree.search(key, found)
         return found
 
+    def overlaps(self, low: bytes, high: bytes | None) -> bool:
+        """Return whether any watcher has a key of [low, high) in its interval."""
+        for groups in (self._ranges.values(), self._keys.values()):
+            for group in groups:
+                if (high is None or group.low < high) and (group.high is None or low < group.high):
+                    return True
+        return False
+
     def watchers(self) -> Iterator[Watcher]:
         """Yield all watchers. The index must not change during the iteration."""
         for groups in (self._keys.values(), self._ranges.values()):

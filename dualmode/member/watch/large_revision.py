@@ -6,14 +6,14 @@ even for the deletion of a million keys, which is too much work for one event-lo
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import Protocol
 
 from dualmode.member.watch.delivery import Delivery
 from dualmode.member.watch.encoding import Change, Event, LookBack
 from dualmode.member.watch.index import Group, WatchIndex
-from dualmode.member.watch.watcher import WATCH_LARGE_SLICE_CHANGES, Watcher
+from dualmode.member.watch.watcher import WATCH_LARGE_SLICE_CHANGES
 
 
 class RevisionReader(Protocol):
@@ -27,23 +27,21 @@ class RevisionReader(Protocol):
 
 
 class LargeRevision:
-    """One large revision and the watchers that wait for it."""
+    """One large revision and the watchers in `index`. A watcher that is added later must start after the revision."""
 
     def __init__(
         self,
         reader: RevisionReader,
         revision: int,
-        watchers: Iterable[Watcher],
+        index: WatchIndex,
         step_changes: int = WATCH_LARGE_SLICE_CHANGES,
     ) -> None:
         self._step_changes = step_changes
         self.revision = revision
-        self.index = WatchIndex()
-        for watcher in watchers:
-            self.index.add(watcher)
+        self.index = index
         self._reader = reader
         self._next_sub = 0
-        #: The encoded events for each group and option set, with one byte string per slice.
+        #: The encoded events for each group and option set.
         self._encoded: dict[tuple[Group, int], list[bytes]] = {}
 
     def step(self) -> bool:
@@ -52,24 +50,25 @@ class LargeRevision:
             return True
         changes, self._next_sub = self._reader.changes_page(self.revision, self._next_sub, self._step_changes)
         with self._reader.previous_records() as look_back:
-            for key, events in self._encode(changes, look_back).items():
-                self._encoded.setdefault(key, []).append(b"".join(events))
+            self._encode(changes, look_back)
         return len(changes) < self._step_changes
 
-    def _encode(self, changes: Sequence[Change], look_back: LookBack) -> dict[tuple[Group, int], list[bytes]]:
-        found: dict[tuple[Group, int], list[bytes]] = {}
+    def _encode(self, changes: Sequence[Change], look_back: LookBack) -> None:
+        matched: dict[Group, list[Event]] = {}
         for change in changes:
             groups = self.index.matching(change.key)
             if groups:
                 event = Event(self.revision, change, look_back)
                 for group in groups:
-                    for wants in {wants for _, wants, _ in group.equal_watchers}:
-                        if not wants & event.without:
-                            found.setdefault((group, wants), []).append(event.encoded(wants))
-        return found
+                    matched.setdefault(group, []).append(event)
+        for group, events in matched.items():
+            for wants in {wants for _, wants, _ in group.equal_watchers}:
+                encoded = [event.encoded(wants) for event in events if not wants & event.without]
+                if encoded:
+                    self._encoded.setdefault((group, wants), []).extend(encoded)
 
     def deliver(self, delivery: Delivery) -> None:
         """Send the revision to every watcher that it matches. A watcher whose stream is full is paused."""
-        for (group, wants), chunks in self._encoded.items():
+        for (group, wants), events in self._encoded.items():
             watchers = [one for one in group.watchers() if one.wants == wants and one.from_revision <= self.revision]
-            delivery.send_revision(self.revision, chunks, watchers)
+            delivery.send_revision(self.revision, events, watchers)

@@ -1,4 +1,4 @@
-"""The limit on the keys and bytes that applying entries may touch in one event-loop iteration."""
+"""The limit on the keys and bytes that applying entries may touch without a chance to pause."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ from typing import Final
 class ApplyBudget:
     """The work of one apply batch, or of one step of a paused entry. It affects timing, but never a result."""
 
-    #: The keys that are compared, read or changed. Uncompiled, that is 2 ms for a step and up to 10 ms for a batch.
+    #: The keys that are compared, read or changed. Uncompiled, that is 3 ms for a step and up to 10 ms for a batch.
     keys: int = 256
     #: The size of the stored records that are loaded. The default lets one batch compare and replace the largest value.
     size_bytes: int = 4 * 1024 * 1024
     #: The wait after the budget is spent. A simulation sets it, so that its clock advances.
     pause_seconds: float = 0.0
+    #: The longest that budgets follow each other in one event-loop iteration, to match the time that other work takes.
+    turn_seconds: float = 0.03
 
 
 DEFAULT_BUDGET: Final = ApplyBudget()

@@ -1,8 +1,9 @@
-"""The changes of each revision, which watches receive from a batch or read back from history."""
+"""The changes of each revision, as caches and watches receive them or read them back from history."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Protocol
 
 from dualmode.runtime.varints import varint
 from dualmode.storage.backend import Reader
@@ -39,7 +40,7 @@ class Commit:
 
 
 class LargeCommit(Commit):
-    """A revision with too many changes to pass around. Consumers read them from the store in chunks.
+    """A revision whose changes are not listed. Watches read them from the store in pages.
 
     All changed keys are in [low, high).
     """
@@ -50,6 +51,26 @@ class LargeCommit(Commit):
         super().__init__(revision, [])
         self.low = low
         self.high = high
+
+
+class ChangeListener(Protocol):
+    """State that is derived from the keys, such as a count or a cache, and that receives every change of the store.
+
+    A revision arrives either complete, or in pages while it is staged. Readers still see the previous revision until
+    `on_published`, so a listener does the work for each page in advance, and only switches over then.
+    """
+
+    def on_change(self, commits: list[Commit] | None) -> None:
+        """Record the commits of a written batch.
+
+        None means that all derived state is invalid: the backend was replaced, or a staged revision was abandoned.
+        """
+
+    def on_staged(self, page: Commit) -> None:
+        """Prepare for the next changes of the staged revision. Each has the record that it replaces as `previous`."""
+
+    def on_published(self) -> None:
+        """Make the staged pages take effect."""
 
 
 def read_changes(

@@ -53,10 +53,6 @@ class HeadCache:
         recent[row] = kv
         self._recent_bytes += size
 
-    def clear(self) -> None:
-        """Empty the cache."""
-        self._recent, self._old, self._recent_bytes = {}, {}, 0
-
     def forget(self, row: bytes) -> None:
         """Remove `row` from the cache."""
         self._recent.pop(row, None)

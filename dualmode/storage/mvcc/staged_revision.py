@@ -14,7 +14,7 @@ The methods that return an iterator do their work as it is consumed, and yield w
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from dualmode.api.key_range import prefix_end
@@ -23,7 +23,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.leases import lease_row
 from dualmode.storage.mvcc import history, keyvalue, large_records, rows
 from dualmode.storage.mvcc.budget import ApplyBudget, Meter
-from dualmode.storage.mvcc.changes import Change
+from dualmode.storage.mvcc.changes import Change, Commit
 from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import FROM_KEY, interval
 
@@ -66,7 +66,8 @@ class StagedRevision:
     After a `NoSpaceError` it must be abandoned. Writing the same revision again overwrites the rows that it left.
     """
 
-    def __init__(self, backend: Backend, revision: int, budget: ApplyBudget) -> None:
+    def __init__(self, backend: Backend, revision: int, budget: ApplyBudget, on_page: Callable[[Commit], None]) -> None:
+        """`on_page` receives the changes of each step."""
         #: The store's revision.
         self.revision = revision
         #: The number of changes, and the size of their records as `State.record_bytes` counts it.
@@ -75,9 +76,6 @@ class StagedRevision:
         #: A half-open interval that contains all changed keys.
         self.low = b""
         self.high = b""
-        #: The changes, for as long as they and their previous values fit into one budget.
-        self.changes: list[Change] | None = []
-        self._listed = Meter(budget)
         #: The leases to which keys were attached.
         self.attached: set[int] = set()
         #: The changes that publish the revision.
@@ -85,6 +83,9 @@ class StagedRevision:
         #: All work is recorded here. The caller decides when to pause, and replaces it for each step.
         self.meter = Meter(budget)
         self._backend = backend
+        self._on_page = on_page
+        self._changes: list[Change] = []
+        self._number = varint(revision + 1)
         self._page_rows = min(_PAGE_ROWS, budget.keys)
         self._unwritten = backend.new_batch()
         self._has_unwritten = False
@@ -99,7 +100,13 @@ class StagedRevision:
         return self.revision + 1 if self.count else self.revision
 
     def flush(self) -> None:
-        """Write the records and history rows so far. Call it after each step. Raises `NoSpaceError`."""
+        """Write the records and history rows of a step, and pass on its changes. Raises `NoSpaceError`."""
+        self._write_rows()
+        if self._changes:
+            changes, self._changes = self._changes, []
+            self._on_page(Commit(self.revision + 1, changes))
+
+    def _write_rows(self) -> None:
         if self._has_unwritten:
             self._backend.write(self._unwritten)
             self._unwritten, self._has_unwritten = self._backend.new_batch(), False
@@ -140,7 +147,7 @@ class StagedRevision:
 
     def _record_of(self, head: bytes) -> bytes:
         if large_records.is_reference(head):
-            self.flush()  # it may refer to a record of this revision
+            self._write_rows()  # it may refer to a record of this revision
         kv = large_records.record_of(self._backend, head)
         self.meter.note(0, len(kv))
         return kv
@@ -175,9 +182,9 @@ class StagedRevision:
         """Write `key`, attached to `lease` (0: none), and return its previous KeyValue, if any."""
         previous, main, sub = self.get(key), self.revision + 1, self.count
         if previous is None:
-            kv, old_lease = keyvalue.encode_first(key, varint(main), value, lease), 0
+            kv, old_lease = keyvalue.encode_first(key, self._number, value, lease), 0
         else:
-            kv, old_lease = keyvalue.encode_next(previous, key, varint(main), value, lease)
+            kv, old_lease = keyvalue.encode_next(previous, key, self._number, value, lease)
         if old_lease and old_lease != lease:
             self.batch.delete(rows.attachment_prefix(old_lease) + key)
         if lease and old_lease != lease:
@@ -190,42 +197,43 @@ class StagedRevision:
             insort(self._head_order, row)
         self._heads[row] = head
         self.batch.put(row, head)
-        self._list(Change(key, kv, False, previous))
+        self._changes.append(Change(key, kv, False, previous))
         self._note_changes(key, key, 1, len(kv) + _RECORD_KEY_BYTES)
         return previous
 
     def delete_range(self, key: bytes, range_end: bytes) -> Iterator[None]:
         """Delete the keys of the interval. `count` grows by their number."""
         low, high = head_rows(key, range_end)
-        # Only its record names a key's lease, so the records are needed unless no key has one.
-        has_leases = bool(self.attached or self._backend.rows(rows.ATTACHMENT, rows.BUCKET, 1))
-        number = varint(self.revision + 1)
         detached: dict[int, int] = {}
-        first_keys: list[bytes] = []
+        first_rows: list[bytes] = []
+        end = low
         for page in self._pages(low, high):
-            keys = [row[1:] for row, _ in page]
             for row, head in page:
-                if not has_leases and not self._is_listing:
-                    break
-                previous = self._record_of(head)
-                lease = keyvalue.lease_of(previous)
+                lease = keyvalue.lease_of(self._list_deletion(row[1:], head))
                 if lease:
                     self._detach(lease, row, high, detached)
-                if self._is_listing:
-                    self._list(Change(row[1:], keyvalue.encode_deleted(row[1:], number), True, previous))
                 if large_records.is_reference(head):
                     yield None
-            if len(first_keys) < self._page_rows:
-                first_keys += keys
-            self._write_tombstones(keys)
+            if page:
+                end = page[-1][0] + b"\0"
+            if len(first_rows) < self._page_rows:
+                first_rows += [row for row, _ in page]
+            self._write_tombstones([row[1:] for row, _ in page])
             yield None
-        if len(first_keys) < self._page_rows:
-            for one in first_keys:
-                self.batch.delete(rows.HEAD + one)
+        if len(first_rows) < self._page_rows:
+            for row in first_rows:
+                self.batch.delete(row)
         else:
-            self.batch.delete_range(low, high)
-        if first_keys:
+            # The requests that trim a queue overlap, and the cost of overlapping range deletions is quadratic.
+            self.batch.delete_range(first_rows[0], end)
+        if first_rows:
             self._forget(low, high)
+
+    def _list_deletion(self, key: bytes, head: bytes) -> bytes:
+        """Add the deletion of `key` to the step's changes, and return the KeyValue that its head row stands for."""
+        previous = self._record_of(head)
+        self._changes.append(Change(key, keyvalue.encode_deleted(key, self._number), True, previous))
+        return previous
 
     def _detach(self, lease: int, row: bytes, high: bytes, detached: dict[int, int]) -> None:
         """Detach the key of a head row from its lease, during the deletion of all head rows up to `high`.
@@ -254,10 +262,9 @@ class StagedRevision:
         self._head_order = order[:first] + order[end:] if first < end else order
 
     def revoke(self, lease: int) -> Iterator[None]:
-        """Delete a lease and its keys, without reading their values. Nothing else may be done in this revision."""
+        """Delete a lease and its keys. Nothing else may be done in this revision."""
         backend, prefix = self._backend, rows.attachment_prefix(lease)
         position, end = prefix, prefix_end(prefix)
-        self.changes = None
         #: The head rows in [run_low, run_high) all belong to the lease. `run_high` is empty if there is no such run.
         run_low, run_high = b"", b""
         while True:
@@ -266,6 +273,12 @@ class StagedRevision:
                 break
             position = page[-1] + b"\0"
             keys = [row[len(prefix) :] for row in page]
+            for key, head in zip(keys, backend.get_many([rows.HEAD + key for key in keys]), strict=True):
+                if head is None:
+                    raise backend.report_corruption(f"a key that is attached to lease {lease:x} is missing")
+                self._list_deletion(key, head)
+                if large_records.is_reference(head):
+                    yield None
             low, high = rows.HEAD + keys[0], rows.HEAD + keys[-1] + b"\0"
             if run_high and not self._has_only(run_high, high, len(keys)):
                 self.batch.delete_range(run_low, run_high)
@@ -306,18 +319,6 @@ class StagedRevision:
         size_bytes = sum(map(len, records))
         self.meter.note(len(keys), size_bytes)
         self._note_changes(keys[0], keys[-1], len(keys), size_bytes + len(keys) * (_RECORD_KEY_BYTES + 1))
-
-    @property
-    def _is_listing(self) -> bool:
-        return self.changes is not None
-
-    def _list(self, change: Change) -> None:
-        changes, listed, previous = self.changes, self._listed, change.previous
-        if changes is not None:
-            changes.append(change)
-            listed.note(1, 0 if previous is None else len(previous))
-            if listed.keys_left < 0 or listed.bytes_left < 0:
-                self.changes = None
 
     def _note_changes(self, first_key: bytes, last_key: bytes, count: int, record_bytes: int) -> None:
         self.low = min(self.low, first_key) if self.count else first_key

@@ -30,7 +30,7 @@ from dualmode.storage.changed_rows import PostponedRows
 from dualmode.storage.leases import Leases
 from dualmode.storage.mvcc import changes, history, keyvalue, large_records, past_ranges, rows
 from dualmode.storage.mvcc.budget import NO_BUDGET, ApplyBudget, Meter, OverBudgetError
-from dualmode.storage.mvcc.changes import Change, Commit, LargeCommit
+from dualmode.storage.mvcc.changes import Change, ChangeListener, Commit, LargeCommit
 from dualmode.storage.mvcc.compaction import DEFAULT_BOUNDS, Compaction, CompactionBounds
 from dualmode.storage.mvcc.hashing import HashRun, StoreHash
 from dualmode.storage.mvcc.head_cache import HeadCache, head_row_of, head_rows
@@ -70,9 +70,10 @@ class Store:
         self._large: dict[bytes, bytes] = {}
         #: What is left of the current batch's budget. Writes record the keys and the previous records that they touch.
         self.meter = Meter(NO_BUDGET)
-        #: Called with the commits of each written batch, so that caches can follow. None means that anything may have
-        #: changed: the revision was too large to list, or the backend was replaced.
-        self.on_change: Callable[[list[Commit] | None], None] = lambda commits: None
+        #: The counts, caches and quotas that receive every change.
+        self.listeners: list[ChangeListener] = []
+        #: Whether the listeners have pages of a revision that is not published. The head cache is not filled meanwhile.
+        self._has_staged_pages = False
 
     def _open(self, backend: Backend) -> None:
         stored = backend.get(rows.STATE)
@@ -99,7 +100,12 @@ class Store:
         assert self._batch is None, "a backend is replaced between batches"
         self._pending.backend = backend
         self._open(backend)
-        self.on_change(None)
+        self._reset_listeners()
+
+    def _reset_listeners(self) -> None:
+        self._has_staged_pages = False
+        for listener in self.listeners:
+            listener.on_change(None)
 
     # --- Counters --------------------------------------------------------------------------------------------
 
@@ -149,7 +155,8 @@ class Store:
             kv = self.backend.get(row)
             if kv is not None:
                 kv = large_records.record_of(self.backend, kv)
-                self._heads.remember(row, kv)
+                if not self._has_staged_pages:
+                    self._heads.remember(row, kv)
         return kv
 
     def get_all(
@@ -178,7 +185,7 @@ class Store:
                 if head is None:
                     continue
                 found[place] = kv = large_records.record_of(self.backend, head)
-                if fills_cache:
+                if fills_cache and not self._has_staged_pages:
                     heads.remember(row, kv)
                 most_bytes -= len(kv)
                 if most_bytes < 0:
@@ -407,8 +414,11 @@ class Store:
         self._batch = None
         self._commits = []
         self._pending.clear()
-        if commits:
-            self.on_change(commits)
+        if commits and self._has_staged_pages:
+            self._reset_listeners()  # These commits have taken the place of an abandoned revision.
+        elif commits:
+            for listener in self.listeners:
+                listener.on_change(commits)
         return commits
 
     def begin_transaction(self) -> None:
@@ -529,11 +539,23 @@ class Store:
             self._advance(written)
         return removed
 
+    def stage(self, budget: ApplyBudget) -> StagedRevision:
+        """Start writing the next revision in steps. An earlier one that was not published is abandoned."""
+        if self._has_staged_pages:
+            self._reset_listeners()
+        return StagedRevision(self.backend, self.revision, budget, self._note_staged)
+
+    def _note_staged(self, page: Commit) -> None:
+        self._has_staged_pages = True
+        for change in page.changes:
+            self._heads.forget(rows.HEAD + change.key)
+        for listener in self.listeners:
+            listener.on_staged(page)
+
     def publish(self, staged: StagedRevision, applied_index: int, applied_term: int) -> list[Commit]:
         """Make a complete and flushed revision take effect, together with its applied index. Call it between batches.
 
-        Returns its commit, if it changed anything: a `LargeCommit` if the changes exceed a budget. Raises
-        `NoSpaceError` without any effect.
+        Returns its `LargeCommit`, if it changed anything. Raises `NoSpaceError` without any effect.
         """
         assert self._batch is None, "a revision is published between batches"
         assert staged.revision == self.revision, "something was written since the revision was staged"
@@ -544,6 +566,7 @@ class Store:
         after.record_bytes += staged.record_bytes
         staged.batch.put(rows.STATE, after.encode())
         self.backend.write(staged.batch)
+        self.backend.flushing.note_range_deletions(staged.batch.range_deletions)
         state.applied_index, state.applied_term, state.revision = applied_index, applied_term, after.revision
         state.record_count, state.record_bytes = after.record_count, after.record_bytes
         if not staged.count:
@@ -552,17 +575,10 @@ class Store:
         self._next_varint = varint(self.revision + 1)
         for lease in staged.attached:
             self.leases.on_attach(lease)
-        written = staged.changes
-        if written is None:
-            self._heads.clear()
-            self.on_change(None)
-            return [LargeCommit(self.revision, staged.low, staged.high)]
-        for change in written:
-            self._heads.forget(rows.HEAD + change.key)
-        _set_previous_values(written)
-        commits = [Commit(self.revision, written)]
-        self.on_change(commits)
-        return commits
+        self._has_staged_pages = False
+        for listener in self.listeners:
+            listener.on_published()
+        return [LargeCommit(self.revision, staged.low, staged.high)]
 
     # --- Compaction ------------------------------------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""A range that needs a count completes although large revisions keep discarding the counted blocks."""
+"""A range that needs a count completes although large revisions keep discarding the blocks counted meanwhile."""
 
 from pathlib import Path
 
@@ -37,7 +37,8 @@ async def read_streamed(member, request):
 @pytest.mark.plain  # It replaces an attribute of a compiled class.
 async def test_a_count_does_not_wait_until_large_revisions_stop(tmp_path: Path, read, fields) -> None:
     """Each revocation exceeds the budget, and takes fewer event-loop iterations than counting the blocks does."""
-    async with running_member(tmp_path, environment=QUICK_DISK, apply_budget=ApplyBudget(keys=2)) as member:
+    budget = ApplyBudget(keys=2, turn_seconds=0)
+    async with running_member(tmp_path, environment=QUICK_DISK, apply_budget=budget) as member:
         for lease in range(1, LEASES + 1):
             await submit(member, pb.LeaseGrantRequest(ID=lease, TTL=1000))
         member.replica.applying.in_batch(fill)

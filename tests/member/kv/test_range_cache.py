@@ -379,14 +379,7 @@ def test_cached_responses_equal_uncached_responses(steps: list[Any]) -> None:
         with_values, keys_only = (
             RangeCache(store, undo_log, views, omits_values, LARGE) for omits_values in (False, True)
         )
-
-        def on_change(commits: list[Commit] | None) -> None:
-            counts.on_change(commits)
-            undo_log.on_change(commits or [])
-            with_values.on_change(commits)
-            keys_only.on_change(commits)
-
-        store.on_change = on_change
+        store.listeners += [counts, undo_log, with_values, keys_only]
         for request, writes in steps:
             if writes is not None:
                 write(store, *writes)

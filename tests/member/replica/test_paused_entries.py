@@ -20,7 +20,7 @@ from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.storage.mvcc.budget import DEFAULT_BUDGET, ApplyBudget
 from tests.member.cluster.group import outcome, running_group, until
-from tests.member.harness import running_member, submit
+from tests.member.harness import QUICK_DISK, running_member, submit
 from tests.storage.full_disk import full_disk
 
 COUNT = 100 * (DEFAULT_BUDGET.keys // 100 + 5)
@@ -111,7 +111,7 @@ async def keys_per_iteration(member: MemberServer, replies: list[AwaitableReply]
 
 
 async def test_a_transaction_that_deletes_many_keys_and_puts_one_stays_within_the_budget(tmp_path: Path) -> None:
-    async with running_member(tmp_path, apply_budget=ApplyBudget(keys=20)) as member:
+    async with running_member(tmp_path, apply_budget=ApplyBudget(keys=20, turn_seconds=0)) as member:
         await fill(member, keys=200)
         deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
         nested = pb.RequestOp(request_txn=pb.TxnRequest(success=[deletion]))
@@ -125,7 +125,7 @@ async def test_a_transaction_that_deletes_many_keys_and_puts_one_stays_within_th
 
 async def test_revocations_that_are_committed_together_share_the_budget(tmp_path: Path) -> None:
     """Each of the 10 leases has 15 keys, and so fits into a batch, but no two do."""
-    async with running_member(tmp_path, apply_budget=ApplyBudget(keys=20)) as member:
+    async with running_member(tmp_path, apply_budget=ApplyBudget(keys=20, turn_seconds=0)) as member:
         for lease in range(1, 11):
             await submit(member, pb.LeaseGrantRequest(ID=lease, TTL=1000))
             puts = [propose(member, pb.PutRequest(key=b"k%d/%d" % (lease, key), lease=lease)) for key in range(15)]
@@ -134,8 +134,22 @@ async def test_revocations_that_are_committed_together_share_the_budget(tmp_path
         assert [one for one in await keys_per_iteration(member, replies) if one] == [15] * 10
 
 
+async def test_applying_gets_as_much_time_as_other_work_takes(tmp_path: Path, mock_clock) -> None:
+    """Each iteration of the other work takes 20 ms on a clock that stands still while entries are applied."""
+    async with running_member(tmp_path, environment=QUICK_DISK, apply_budget=ApplyBudget(keys=2)) as member:
+        await fill(member, keys=100)
+        reply, iterations = propose(member, pb.DeleteRangeRequest(key=b"k", range_end=b"l")), 0
+        while not reply.is_over:
+            if member.replica.applying.paused:
+                mock_clock.jump(0.02)
+                iterations += 1
+            await trio.lowlevel.checkpoint()
+        assert count(member) == 0
+        assert 0 < iterations < 5, "the deletion has 50 steps"
+
+
 async def test_large_values_count_toward_the_budget(tmp_path: Path) -> None:
-    async with running_member(tmp_path, apply_budget=ApplyBudget(size_bytes=25_000)) as member:
+    async with running_member(tmp_path, apply_budget=ApplyBudget(size_bytes=25_000, turn_seconds=0)) as member:
         for number in range(9):
             await submit(member, pb.PutRequest(key=b"k%d" % number, value=bytes(10_000)))
         replies = [propose(member, pb.PutRequest(key=b"k%d" % number)) for number in range(9)]
@@ -146,7 +160,7 @@ async def test_large_values_count_toward_the_budget(tmp_path: Path) -> None:
 @pytest.mark.parametrize("steps_before", [1, 100])
 async def test_a_paused_entry_starts_again_after_the_disk_was_full(tmp_path: Path, steps_before: int) -> None:
     """The disk refuses the second step or, if that is never reached, the write that publishes the revision."""
-    async with running_member(tmp_path, apply_budget=ApplyBudget(keys=20)) as member:
+    async with running_member(tmp_path, apply_budget=ApplyBudget(keys=20, turn_seconds=0)) as member:
         await fill(member, LEASE, keys=100)
         applying, before = member.replica.applying, member.store.revision
         step, applying.step = applying.step, lambda: False
@@ -313,7 +327,7 @@ async def test_the_last_member_reads_after_a_deletion_that_was_committed_with_th
         removed = AwaitableReply()
         pending.propose_change(remove_change(1, first), removed)
         await removed.result()
-        step, applying.step = applying.step, lambda: False
+        step, applying.step = applying.step, lambda: not applying.paused
         last_index = leader.store.applied_index + 2
         # The follower acknowledges both entries with one message.
         group.should_deliver = lambda sent: sent.type is not MessageType.APPEND_RESPONSE or sent.index >= last_index

@@ -40,7 +40,7 @@ def test_watchers_at_the_same_revision_share_one_read() -> None:
 def test_a_large_revision_is_read_incrementally_and_sent_in_one_response() -> None:
     """A revision with many changes is published as a `LargeCommit`, which has only its key range and no events.
 
-    Watchers of that range read it from history, 4 changes per step, while other watchers are not delayed.
+    It is read from the store, 4 changes per step, and its watchers stay synced.
     """
     bounds = WatchBounds(large_revision_changes=10, large_slice_changes=4)
     watches, keys = WatchHarness(fragment_bytes=200, bounds=bounds), [b"k%02d" % number for number in range(30)]
@@ -58,11 +58,11 @@ def test_a_large_revision_is_read_incrementally_and_sent_in_one_response() -> No
     commit = watches.history.write(*[(key, None) for key in keys])
     assert commit is not None
     watches.hub.publish([LargeCommit(commit.revision, keys[0], keys[-1] + b"\0")])
-    assert watches.hub.slow_watchers == len(variants)
+    assert watches.hub.slow_watchers == 0
+    assert watches.catch_up() > 30 / 4
     watches.put(b"other")
     assert [event.kv.key for response in unrelated.take_responses() for event in response.events] == [b"other"]
     watches.put(b"k11")
-    assert watches.catch_up() > 30 / 4
     for options, client in zip(variants, clients, strict=True):
         responses = client.take_responses()
         last = responses.pop()
@@ -254,3 +254,20 @@ def test_a_compaction_during_a_large_revision_spares_a_watcher_that_starts_later
     watches.catch_up()
     assert early.take_responses()[-1].compact_revision == 3
     assert received_revisions(late) == [4, 5]
+
+
+def test_progress_and_new_watchers_wait_for_a_large_revision_without_repeating_it() -> None:
+    watches = WatchHarness(bounds=WatchBounds(large_slice_changes=1))
+    (client, stream), (late_client, late_stream) = watches.open(), watches.open()
+    watches.create(stream, key=b"k", range_end=b"l", progress_notify=True)
+    client.take_responses()
+    commit = watches.history.write(*[(b"k%d" % number, b"v") for number in range(5)])
+    watches.hub.publish([LargeCommit(commit.revision)])
+    watches.hub.request_progress(stream)
+    watches.hub.tick(10_000)
+    assert not client.take_responses()
+    watches.create(late_stream, key=b"k", range_end=b"l")
+    watches.create(late_stream, key=b"k", range_end=b"l", start_revision=commit.revision)
+    watches.catch_up()
+    assert [(one.watch_id, len(one.events)) for one in client.take_responses()] == [(0, 5), (-1, 0)]
+    assert [(one.watch_id, len(one.events)) for one in late_client.take_responses() if not one.created] == [(1, 5)]

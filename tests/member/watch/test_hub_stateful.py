@@ -78,10 +78,17 @@ class WatchMachine(RuleBasedStateMachine):
         if hasattr(self, "watches"):
             self.finish()
 
+    def finish_publishing(self) -> None:
+        """Deliver the last revision, as the replica does before it applies another entry."""
+        while not self.watches.hub.continue_publishing():
+            pass
+        self.check_responses()
+
     def finish(self) -> None:
         """Drain all streams, and check that every watcher has received all its events."""
         for client, _ in self.streams:
             client.is_stalled = False
+        self.finish_publishing()
         while any(stream.lagging for _, stream in self.streams):
             for client, _ in self.streams:
                 client.drain()
@@ -100,6 +107,7 @@ class WatchMachine(RuleBasedStateMachine):
         )
     )
     def apply_batch(self, writes: list[list[tuple[bytes, bytes | None]]]) -> None:
+        self.finish_publishing()
         commits = [commit for commit in (self.watches.history.write(*operations) for operations in writes) if commit]
         if self.is_large and len(commits) == 1 and len(commits[0].changes) > 1:
             keys = [change.key for change in commits[0].changes]
@@ -159,6 +167,7 @@ class WatchMachine(RuleBasedStateMachine):
     @precondition(lambda self: self.watches.hub.revision > 2)
     @rule(retained=st.integers(0, 6))
     def compact(self, retained: int) -> None:
+        self.finish_publishing()
         self.watches.history.compacted = max(self.watches.history.compacted, self.watches.hub.revision - retained)
 
     @rule()

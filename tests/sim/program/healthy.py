@@ -30,7 +30,7 @@ async def settle(world: World) -> None:
 
 async def run_healthy_phase(world: World, servers: Sequence[Server]) -> None:
     """Run the healthy phase at these servers. Raises Violation."""
-    await HealthyPhase(servers, world.trace, world.plan.fork("healthy"), world.plan.apply_budget_keys).run()
+    await HealthyPhase(servers, world.trace, world.plan.fork("healthy")).run()
 
 
 async def check_healthy(world: World) -> None:

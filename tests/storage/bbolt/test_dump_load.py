@@ -17,7 +17,6 @@ from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.budget import DEFAULT_BUDGET
-from dualmode.storage.mvcc.staged_revision import StagedRevision
 from dualmode.storage.mvcc.store import Store
 from tests.storage.bbolt.dumps import CONF_STATE, dump_store, snapshot_rows
 from tests.storage.bbolt.trees import Tree, checked, written
@@ -270,7 +269,7 @@ def test_an_unfinished_incremental_deletion_does_not_change_the_dump(store: Stor
     """A large deletion writes its tombstones in steps, and they stay invisible until it is committed."""
     fill(store)
     before = dump_store(store)
-    staged = StagedRevision(store.backend, store.revision, DEFAULT_BUDGET)
+    staged = store.stage(DEFAULT_BUDGET)
     list(staged.delete_range(b"key", b"kez"))
     staged.flush()
     assert staged.count

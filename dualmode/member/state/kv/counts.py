@@ -61,6 +61,16 @@ class KeyBlocks:
         #: The keys of blocks in which an interval started or ended, by lower bound, and how many have been loaded.
         self._keys: dict[bytes, list[bytes]] = {}
         self._kept = 0
+        #: How often an unknown block has been counted.
+        self.counted = 0
+
+    def copy(self) -> KeyBlocks:
+        """Return an independent copy."""
+        other = KeyBlocks(self._store, self._block_keys, self._most_kept)
+        other._lows, other._numbers = list(self._lows), list(self._numbers)
+        other._keys, other._kept = {low: list(keys) for low, keys in self._keys.items()}, self._kept
+        other.counted = self.counted
+        return other
 
     def forget(self) -> None:
         """Discard all blocks, because the store's contents have changed in an unknown way."""
@@ -168,6 +178,7 @@ class KeyBlocks:
         Returns the index of the block that now starts at `low`.
         """
         lows, numbers = self._lows, self._numbers
+        self.counted += 1
         if low == lows[place]:
             numbers[place] = number
         else:
@@ -390,16 +401,43 @@ class Counts:
         #: The net number of keys created, and how often the counts have been reset.
         self.growth = 0
         self.stores = 0
+        #: How often counted blocks have been discarded, which sets back the counts in progress.
+        self.setbacks = 0
+        #: The blocks as they will be once the staged revision is published, and the net number of keys that it creates.
+        self._staged_blocks: KeyBlocks | None = None
+        self._staged_growth = 0
 
     def on_change(self, commits: Iterable[Commit] | None) -> None:
         """Record the commits of an apply batch. None means that the changes are unknown, and resets the counts."""
         if commits is None:
             self.stores += 1
+            self.setbacks += 1
+            self._staged_blocks, self._staged_growth = None, 0
             self._pages.clear()
             self._blocks.forget()
             self._deltas.forget(self._store.revision)
             return
-        deltas, add = self._deltas, self._blocks.add
+        self.growth += self._add(commits, self._blocks)
+
+    def on_staged(self, page: Commit) -> None:
+        """Record a page of the staged revision in a copy of the blocks."""
+        blocks = self._staged_blocks
+        if blocks is None:
+            blocks = self._staged_blocks = self._blocks.copy()
+        self._staged_growth += self._add([page], blocks)
+
+    def on_published(self) -> None:
+        """Switch to the blocks of the staged revision. Blocks that were counted since its first page are lost."""
+        blocks = self._staged_blocks
+        assert blocks is not None, "a revision has at least one page"
+        if blocks.counted != self._blocks.counted:
+            self.setbacks += 1
+        self.growth += self._staged_growth
+        self._blocks, self._staged_blocks, self._staged_growth = blocks, None, 0
+
+    def _add(self, commits: Iterable[Commit], blocks: KeyBlocks) -> int:
+        """Record creations and deletions in `blocks` and in the deltas, and return the net number of keys created."""
+        deltas, growth = self._deltas, 0
         deltas.forget_compacted(self._store.compacted)
         for commit in commits:
             for change in commit.changes:
@@ -409,11 +447,13 @@ class Counts:
                     difference = 1
                 else:
                     continue
-                self.growth += difference
-                add(change.key, difference)
-                deltas.add(commit.revision, change.key, difference)
+                growth += difference
+                blocks.add(change.key, difference)
                 if len(change.key) > COUNTED_KEY_BYTES:
-                    deltas.forget(self._store.revision)
+                    deltas.forget(commit.revision)
+                elif commit.revision > deltas.start:
+                    deltas.add(commit.revision, change.key, difference)
+        return growth
 
     def total(self, view: CountedView, key: bytes, range_end: bytes, revision: int) -> int:
         if not range_end:
@@ -429,7 +469,11 @@ class Counts:
         number, rest = self._blocks.count(low, high, COUNT_STEPS_AT_ONCE)
         if rest is not None:
             raise CountIncompleteError(rest, high)
-        return number - self._deltas.since(revision, low, high) if is_past else number
+        if not is_past:
+            return number
+        if self._staged_blocks is not None:  # The deltas include the staged pages, and the blocks do not.
+            number += self._deltas.since(view.revision, low, high)
+        return number - self._deltas.since(revision, low, high)
 
     def _count_past(self, key: bytes, range_end: bytes, revision: int) -> int:
         past = HistoryCount(self._store.view_at(revision), key, range_end, revision, self.bounds.past_rows)

@@ -34,7 +34,7 @@ class CountingStore:
         """Return a `Counts` that is notified of all changes."""
         store: Any = self
         counts = Counts(store, CountBounds(**bounds))
-        self.wrapped.on_change = counts.on_change
+        self.wrapped.listeners.append(counts)
         return counts
 
 

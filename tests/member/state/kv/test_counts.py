@@ -110,7 +110,9 @@ def test_counting_an_unreadable_revision_fails(store: CountingStore, revision: i
     assert caught.value == error
 
 
-@pytest.mark.parametrize("reset", [lambda store: write(store, b"k" * 2000), lambda store: store.on_change(None)])
+@pytest.mark.parametrize(
+    "reset", [lambda store: write(store, b"k" * 2000), lambda store: store.replace_backend(store.backend)]
+)
 def test_counts_stay_exact_after_a_very_long_key_or_a_store_replacement_resets_the_deltas(
     store: CountingStore, reset: Any
 ) -> None:

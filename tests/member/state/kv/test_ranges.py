@@ -36,7 +36,7 @@ def read_range(store: Store, counts: Counts, chunk_keys: int = KEYS_ONLY_CHUNK, 
 def test_pages_cover_the_range_and_report_the_remaining_count(store: Store, limit: int) -> None:
     """All pages read revision 21, which has 20 keys, so the keys written between pages must not appear."""
     counts, key = Counts(store), b"0"
-    store.on_change = counts.on_change
+    store.listeners.append(counts)
     found: list[Any] = []
     while True:
         page = read_range(store, counts, key=key, range_end=b"\0", limit=limit, revision=21)
