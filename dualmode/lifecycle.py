@@ -31,6 +31,8 @@ from dualmode.runtime.name_lookups import SharedLookups
 EXIT_ORDERLY: Final = 0
 EXIT_ERROR: Final = 1
 
+#: systemd ignores a notification of more than 4,096 bytes.
+_STATUS_CHARACTERS: Final = 1000
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 _log = log.get("main")
 
@@ -119,7 +121,13 @@ async def _reload_on(hangups: AsyncIterator[int]) -> None:
         _log.info("received signal; reopened the logs and checked the TLS files", signal="SIGHUP")
 
 
-def notify_systemd(address: str, state: str) -> str:
+def show_status(text: str) -> None:
+    """Set the line that `systemctl status` shows, if systemd has started this process."""
+    if address := os.environ.get("NOTIFY_SOCKET"):
+        notify_systemd(address, f"STATUS={text[:_STATUS_CHARACTERS]}", socket.MSG_DONTWAIT)
+
+
+def notify_systemd(address: str, state: str, flags: int = 0) -> str:
     """Send one sd_notify(3) datagram and return the error text, or "" on success.
 
     A leading `@` marks an abstract address. Errors are not raised, because a supervisor that is not listening is no
@@ -127,7 +135,7 @@ def notify_systemd(address: str, state: str) -> str:
     """
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-            sender.sendto(state.encode(), "\0" + address[1:] if address.startswith("@") else address)
+            sender.sendto(state.encode(), flags, "\0" + address[1:] if address.startswith("@") else address)
     except (OSError, ValueError) as error:
         return str(error)
     return ""

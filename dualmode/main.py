@@ -134,6 +134,8 @@ def _intended_command(word: str) -> str:
 
 
 def _help(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
+    if arguments and arguments[0] in TOOLS.keys() - {"config", "help", "version"}:
+        return TOOLS[arguments[0]]([*arguments[1:], "--help"], environ)
     from dualmode.config.help import help_text
 
     print(help_text(next(iter(arguments), "")))

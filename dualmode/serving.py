@@ -30,6 +30,7 @@ from dualmode.edge.server import Server
 from dualmode.edge.tls import ServerTls, TlsOptions
 from dualmode.edge.tls.monitor import CertificateMonitor
 from dualmode.edge.tls.shared_ca import share_a_ca
+from dualmode.errors import StartError
 from dualmode.http.engines import ENGINES
 from dualmode.http.options import Http2Options
 from dualmode.http.routing import Mux
@@ -206,6 +207,20 @@ class Serving:
     async def run_interim_metrics(self, mux: Mux) -> None:
         """Serve `mux` on the metrics listeners until cancelled, and leave them open for `run`."""
         await self._run_interim(self._metrics_listeners, mux, self._options)
+
+    async def run_interim_clients(self, mux: Mux) -> None:
+        """Serve `mux` over HTTP/1.1 on the client listeners until cancelled, and leave them open for `run`.
+
+        HTTP/2 connections are closed before their preface. etcd's client would otherwise send a share of its writes
+        here, and it does not repeat a write that fails.
+        """
+        tls = self._options.tls
+        try:
+            tls = tls and ServerTls(replace(tls.settings, protocols=("http/1.1",)), lambda text: None)
+        except StartError as error:  # A file is being replaced.
+            _log.warning("clients that offer HTTP/2 will not be told why this member waits", error=str(error))
+        options = replace(self._options, tls=tls, serves_http2=False, admission=self._admission)
+        await self._run_interim([one for group in self._client_listeners.values() for one in group], mux, options)
 
     async def _run_interim(self, listeners: Sequence[Listener], mux: Mux, options: ServerOptions) -> None:
         copies = [Listener(listener.listen_socket, listener.sock.dup()) for listener in listeners]

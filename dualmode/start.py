@@ -208,9 +208,10 @@ def _run_workers(settings: ProxySettings, on_ready: Callable[[], None]) -> int:
 def _import_mode(settings: MemberSettings | ProxySettings) -> Callable[..., Awaitable[None]]:
     """Import the mode that `settings` belong to, and return its entry point bound to them."""
     if isinstance(settings, MemberSettings):
+        from dualmode.lifecycle import show_status
         from dualmode.member.start import run as run_member
 
-        return partial(run_member, settings)
+        return partial(run_member, settings, show_status=show_status)
     if settings.relays_bytes:
         from dualmode.proxy.tcp.start import run as run_gateway
 

@@ -44,7 +44,10 @@ _PRIVATE_MEMBER_TESTS: Final = {
 
 RELEASES: Final = {
     # It had no Python API.
-    "98760eb": Release("interop/test_curl.py interop/test_grpcio.py main/test_program.py"),
+    "98760eb": Release(
+        "interop/test_curl.py interop/test_grpcio.py main/test_program.py",
+        replaced={"(settings, *, ready)": "(settings, *, ready, show_status)"},
+    ),
     "3a877e5": Release("client/test_faces.py embed/test_examples.py embed/test_member.py", _PRIVATE_MEMBER_TESTS),
     "ac9d0b2": Release(
         """client/test_faces.py client/test_giving_up.py client/test_interruptions.py client/test_leases.py

@@ -26,15 +26,18 @@ Usage:
   dualmode certs create      generate certificates for development
   dualmode certs show FILE   print a certificate's names and dates
   dualmode ctl COMMAND       run an etcdctl command
-  dualmode backup take|list|check|restore DIRECTORY
-                             manage scheduled, verified backups
+  dualmode ctl diagnose      explain what is wrong with a cluster, and what to do
+  dualmode backup take|list|check|accept|restore LOCATION
+                             manage verified backups in a directory, S3, Google Cloud Storage or Azure
   dualmode snapshot save|status|restore FILE
                              manage snapshots in etcd's format
   dualmode snapshot import DATA-DIR NEW-DATA-DIR
                              convert the data directory of a stopped etcd member
+  dualmode snapshot export DATA-DIR FILE
+                             save a snapshot of a stopped dualmode member
   dualmode link-etcd         provide the commands etcd, etcdctl and etcdutl
   dualmode version           print dualmode's version and the etcd version it reports
-  dualmode help member       list a member's options (or: help proxy)
+  dualmode help member       list a member's options (or: help proxy, help backup, help ctl, ...)
 
 Examples:
   dualmode                                        one member on localhost:2379, data in default.etcd
@@ -42,6 +45,9 @@ Examples:
   dualmode proxy --endpoints 10.0.0.1:2379,10.0.0.2:2379
   ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:4001 dualmode --advertise-client-urls http://127.0.0.1:4001
   dualmode config -w json --config-file conf/member.yml
+
+For a cluster that forms and repairs itself, give every member --cluster-hosts m1,m2,m3 and
+--cluster-size 3. docs/tutorial.md starts one on this machine.
 
 Flags override environment variables (DUALMODE_NAME, then ETCD_NAME), which override the configuration
 file. Exit codes: 0 after a graceful shutdown, 1 on an error, 2 if the configuration is invalid."""

@@ -54,6 +54,7 @@ _COMMANDS: Final = {
     "make-mirror": "mirror.MAKE_MIRROR",
     "backup": "backups.BACKUP",
     "check": "checks.CHECK",
+    "diagnose": "diagnose.DIAGNOSE",
     "edit": "edit.EDIT",
     "du": "du.DU",
     "changes": "changes.CHANGES",
@@ -70,5 +71,5 @@ CTL: Final = Command(
 Global flags may appear anywhere. Each has an environment variable, such as ETCDCTL_ENDPOINTS for --endpoints.""",
     shared_flags=GLOBAL_FLAGS,
     commands=LazyCommands(_COMMANDS),
-    unabbreviated=("changes", "undo"),  # In etcdctl, `ch` means `check` and `u` means `user`.
+    unabbreviated=("changes", "diagnose", "undo"),  # In etcdctl, `ch` means `check` and `u` means `user`.
 )

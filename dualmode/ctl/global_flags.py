@@ -102,13 +102,10 @@ _FLAG_OPTIONS: Final[dict[str, dict[str, Any]]] = {
 def _flag(variable: str, help_text: str) -> Flag:
     name, default = variable.replace("_", "-"), getattr(GlobalOptions, variable)
     if isinstance(default, bool):
-        flag = boolean(name, help_text, default=default)
-    elif isinstance(default, str):
-        flag = text(name, help_text, default, **_FLAG_OPTIONS.get(variable, {}))
-    else:
-        flag = (number if isinstance(default, int) else duration)(name, help_text, default)
-    flag.is_hidden = help_text.startswith("Ignored:")
-    return flag
+        return boolean(name, help_text, default=default)
+    if isinstance(default, str):
+        return text(name, help_text, default, **_FLAG_OPTIONS.get(variable, {}))
+    return (number if isinstance(default, int) else duration)(name, help_text, default)
 
 
 GLOBAL_FLAGS: Final = tuple(_flag(*entry) for entry in _HELP.items())

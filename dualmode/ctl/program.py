@@ -12,7 +12,7 @@ from dualmode.ctl.command_line.commands import Command, Invocation
 from dualmode.ctl.command_line.flags import UsageError
 from dualmode.ctl.errors import Exit, as_command_error
 from dualmode.ctl.global_flags import options_of
-from dualmode.errors import DualmodeError
+from dualmode.errors import DualmodeError, RpcError
 
 if TYPE_CHECKING:
     from dualmode.ctl.data_dirs import LoadDataDirs
@@ -65,7 +65,15 @@ def _run(invocation: Invocation, program: str, load_data_dirs: LoadDataDirs) -> 
     flags = invocation.values(parsed)
     options = options_of(parsed.given, {} if program == "etcdutl" else os.environ)
     call = Call(program, root, options, parsed.before_dash, load_data_dirs)
-    return command.run(call, tuple(parsed.words), **flags) or Exit.OK
+    try:
+        return command.run(call, tuple(parsed.words), **flags) or Exit.OK
+    except RpcError as error:
+        is_down = "Connection refused" in error.message and "," not in options.endpoints
+        if not getattr(error, "may_have_left", True) and not is_down:
+            from dualmode.ctl.diagnosing import explain_waiting  # slow to import
+
+            explain_waiting(options)
+        raise
 
 
 def _print_error(text: str) -> None:

@@ -309,7 +309,7 @@ class Connection(FlusherMember):
             if handshake.names:
                 self._wait_in_task(self._check_names)
             return
-        if protocol is WireProtocol.UNKNOWN:
+        if protocol is WireProtocol.UNKNOWN or (protocol is WireProtocol.HTTP2 and not options.serves_http2):
             self._end()
             return
         self.peer = handshake.peer

@@ -57,6 +57,8 @@ class ServerOptions:
     http2: Callable[[Classifier], HttpServerConnection] = ServerConnection
     #: Creates the engine of an HTTP/1.1 connection, given the scheme of its requests.
     http1: Callable[[Classifier, bytes], Http1ServerConnection] = new_http1_engine
+    #: If False, an HTTP/2 connection is closed without any output.
+    serves_http2: bool = True
     #: Required if a listener accepts TLS.
     tls: ServerTls | None = None
     connections: int = field(default_factory=connection_limit)

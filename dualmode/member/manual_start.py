@@ -51,11 +51,6 @@ class AnyAddresses:
 class Unsupervised:
     """The `Supervision` of a manual member, which only reports to unattended peers."""
 
-    quorum_loss_advice = (
-        "Only if their data is permanently lost, stop all remaining members, start the one with the highest Raft index "
-        "once with --force-new-cluster, then add new members. Writes that only the lost members had are then gone"
-    )
-
     def __init__(self, settings: MemberSettings, member: MemberServer, data: Opened) -> None:
         self._replaces_lost_member = settings.cluster.replace_lost_member
         self._empty = empty_report(settings)
@@ -89,6 +84,9 @@ class ManualStarter:
         self.addresses = AnyAddresses()
         self._settings = settings
         self._lock: DirectoryLock | None = None
+
+    def explanation(self) -> None:
+        return None
 
     async def conduct(self, run_once: Callable[[], Awaitable[None]]) -> None:
         # The lock is taken before any decision is based on the directory's contents.

@@ -19,7 +19,6 @@ from dualmode.member.cluster.corruption import CorruptionChecks
 from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor
 from dualmode.member.cluster.overview import Overview, client_watches
 from dualmode.member.cluster.peer_service import MemberPeerService
-from dualmode.member.cluster.quorum_monitor import QuorumMonitor
 from dualmode.member.cluster.version_monitor import VersionMonitor
 from dualmode.member.server import MemberServer
 from dualmode.peer.data_dir_identity import REPLACE
@@ -92,8 +91,6 @@ class Peering:
             watches=lambda: client_watches(member.watch_hub, member.access.name_of),
         )
         self.overview = Overview(self._replica, self.client, self._peer_service)
-        #: The caller starts its task once the replica runs, because no leader can be known before that.
-        self.quorum = QuorumMonitor(self._replica, self.transport.active_since, member.settings.election_seconds)
 
     def mux(self, more: Mapping[str, Route] | None = None) -> Mux:
         """Return the mux of the peer listener, with `more` routes by path."""

@@ -14,6 +14,8 @@ from dualmode.http.routing import Mux, PeerIdentity
 from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.method_rules import check_identity
 from dualmode.member.client_calls import ClientCalls
+from dualmode.member.diagnosis.observer import Observer
+from dualmode.member.diagnosis.pages import DiagnosisRoute, findings_text
 from dualmode.member.maintenance.facts import MemberFacts
 from dualmode.member.metric_bindings import bindings, features, peer_bindings, time_effects
 from dualmode.member.peering import Peering
@@ -32,6 +34,7 @@ from dualmode.rpc.method_table import MethodTable, Shared
 from dualmode.rpc.reflection import ReflectionService
 from dualmode.runtime.frozen import frozen
 from dualmode.status.browser_page import BrowserPageRoute
+from dualmode.status.findings import DIAGNOSIS_PATH
 from dualmode.status.metrics import Bindings, process_page, rpc_bindings
 from dualmode.status.routes import CallerPageRoute, StatusRoutes
 from dualmode.throttling.clients import Clients
@@ -43,7 +46,12 @@ class MemberRoutes:
     """The routes of one member. The listener must tick `deadlines`, and shutdown must end `long_lived_streams`."""
 
     def __init__(
-        self, settings: MemberSettings, member: MemberServer, peering: Peering, of_listeners: Bindings
+        self,
+        settings: MemberSettings,
+        member: MemberServer,
+        peering: Peering,
+        observer: Observer,
+        of_listeners: Bindings,
     ) -> None:
         """`of_listeners` holds the listeners' own metrics."""
         serving = settings.serving
@@ -92,7 +100,8 @@ class MemberRoutes:
         metrics.bind(rpc_bindings(self._table))
         metrics.bind(of_listeners)
         metrics.bind({"etcd_server_client_requests_total": calls.counts})
-        self._status = StatusRoutes(MemberFacts(member.replica), metrics, sys.argv)
+        self._status = StatusRoutes(MemberFacts(member.replica), metrics, sys.argv, partial(findings_text, observer))
+        self._observer = observer
         self._member = member
         self._overview = peering.overview
         self._serving = serving
@@ -110,6 +119,7 @@ class MemberRoutes:
         builder.grpc_fallback(UnknownMethodRoute(self._table))
         for path, route in self._status.client().items():
             builder.path(path, route)
+        builder.path(DIAGNOSIS_PATH.encode(), DiagnosisRoute(self._observer))
         if self._serving.has_status_page:
             builder.path(b"/", BrowserPageRoute("member", self._serving.status_page_writes, NOT_FOUND))
             builder.path(b"/status/members", CallerPageRoute(self._member.access.check_user, self._members))
@@ -122,10 +132,11 @@ class MemberRoutes:
         return builder.build()
 
     async def _members(self) -> dict[str, Any]:
-        """Return the cluster overview for the status page, with this member's counters for computing rates."""
+        """Return the cluster overview for the status page, with this member's findings, and its counters for rates."""
         found, synced = await self._overview.members(), self._member.wal_sync_seconds
         calls = sum(entry.counters.started for entry in self._table.entries.values())
-        return found | {"calls": calls, "syncs": synced.count, "sync_seconds": synced.total}
+        findings = (await self._observer.probed_diagnosis()).to_json()["findings"]
+        return found | {"findings": findings, "calls": calls, "syncs": synced.count, "sync_seconds": synced.total}
 
     def metrics_mux(self) -> Mux:
         """Return the mux for listeners that serve only metrics and health checks."""

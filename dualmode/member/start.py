@@ -6,8 +6,8 @@ that calls in flight can finish, then the replica, then the store.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from functools import partial
 
@@ -22,6 +22,9 @@ from dualmode.member.cluster.admission import JOIN_PATH, Admissions
 from dualmode.member.cluster.data_dir_tracker import DataDirTracker
 from dualmode.member.cluster.opening import Opened
 from dualmode.member.cluster.peer_urls import warn_if_not_listening
+from dualmode.member.diagnosis.monitor import Monitor
+from dualmode.member.diagnosis.observer import Observer
+from dualmode.member.diagnosis.pages import respond_while_waiting
 from dualmode.member.maintenance.scrub import Scrubber
 from dualmode.member.manual_start import ManualStarter
 from dualmode.member.peering import Peering
@@ -40,7 +43,7 @@ from dualmode.peer.transport import PeerTransport
 from dualmode.runtime import log
 from dualmode.runtime.frozen import frozen
 from dualmode.serving import Serving, until_cancelled
-from dualmode.version import ETCD_VERSION
+from dualmode.version import ETCD_VERSION, __version__
 
 _log = log.get("member")
 
@@ -56,14 +59,27 @@ class _Network:
     call_tls: ClientTls
 
 
-async def run(settings: MemberSettings, *, ready: Callable[[], None]) -> None:
+async def run(
+    settings: MemberSettings, *, ready: Callable[[], None], show_status: Callable[[str], None] = lambda text: None
+) -> None:
     """Run a member until it is cancelled or removed from its cluster. `ready` is called once it serves clients.
 
     A failed start raises `StartError` or `StorageError` and leaves nothing running. Later, the first fatal error is
     raised. An unattended member instead runs again after it was removed or its data became unusable.
+    `show_status` receives a line about the member's state or its most urgent problem whenever that changes.
     """
+    _log_start(settings)
     starter = _starter(settings)
-    await starter.conduct(partial(_run_once, settings, starter, ready))
+    await starter.conduct(partial(_run_once, settings, starter, ready, show_status))
+
+
+def _log_start(settings: MemberSettings) -> None:
+    serving = settings.serving
+    urls = [url for url in serving.client_http_urls or settings.cluster.advertise_client_urls if not url.is_unix]
+    page = {"status_page": f"{urls[0]}/"} if urls and serving.has_status_page else {}
+    _log.info(
+        f"starting dualmode {__version__}", name=settings.name, data_dir=str(settings.data_dir.absolute()), **page
+    )
 
 
 def _starter(settings: MemberSettings) -> Starter:
@@ -74,14 +90,39 @@ def _starter(settings: MemberSettings) -> Starter:
     return UnattendedStarter(settings, settings.cluster.unattended)
 
 
-async def _run_once(settings: MemberSettings, starter: Starter, ready: Callable[[], None]) -> None:
+async def _run_once(
+    settings: MemberSettings, starter: Starter, ready: Callable[[], None], show_status: Callable[[str], None]
+) -> None:
     with _listening(settings, starter.addresses) as network:
+        observer = Observer(settings.name, network.serving.certificates, starter.explanation)
         try:
-            async with starter.serving_probes(network.serving):
+            async with (
+                starter.serving_probes(network.serving),
+                _diagnosing(settings, network.serving, observer, show_status),
+            ):
                 data = await starter.prepare(network.serving, network.client)
-                await _run_member(settings, network, starter, data, ready)
+                await _run_member(settings, network, starter, data, observer, ready)
         finally:
             await network.client.close()
+
+
+@asynccontextmanager
+async def _diagnosing(
+    settings: MemberSettings, serving: Serving, observer: Observer, show_status: Callable[[str], None]
+) -> AsyncIterator[None]:
+    """Display the member's findings for the duration of the block."""
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(observer.run)
+            nursery.start_soon(Monitor(observer.diagnosis, show_status, settings.core.election_seconds).run)
+            nursery.start_soon(respond_while_waiting, observer, serving, settings.serving)
+            yield
+            nursery.cancel_scope.cancel()
+    except ExceptionGroup as group:
+        if len(group.exceptions) > 1:
+            raise
+        [error] = group.exceptions  # Callers expect a failed start to raise the error itself.
+        raise error from error.__cause__
 
 
 @contextmanager
@@ -109,7 +150,12 @@ def _listening(settings: MemberSettings, addresses: Addresses) -> Iterator[_Netw
 
 
 async def _run_member(
-    settings: MemberSettings, network: _Network, starter: Starter, data: Opened, ready: Callable[[], None]
+    settings: MemberSettings,
+    network: _Network,
+    starter: Starter,
+    data: Opened,
+    observer: Observer,
+    ready: Callable[[], None],
 ) -> None:
     """Run a member on its open data until it is cancelled or removed, and close the data."""
     opened = data.member
@@ -131,7 +177,7 @@ async def _run_member(
         supervision = starter.supervise(member, data)
         peering = Peering(member, transport, data.remotes, supervision.admits)
         peer_mux = _peer_mux(settings.cluster, member, peering, supervision, starter.addresses)
-        parts = (member, peering, supervision, peer_mux, data.tracker, network.serving)
+        parts = (member, peering, supervision, peer_mux, data.tracker, network.serving, observer)
         await until_cancelled(partial(_serve_until_stopped, settings, *parts, ready))
     finally:
         opened.close()
@@ -167,6 +213,7 @@ async def _serve_until_stopped(
     peer_mux: Mux,
     tracker: DataDirTracker,
     serving: Serving,
+    observer: Observer,
     ready: Callable[[], None],
     stopping: trio.Event,
 ) -> None:
@@ -174,7 +221,7 @@ async def _serve_until_stopped(
     scrubber = Scrubber(member.store, settings.core.scrub_seconds, member.environment.unix_seconds)
     if settings.core.scrub_seconds:
         bindings = {**bindings, "dualmode_scrub_completed_timestamp_seconds": lambda: scrubber.completed_at}
-    routes = MemberRoutes(settings, member, peering, bindings)
+    routes = MemberRoutes(settings, member, peering, observer, bindings)
     async with trio.open_nursery() as nursery:
 
         async def close_when(stopping: trio.Event, leave_cluster: Callable[[], Awaitable[None]]) -> None:
@@ -202,13 +249,14 @@ async def _serve_until_stopped(
         if member.settings.initial_corrupt_check:
             await peering.checks.check_at_start()
         await nursery.start(member.run)
-        nursery.start_soon(peering.quorum.run, supervision.quorum_loss_advice)
+        nursery.start_soon(observer.follow, member, peering)
         if settings.core.scrub_seconds:
             nursery.start_soon(scrubber.run)
         nursery.start_soon(supervision.run, peering)
         urls = [str(url) for url in settings.cluster.advertise_client_urls]
         await peering.announce(settings.name, urls)
         await supervision.until_ready()
+        observer.serving.set()
         _log.info("ready to serve client requests")
         on_tick, on_reset = (routes.deadlines.tick,), member.replica.pending.note_reset
         client_mux = routes.client_mux(serving.audit_guard(member.access.name_of))

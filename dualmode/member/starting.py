@@ -15,14 +15,12 @@ from dualmode.peer.client import PeerClient
 from dualmode.raft import Message
 from dualmode.serving import Serving
 from dualmode.status.metrics import Bindings
+from dualmode.status.observation import Explanation
 from dualmode.urls import Url
 
 
 class Supervision(Protocol):
     """What accompanies one run of a member."""
-
-    #: What the log advises if too few voters are connected and the others cannot be started.
-    quorum_loss_advice: str
 
     def admits(self, message: Message) -> bool:
         """Return whether the member may receive a Raft message."""
@@ -58,6 +56,9 @@ class Starter(Protocol):
 
     @property
     def addresses(self) -> Addresses: ...
+
+    def explanation(self) -> Explanation | None:
+        """Return an unattended member's part of the diagnosis, or None for a manual member."""
 
     async def conduct(self, run_once: Callable[[], Awaitable[None]]) -> None:
         """Lock the data directory and call `run_once`, repeatedly if the member replaces unusable data."""

@@ -81,6 +81,8 @@ class RemotePeer:
         #: Whether the last attempt to connect was refused, so that the peer's process has probably exited.
         self.is_refusing = False
         self.is_remote = is_remote
+        #: Why the last stream was lost or could not be opened.
+        self.last_error = ""
         self.counters = PeerCounters()
         self._scope = trio.CancelScope()
         #: The time since which a stream from this peer has been open, or None.
@@ -205,6 +207,7 @@ class RemotePeer:
             self._other_run_since = min(self._other_run_since, trio.current_time())
             if trio.current_time() - self._other_run_since < 1.5 * self._read_seconds:
                 return True
+        self.last_error = conflict.value
         self._warn_once(conflict.name, conflict.value)
         if self.has_new_data_dir:
             self._receiver.on_other_data_dir()
@@ -256,13 +259,14 @@ class RemotePeer:
         if not self._reading:
             self.active_since = None
             self._refusing_urls = set()
-            self._run = ""
+            self._run, self.last_error = "", reason
             self.counters.disconnects += 1
             urls = list(self.peer_urls)
             _log.warning("peer became inactive", peer_id=f"{self.member_id:x}", urls=urls, error=reason)
 
     def warn(self, text: str) -> None:
         """Log a connection problem, rate-limited because streams and POSTs report the same one in different words."""
+        self.last_error = text
         self._warn_once("", text)
 
     def compare_clock(self, ahead_seconds: float) -> None:

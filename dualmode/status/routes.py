@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from dualmode.errors import RpcError
@@ -17,7 +19,7 @@ from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.gateway.responses import refuse
 from dualmode.runtime import platform
 from dualmode.runtime.frozen import frozen
-from dualmode.status.health import HealthChecks, HealthPage, ServerFacts, Versions
+from dualmode.status.health import HealthChecks, HealthPage, Page, ServerFacts, Versions
 from dualmode.status.metrics import MetricsPage
 from dualmode.status.responses import JSON, HttpResponse, Query, not_allowed, query_of
 
@@ -63,10 +65,38 @@ class AwaitedPageRoute(BodylessRoute):
         return None
 
 
+class _ExplainedRoute(BodylessRoute):
+    """A health check whose failures are followed by the text that `explain` returns for the caller."""
+
+    body_limit = 0
+
+    def __init__(self, page: Page, explain: Callable[[PageCall], str]) -> None:
+        self._page = page
+        self._explain = explain
+
+    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
+        page = partial(self._respond, PageCall(json_metadata(head), link.peer))
+        return AwaitedPageRoute(page).serve(link, stream_id, head, body)
+
+    async def _respond(self, call: PageCall, query: Query) -> HttpResponse:
+        response = await self._page(query)
+        return (
+            response if response.status == 200 else replace(response, body=response.body + self._explain(call).encode())
+        )
+
+
 class StatusRoutes:
     """The monitoring routes of one server. Also binds the health checks' counters to `metrics`."""
 
-    def __init__(self, facts: ServerFacts, metrics: MetricsPage, command_line: list[str]) -> None:
+    def __init__(
+        self,
+        facts: ServerFacts,
+        metrics: MetricsPage,
+        command_line: list[str],
+        findings_text: Callable[[PageCall | None], str] = lambda call: "",
+    ) -> None:
+        """`findings_text` explains a failed /readyz. It gets None on a metrics listener, which may be open to all."""
+        self._findings_text = findings_text
         self.health = HealthPage(facts)
         self.checks = HealthChecks(facts)
         self._facts = facts
@@ -88,6 +118,7 @@ class StatusRoutes:
             b"/version": PageRoute(lambda: _version(facts.versions)),
             b"/debug/vars": PageRoute(lambda: _debug_vars(self._command_line, facts.raft_status)),
             **self.monitoring(),
+            b"/readyz": _ExplainedRoute(self.checks.pages()["/readyz"], self._findings_text),
         }
 
     def monitoring(self) -> dict[bytes, Route]:
@@ -98,6 +129,7 @@ class StatusRoutes:
         }
         for path, page in self.checks.pages().items():
             routes[path.encode()] = AwaitedPageRoute(page)
+        routes[b"/readyz"] = _ExplainedRoute(self.checks.pages()["/readyz"], lambda call: self._findings_text(None))
         return routes
 
 

@@ -22,7 +22,7 @@ import sys, types
 import trio
 
 fake = types.ModuleType("dualmode.member.start")
-async def run(settings, *, ready):
+async def run(settings, *, ready, show_status):
     ready()
     print("ready", flush=True)
     try:

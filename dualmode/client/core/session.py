@@ -339,7 +339,10 @@ class Session:
             if self._held or self._inquiry_call is not None:
                 self._open_held(now, was_verified)
         if is_closed:
-            hint = ": the server closed the connection without responding; it may require https:// or a certificate"
+            hint = (
+                ": the server closed the connection without responding; it may require https:// or a certificate, "
+                "or be waiting to start"
+            )
             self.lose(self._reason if self._is_greeted else self._reason + hint)
 
     def tick(self, now: float) -> None:

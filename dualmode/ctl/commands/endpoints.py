@@ -50,7 +50,15 @@ async def _query_each(
         except CallError as error:
             code = as_command_error(error).code
             session.warn(f"Failed to get the {subject} of endpoint {endpoint} ({error.message})")
+            if not error.may_have_left:
+                _explain_waiting(session, [endpoint])
     return responses, code
+
+
+def _explain_waiting(session: Session, endpoints: list[str]) -> None:
+    from dualmode.ctl.diagnosing import explain_waiting  # slow to import
+
+    explain_waiting(session.options, endpoints)
 
 
 @command
@@ -99,7 +107,8 @@ async def health(session: Session, words: tuple[str, ...], cluster: bool) -> Non
         for result in responses:
             if not result.is_healthy:
                 session.warn(f"{result.endpoint} is unhealthy: failed to commit proposal: {result.error}")
-    if not all(result.is_healthy for result in responses):
+    if unhealthy := [result.endpoint for result in responses if not result.is_healthy]:
+        _explain_waiting(session, unhealthy)
         raise CommandError("unhealthy cluster")
 
 

@@ -44,6 +44,7 @@ class TlsOptions:
     min_version: str = "TLS1.2"
     max_version: str = ""
     cipher_suites: tuple[str, ...] = ()
+    protocols: tuple[str, ...] = tuple(ALPN)  # accepted by ALPN, in order of preference
 
     @property
     def wants_client_certificate(self) -> bool:
@@ -179,7 +180,7 @@ class ClientTls:
 def _load_server(settings: TlsOptions) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _apply_common(context, settings)
-    context.set_alpn_protocols(ALPN)
+    context.set_alpn_protocols(settings.protocols)
     _load_pair(context, settings.cert_file, settings.key_file)
     if settings.trusted_ca_file:
         _load_authorities(context, settings.trusted_ca_file)

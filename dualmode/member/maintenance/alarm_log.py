@@ -1,4 +1,4 @@
-"""Log alarms and their remedies on every member, since an operator may read any member's log when writes fail."""
+"""Log each change of an alarm on every member, since an operator may read any member's log when writes fail."""
 
 from __future__ import annotations
 
@@ -10,11 +10,8 @@ from dualmode.member.state.buckets import BucketRows
 from dualmode.runtime import log
 
 _MESSAGES: Final = {
-    NOSPACE: "alarm raised: requests that need space are refused. Delete keys, compact, then disarm the alarm. "
-    "`dualmode ctl du` shows what uses the space",
-    CORRUPT: (
-        "alarm raised: writes are refused because a member's data differs. Replace that member, then disarm the alarm"
-    ),
+    NOSPACE: "alarm raised: requests that need space are refused",
+    CORRUPT: "alarm raised: writes are refused because a member's data differs",
 }
 _NAMES: Final = {NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}
 

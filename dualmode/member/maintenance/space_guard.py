@@ -45,8 +45,7 @@ class SpaceGuard:
         self._is_raising = True
         alarm = etcdserverpb.AlarmRequest(action=_ACTIVATE, memberID=self._member_id, alarm=NOSPACE)
         _log.warning(
-            "the store has reached its quota: raising the alarm. Delete keys and compact, or increase "
-            "--quota-backend-bytes on every member",
+            "the store has reached its quota: raising the alarm",
             alarm="NOSPACE",
             size_bytes=self._store.total_size,
             quota_bytes=self._quota.limit_bytes,
@@ -81,7 +80,7 @@ class SpaceGuard:
         """Warn if the store has come close to its quota. Called after each apply batch."""
         if self._quota.is_to_warn(self._store.state.record_bytes):
             _log.warning(
-                "store is close to its quota: compact it, or increase --quota-backend-bytes",
+                "store is close to its quota",
                 size_bytes=self._store.total_size,
                 quota_bytes=self._quota.limit_bytes,
             )

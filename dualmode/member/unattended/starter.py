@@ -95,6 +95,7 @@ class UnattendedStarter:
         self._unattended = unattended
         self._standing = Standing(settings, unattended)
         self._waiting = self._standing.waiting
+        self.explanation = self._waiting.explanation
         self.addresses = self._standing.hosts
         #: The evidence of the data that `prepare` has last returned.
         self._evidence: Evidence | None = None

@@ -47,9 +47,6 @@ _log = log.get("autopilot")
 class Supervisor:
     """The `Supervision` of one run of an unattended member."""
 
-    # Stopping the other survivors would hide their logs from the check that refuses to force the wrong one.
-    quorum_loss_advice = "The log line `waiting for a leader` or `waiting to start` has the least destructive way out"
-
     def __init__(
         self,
         settings: MemberSettings,

@@ -13,6 +13,7 @@ from dualmode.member.unattended.advice import describe_logs
 from dualmode.member.unattended.reports import LogEnd, Report, Survey
 from dualmode.runtime import log
 from dualmode.status.metrics import Bindings, process_page
+from dualmode.status.observation import Explanation
 from dualmode.status.responses import HttpResponse, http_error
 from dualmode.status.routes import AwaitedPageRoute, PageRoute
 
@@ -32,11 +33,14 @@ class Waiting:
         #: The states and log positions that the last survey found.
         self._logs = ""
         self._log_ends: dict[tuple[str, ...], LogEnd] = {}
+        #: The reasons that `warn` was given since the last survey, by message.
+        self._warnings: dict[str, str] = {}
         self._logged = ""
         self._logged_at = -math.inf
 
     def observe(self, own: Report, survey: Survey) -> None:
         """Keep the log positions of a survey, to show them with the reason."""
+        self._warnings = {}
         self._logs = describe_logs(own, survey)
         self._log_ends = {(report.name,): report.log_end for report in (*survey.reports, own) if report.name}
 
@@ -47,10 +51,16 @@ class Waiting:
 
     def warn(self, message: str, reason: str) -> None:
         """Log `reason` with the log positions, if it is new or has not been logged for a while."""
+        self._warnings[message] = reason
         now = trio.current_time()
         if now - self._logged_at >= (REPEAT_SECONDS if reason == self._logged else _CHANGE_SECONDS):
             self._logged, self._logged_at = reason, now
             _log.warning(message, reason=reason, members=self._logs)
+
+    def explanation(self) -> Explanation:
+        """Return the current reasons for the member's diagnosis."""
+        advice = self.reason or self._warnings.get("waiting for a leader", "")
+        return Explanation(advice, self._logs, self._warnings.get("two clusters share --cluster-hosts", ""))
 
     def bindings(self) -> Bindings:
         """Return the metrics of the wait and of the log positions."""

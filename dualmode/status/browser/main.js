@@ -49,7 +49,7 @@ function onClusterError(error) {
   nameServer(name, false);
   const silent = `${capital(name)} is not responding at ${location.host}. Check that it is running and reachable.`;
   const note = isSilent ? silent : isProxy ? `No member behind this proxy is responding: ${error.message}.` : `${capital(error.message)}.`;
-  showHealth({ word: isSilent ? `no response from ${name}` : "no response from a member", notes: [[`${note} The data shown may be out of date. Retrying automatically.`]] });
+  showHealth({ word: isSilent ? `no response from ${name}` : "no response from a member", notes: [`${note} The data shown may be out of date. Retrying automatically.`] });
 }
 
 async function roundOfKeys() {

@@ -1,4 +1,4 @@
-"""Every member logs the active alarms and their remedies."""
+"""Every member logs the active alarms."""
 
 import pytest
 from structlog.testing import capture_logs

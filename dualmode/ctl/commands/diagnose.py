@@ -1,0 +1,90 @@
+"""The `diagnose` command, which prints each member's release and the cluster's problems."""
+
+from __future__ import annotations
+
+import json
+import textwrap
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from typing import Any, Final
+
+from dualmode.ctl.command_line.commands import Command
+from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
+from dualmode.ctl.diagnosing import diagnose_members
+from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
+from dualmode.status.diagnosis import combine, finding
+from dualmode.status.findings import CRITICAL, Diagnosis, Finding
+
+#: The exit codes, which are those of monitoring plugins.
+_HEALTHY, _WARNINGS, _CRITICAL = 0, 1, 2
+_WIDTH: Final = 100
+_WITHOUT_DETAILS: Final = (
+    "Some members withheld the details and the member list. Pass a user's --cert and --key, or --user. A password "
+    "works only while there is a leader."
+)
+
+
+@concurrent_command
+async def diagnose(session: ConcurrentSession, words: tuple[str, ...]) -> int:
+    """Print the members and the findings, and return the exit code for the gravest one."""
+    check_count(words, 0, "diagnose takes no arguments")
+    if session.options.form not in ("simple", "table", "json"):
+        raise CommandError(f"{session.options.form} not supported as output format", Exit.BAD_FEATURE)
+    if not session.endpoints:
+        raise bad_arguments("no endpoint given; set --endpoints")
+    session.credentials()  # prompts for the password before any timeout runs
+    outcomes = _once_per_member(await diagnose_members(session))
+    diagnoses = [outcome for outcome in outcomes.values() if isinstance(outcome, Diagnosis)]
+    findings = combine(diagnoses)
+    errors = [f"{url}: {outcome}." for url, outcome in outcomes.items() if isinstance(outcome, str)]
+    if errors and not any(found.problem in ("member-down", "no-leader") for found in findings):
+        remedy = "Check that the member is running, and that the address and this command's TLS flags are right."
+        findings += (finding("endpoint-down", "", " ".join(errors), remedy),)
+    members = sorted((_row(*pair) for pair in outcomes.items()), key=lambda row: (not row["name"], row["name"]))
+    if session.options.form == "json":
+        text = json.dumps({"members": members, "findings": [asdict(found) for found in findings]})
+    else:
+        text = "\n\n".join([_table(members), *(map(_paragraph, findings) if findings else ["No problems found."])])
+    session.write(text.encode() + b"\n")
+    if not all(diagnosis.has_details for diagnosis in diagnoses):
+        session.warn(_WITHOUT_DETAILS)
+    if not diagnoses or any(found.severity == CRITICAL for found in findings):
+        return _CRITICAL
+    return _WARNINGS if findings else _HEALTHY
+
+
+def _once_per_member(outcomes: Mapping[str, Diagnosis | str]) -> dict[str, Diagnosis | str]:
+    """Keep only the first URL of a member that responded at several."""
+    first: dict[object, str] = {}
+    for url, one in outcomes.items():
+        first.setdefault((one.cluster_id, one.member_id) if isinstance(one, Diagnosis) and one.member_id else url, url)
+    return {url: outcomes[url] for url in first.values()}
+
+
+def _row(url: str, outcome: Diagnosis | str) -> dict[str, Any]:
+    diagnosis, error = (Diagnosis("", "unreachable"), outcome) if isinstance(outcome, str) else (outcome, "")
+    shown = ("name", "member_id", "release", "state", "log_term", "log_index")
+    return {"endpoint": url, **{name: getattr(diagnosis, name) for name in shown}, "error": error}
+
+
+def _table(members: Sequence[Mapping[str, Any]]) -> str:
+    columns = ("name", "endpoint", "release", "state", "log_term", "log_index")
+    rows = [[name.upper().replace("_", " ") for name in columns]]
+    rows += [[str(member[name] or "-") for name in columns] for member in members]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
+
+
+def _paragraph(found: Finding) -> str:
+    wrapper = textwrap.TextWrapper(_WIDTH, subsequent_indent=" " * 12, break_long_words=False, break_on_hyphens=False)
+    return "\n".join(map(wrapper.fill, found.lines()))
+
+
+DIAGNOSE: Final = Command(
+    "diagnose",
+    diagnose,
+    help="""Print each member's release, and the cluster's problems with their remedies.
+
+It queries the endpoints and all members that they list, and changes nothing. The exit status is 0 without problems, 1
+with only warnings, and 2 if a problem is critical or no member responds. -w json prints the same for scripts.""",
+)

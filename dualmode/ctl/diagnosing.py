@@ -1,0 +1,225 @@
+"""Query every member of a cluster for its diagnosis, using only reads.
+
+A dualmode member serves its own over HTTP/1.1, even while it is waiting to start. For etcd, earlier releases and ports
+that serve only gRPC, the same function is applied here to what etcd's API shows.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Final
+
+import httpx
+import trio
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.client.etcd import EtcdClient
+from dualmode.client.status import CallError
+from dualmode.ctl.concurrent_session import ConcurrentSession
+from dualmode.ctl.errors import is_login_failure
+from dualmode.ctl.global_flags import GlobalOptions
+from dualmode.edge.tls import ClientTls
+from dualmode.errors import Code, reason_of
+from dualmode.http.httpx_clients import new_client
+from dualmode.runtime.frozen import frozen
+from dualmode.status.diagnosis import diagnose
+from dualmode.status.findings import DIAGNOSIS_PATH, WAITING, Diagnosis
+from dualmode.status.observation import Observation, Peer
+from dualmode.urls import parse_address
+
+#: How long a failed command waits for an endpoint to explain the failure.
+_EXPLAIN_SECONDS: Final = 2.0
+
+
+@frozen
+class _ApiFacts:
+    """What etcd's API shows of one member."""
+
+    release: str
+    status: pb.StatusResponse
+    members: Sequence[pb.Member]
+    read_error: str
+    has_first_revision: bool
+
+
+#: The outcome for one endpoint. A string is the reason for which it could not be queried.
+_Outcome = Diagnosis | _ApiFacts | str
+
+
+async def diagnose_members(session: ConcurrentSession) -> dict[str, Diagnosis | str]:
+    """Return a diagnosis or an error for each endpoint, and for each client URL of the members that they list.
+
+    Raises CallError if the password is wrong, and StartError if a TLS file is unusable.
+    """
+    outcomes: dict[str, _Outcome] = {}
+
+    async def query(url: str) -> None:
+        outcomes[url] = await _query(session, url)
+
+    async def query_all(urls: Sequence[str]) -> None:
+        async with trio.open_nursery() as nursery:
+            for url in dict.fromkeys(urls):
+                if url not in outcomes:
+                    outcomes[url] = ""  # keeps the order
+                    nursery.start_soon(query, url)
+
+    given = [session.url_of(endpoint) for endpoint in session.endpoints]
+    await query_all(given)
+    listed = [url for outcome in outcomes.values() for url in _client_urls(outcome)]
+    # A password that was meant for TLS must not follow the member list to a plaintext port.
+    needs_tls = bool(session.options.user or session.options.auth_jwt_token) and all(map(_is_tls, given))
+    await query_all([url for url in listed if _is_tls(url) or not needs_tls])
+    return {url: _from_api(one, outcomes) if isinstance(one, _ApiFacts) else one for url, one in outcomes.items()}
+
+
+def explain_waiting(options: GlobalOptions, endpoints: Sequence[str] = ()) -> None:
+    """Print the findings of those `endpoints`, by default all, that accept no gRPC because they are waiting."""
+    session = ConcurrentSession(options.with_changes(command_timeout=min(options.command_timeout, _EXPLAIN_SECONDS)))
+    if text := trio.run(_reasons_for_waiting, session, endpoints or session.endpoints):
+        session.warn(text)
+
+
+async def _reasons_for_waiting(session: ConcurrentSession, endpoints: Sequence[str]) -> str:
+    texts = dict.fromkeys(endpoints, "")
+
+    async def query(endpoint: str) -> None:
+        with suppress(httpx.HTTPError, OSError):
+            diagnosis = await _fetch_diagnosis(session, session.url_of(endpoint))
+            if diagnosis is not None and diagnosis.state == WAITING:
+                texts[endpoint] = f"{endpoint} is {WAITING}\n{diagnosis.text()}"
+
+    async with trio.open_nursery() as nursery:
+        for endpoint in texts:
+            nursery.start_soon(query, endpoint)
+    return "".join(texts.values()).rstrip()
+
+
+def _is_tls(url: str) -> bool:
+    return url.startswith(("https:", "unixs:"))
+
+
+def _client_urls(outcome: _Outcome) -> Sequence[str]:
+    if isinstance(outcome, _ApiFacts):
+        return [url for member in outcome.members for url in member.clientURLs]
+    return () if isinstance(outcome, str) else outcome.client_urls
+
+
+async def _query(session: ConcurrentSession, url: str) -> _Outcome:
+    try:
+        diagnosis = await _fetch_diagnosis(session, url, session.options.auth_jwt_token)
+        if diagnosis is not None:
+            can_log_in = session.options.user and diagnosis.state not in (WAITING, "no leader")
+            if can_log_in and not diagnosis.has_details and (token := await _log_in(session, url)):
+                return await _fetch_diagnosis(session, url, token) or diagnosis
+            return diagnosis
+    except httpx.TimeoutException:
+        return f"no response within {session.options.command_timeout:g} s"
+    except httpx.ConnectError as error:
+        return reason_of(error)
+    except (httpx.HTTPError, OSError):
+        pass  # The port may serve only gRPC. If that fails too, its error is the clearer one.
+    try:
+        async with session.client(url) as etcd:
+            return await _read_api(etcd, await _dualmode_release(session, url))
+    except CallError as error:
+        if is_login_failure(error):
+            raise
+        return error.message
+
+
+async def _get_json(session: ConcurrentSession, url: str, path: str, token: str = "") -> Any:
+    """Return the body of a response, or None unless it is successful and JSON. Raises httpx.HTTPError or OSError."""
+    target = parse_address(url)
+    context = ClientTls(session.tls).context(trio.current_time()) if target.is_tls else False
+    unix_path, address = (target.path, "localhost") if target.is_unix else (None, target.address)
+    async with new_client(context, timeout=session.options.command_timeout, unix_path=unix_path) as http:
+        location = f"{'https' if target.is_tls else 'http'}://{address}{path}"
+        response = await http.get(location, headers={"authorization": token} if token else {})
+    try:
+        return response.json() if response.is_success else None
+    except ValueError:
+        return None
+
+
+async def _fetch_diagnosis(session: ConcurrentSession, url: str, token: str = "") -> Diagnosis | None:
+    body = await _get_json(session, url, DIAGNOSIS_PATH, token)
+    try:
+        return Diagnosis.from_json(body)
+    except (KeyError, TypeError):
+        return None
+
+
+async def _dualmode_release(session: ConcurrentSession, url: str) -> str:
+    try:
+        return f"dualmode {(await _get_json(session, url, '/version'))['dualmode']}"
+    except (httpx.HTTPError, OSError, KeyError, TypeError):
+        return ""
+
+
+async def _log_in(session: ConcurrentSession, url: str) -> str:
+    """Return a token, or "" if the member cannot issue one now. Raises CallError if the password is wrong."""
+    name, password = session.credentials()
+    request = pb.AuthenticateRequest(name=name, password=password)
+    try:
+        async with session.client(url) as etcd:
+            return str((await etcd.call("/etcdserverpb.Auth/Authenticate", request, pb.AuthenticateResponse)).token)
+    except CallError as error:
+        if is_login_failure(error):
+            raise
+        return ""
+
+
+async def _read_api(etcd: EtcdClient, release: str) -> _ApiFacts:
+    status, members = await etcd.status(), ()
+    read_error, has_first_revision = "", False
+    if not status.isLearner:  # An etcd learner refuses both calls.
+        members = (await etcd.members(linearizable=False)).members
+    if status.leader and not status.isLearner:
+        try:
+            await etcd.range(b"health", revision=1)
+            has_first_revision = True
+        except CallError as error:
+            read_error = error.message if error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED) else ""
+    return _ApiFacts(release or f"etcd {status.version}", status, members, read_error, has_first_revision)
+
+
+def _from_api(facts: _ApiFacts, outcomes: dict[str, _Outcome]) -> Diagnosis:
+    """Diagnose a member that does not do so itself. A peer counts as down if this command could not query it."""
+    status, own_id = facts.status, facts.status.header.member_id
+    names = {member.ID: member.name for member in facts.members}
+    alarms = re.findall(r"(?:memberID:(\d+)\s+)?alarm:(\w+)", " ".join(status.errors))
+    seen = Observation(
+        names.get(own_id) or f"{own_id:x}",
+        is_etcd=facts.release.startswith("etcd"),
+        is_voter=not status.isLearner,
+        lacks_leader=not status.leader,
+        read_error=facts.read_error,
+        peers=tuple(_peer(member, outcomes) for member in facts.members if own_id != member.ID),
+        alarms=tuple((alarm, names.get(int(member_id or 0), "")) for member_id, alarm in alarms),
+        size_bytes=status.dbSize,
+        quota_bytes=max(status.dbSizeQuota, 0),
+        uncompacted_revisions=status.header.revision if facts.has_first_revision else 0,
+    )
+    findings = diagnose(seen)
+    role = "learner" if status.isLearner else "leader" if status.leader == own_id else "follower"
+    state = "no leader" if any(found.problem == "no-leader" for found in findings) else role
+    ids = f"{own_id:x}", f"{status.header.cluster_id:x}"
+    # The API has the commit index, but not the term of the last entry.
+    return Diagnosis(facts.release, state, findings, seen.name, *ids, log_index=status.raftIndex)
+
+
+def _peer(member: pb.Member, outcomes: dict[str, _Outcome]) -> Peer:
+    peer = Peer(member.name or f"{member.ID:x}", not member.isLearner, bool(member.name))
+    if f"{member.ID:x}" in map(_member_id, outcomes.values()):
+        return peer
+    errors = [f"{url}: {outcomes[url]}" for url in member.clientURLs if isinstance(outcomes.get(url), str)]
+    return replace(peer, error=", ".join(errors) if member.clientURLs else "it has no client URL")
+
+
+def _member_id(outcome: _Outcome) -> str:
+    if isinstance(outcome, _ApiFacts):
+        return f"{outcome.status.header.member_id:x}"
+    return "" if isinstance(outcome, str) else outcome.member_id

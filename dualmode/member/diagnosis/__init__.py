@@ -1,0 +1,1 @@
+"""Collecting what a member observes for `status/diagnosis.py`, and displaying the findings."""

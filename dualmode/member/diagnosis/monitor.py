@@ -1,0 +1,79 @@
+"""Display lasting findings in the log and in the service manager's status text."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import trio
+
+from dualmode.runtime import log
+from dualmode.runtime.waking import next_multiple
+from dualmode.status.findings import CRITICAL, WAITING, WARNING, Diagnosis, Finding
+
+#: A finding is displayed once this many checks in a row have had it. An election takes one or two.
+LASTING_CHECKS: Final = 4
+#: How often a finding is logged again, by severity.
+REPEAT_SECONDS: Final = {CRITICAL: 60.0, WARNING: 3600.0}
+
+_log = log.get("diagnosis")
+
+#: A problem and its member.
+_Key = tuple[str, str]
+
+
+class Monitor:
+    """The task that checks a member once per election timeout. `show_status` receives each new status text."""
+
+    def __init__(
+        self, diagnosis: Callable[[], Diagnosis], show_status: Callable[[str], None], election_seconds: float
+    ) -> None:
+        self._diagnosis = diagnosis
+        self._show_status = show_status
+        self._election_seconds = election_seconds
+        #: The number of consecutive checks that have had each current finding.
+        self._checks: dict[_Key, int] = {}
+        self._logged_at: dict[_Key, float] = {}
+
+    async def run(self) -> None:
+        """Check until cancelled."""
+        shown = ""
+        while True:
+            await trio.sleep_until(next_multiple(self._election_seconds))
+            diagnosis = self._diagnosis()
+            findings = {(found.problem, found.member): found for found in diagnosis.findings}
+            self._log_recoveries(diagnosis, [key for key in self._logged_at if key not in findings])
+            self._checks = {key: self._checks.get(key, 0) + 1 for key in findings}
+            lasting = [found for key, found in findings.items() if self._checks[key] >= LASTING_CHECKS]
+            for found in lasting:
+                self._log_if_due(found)
+            if (status := _status_text(diagnosis.state, lasting)) != shown:
+                self._show_status(shown := status)
+
+    def _log_if_due(self, found: Finding) -> None:
+        key, now = (found.problem, found.member), trio.current_time()
+        if found.summary == WAITING:
+            return  # The start-up code logs each reason as it arises.
+        if key not in self._logged_at or now - self._logged_at[key] >= REPEAT_SECONDS[found.severity]:
+            self._logged_at[key] = now
+            write = _log.error if found.severity == CRITICAL else _log.warning
+            write(found.summary, problem=found.problem, error=found.evidence, remedy=found.remedy, manual=found.page)
+
+    def _log_recoveries(self, diagnosis: Diagnosis, ended: Sequence[_Key]) -> None:
+        for problem, member in ended:
+            del self._logged_at[problem, member]
+            if diagnosis.state == "no leader":
+                continue  # A graver finding may only have taken its place.
+            if problem in ("no-leader", "disk-hung"):
+                seconds = round(self._checks[problem, member] * self._election_seconds)
+                _log.info("there is a leader again", without_seconds=seconds)
+            else:
+                _log.info("a problem has ended", problem=problem, member=member)
+
+
+def _status_text(state: str, findings: Sequence[Finding]) -> str:
+    """Return one line with the most urgent finding, or the state if there is none."""
+    if not findings:
+        return state
+    first, more = findings[0], f" ({len(findings) - 1} more in the log)" if findings[1:] else ""
+    return " ".join(f"{first.summary}. {first.evidence} {first.remedy}{more}".split())

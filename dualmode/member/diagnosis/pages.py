@@ -1,0 +1,93 @@
+"""Serve a member's diagnosis over HTTP, also while it is waiting to start."""
+
+from __future__ import annotations
+
+import json
+from typing import Final
+
+import trio
+
+from dualmode.config.settings import ServingSettings
+from dualmode.edge.mux import MuxBuilder
+from dualmode.errors import Code
+from dualmode.http.interface import RequestHead
+from dualmode.http.routing import BodylessRoute, Link
+from dualmode.member.diagnosis.observer import Observer
+from dualmode.rpc.access_guard import AccessGuard
+from dualmode.rpc.gateway.request import json_metadata
+from dualmode.rpc.gateway.routes import upgraded
+from dualmode.rpc.http_access import AccessRules
+from dualmode.serving import Serving
+from dualmode.status.findings import DIAGNOSIS_PATH, WAITING
+from dualmode.status.responses import JSON, HttpResponse, http_error, not_allowed
+from dualmode.status.routes import PageCall
+
+#: Clients that connect during an ordinary start are left in the listen queue, and served without a retry.
+QUEUE_SECONDS: Final = 5.0
+
+
+def findings_text(observer: Observer, call: PageCall | None) -> str:
+    """Return the current findings, with details only for a `call` that may see them."""
+    diagnosis = observer.diagnosis()
+    return (diagnosis if call and observer.may_see_details(call) else diagnosis.without_details()).text()
+
+
+class DiagnosisRoute(BodylessRoute):
+    """The route for `DIAGNOSIS_PATH`. It refuses no caller, because logging in needs a quorum."""
+
+    body_limit = 0
+
+    def __init__(self, observer: Observer) -> None:
+        self._observer = observer
+
+    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+        async def respond() -> None:
+            if self._observer.may_see_details(PageCall(json_metadata(head), link.peer)):
+                diagnosis = await self._observer.probed_diagnosis()
+            else:
+                diagnosis = self._observer.diagnosis().without_details()
+            page = HttpResponse(200, json.dumps(diagnosis.to_json()).encode(), JSON)
+            link.respond(stream_id, page.head, page.body)
+
+        if head.method == b"GET":
+            link.spawn(respond)
+        else:
+            refused = not_allowed(b"GET")
+            link.respond(stream_id, refused.head, refused.body)
+
+
+class _WaitingRoute(BodylessRoute):
+    """Refuses every request with status 503, in the format that its sender expects."""
+
+    body_limit = 0
+
+    def __init__(self, observer: Observer) -> None:
+        self._observer = observer
+
+    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+        message = f"the member is {WAITING}"
+        if head.method == b"POST":
+            error = {"error": message, "code": int(Code.UNAVAILABLE), "message": message}
+            page = HttpResponse(503, json.dumps(error).encode(), JSON)
+        elif head.path.partition(b"?")[0] == b"/health":
+            page = HttpResponse(503, json.dumps({"health": "false", "reason": WAITING}, separators=(",", ":")).encode())
+        else:
+            page = http_error(
+                503, f"{message}\n{findings_text(self._observer, PageCall(json_metadata(head), link.peer))}"
+            )
+        link.respond(stream_id, page.head, page.body)
+
+
+async def respond_while_waiting(observer: Observer, serving: Serving, settings: ServingSettings) -> None:
+    """Tell clients why the member does not serve them, from `QUEUE_SECONDS` after its start until it does."""
+
+    async def respond() -> None:
+        await trio.sleep(QUEUE_SECONDS)
+        builder = MuxBuilder().guard(AccessGuard(AccessRules(settings.host_whitelist, settings.cors), upgraded, None))
+        builder.path(DIAGNOSIS_PATH.encode(), DiagnosisRoute(observer))
+        await serving.run_interim_clients(builder.fallback(_WaitingRoute(observer)).build())
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(respond)
+        await observer.serving.wait()
+        nursery.cancel_scope.cancel()

@@ -1,0 +1,60 @@
+"""The facts from which `diagnosis.py` draws its findings. Each default is that of a healthy member."""
+
+from __future__ import annotations
+
+from dualmode.runtime.frozen import frozen
+
+
+@frozen
+class Peer:
+    """Another member, as the observing one sees it."""
+
+    name: str
+    is_voter: bool = True
+    #: False for a member that was added but has never joined.
+    has_started: bool = True
+    #: Why there is no working connection, or "" if there is one.
+    error: str = ""
+
+
+@frozen
+class Explanation:
+    """What an unattended member has concluded from its peers' reports, which include their log positions."""
+
+    #: Why it waits or has no leader, with the least destructive way out.
+    advice: str = ""
+    #: The state and log position of each member that it can see.
+    logs: str = ""
+    #: Describes another cluster at its hosts, with the way out.
+    rival: str = ""
+
+
+@frozen
+class Observation:
+    """What one member knows at one moment."""
+
+    name: str
+    #: None in a manual cluster.
+    unattended: Explanation | None = None
+    is_etcd: bool = False
+    is_serving: bool = True
+    is_voter: bool = True
+    #: Whether it runs Raft, knows the members, and has no leader.
+    lacks_leader: bool = False
+    #: Why a linearizable read has just failed, or "" if it succeeded or was not tried.
+    read_error: str = ""
+    peers: tuple[Peer, ...] = ()
+    #: The type of each active alarm, with the name of its member.
+    alarms: tuple[tuple[str, str], ...] = ()
+    size_bytes: int = 0
+    #: 0 if there is none, or it is unknown.
+    quota_bytes: int = 0
+    #: The number of stored revisions, or 0 if something compacts them regularly.
+    uncompacted_revisions: int = 0
+    is_disk_full: bool = False
+    is_disk_hung: bool = False
+    #: The number of recent WAL syncs, and of those that took over `diagnosis.SLOW_SYNC_SECONDS`.
+    syncs: int = 0
+    slow_syncs: int = 0
+    #: Each certificate file, with the seconds until it expires.
+    certificates: tuple[tuple[str, float], ...] = ()

@@ -1,0 +1,290 @@
+"""`ctl diagnose` names each kind of trouble in real clusters, and its remedy restores service with every write."""
+
+import datetime
+import json
+import shutil
+import socket
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import httpx
+import pytest
+
+from dualmode import Client, EtcdError
+from dualmode.api import etcdserverpb as pb
+from dualmode.ctl.program import main
+from tests.interop.clusters import slow_disk
+from tests.interop.clusters.cluster import Cluster
+from tests.interop.processes import free_port
+from tests.interop.servers import make_certificates
+
+pytestmark = pytest.mark.interop
+
+NAMES = ("m1", "m2", "m3")
+TIMEOUT_SECONDS = 90
+
+
+class Operator:
+    """Runs `ctl` against a cluster, and keeps track of the writes that must survive."""
+
+    def __init__(self, cluster, capsys):
+        self.cluster, self._capsys = cluster, capsys
+        self._root = cluster.tls and cluster.tls.for_user("root")
+        self._written = []
+
+    def ctl(self, *words, via=NAMES, tls=None):
+        """Return the exit status and the output. `tls` replaces root's certificate."""
+        endpoints = ",".join(self.cluster.members[name].url for name in via)
+        flags = (tls or self._root).client_flags() if self._root else []
+        status = main([f"--endpoints={endpoints}", *flags, *words], lambda: None, "dualmode ctl")
+        return status, self._capsys.readouterr()
+
+    def until(self, condition, *flags, **options):
+        """Return the exit status and the first report that meets `condition`."""
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while True:
+            status, output = self.ctl("diagnose", "-w", "json", *flags, **options)
+            if condition(report := json.loads(output.out)):
+                return status, report
+            assert time.monotonic() < deadline, output.out
+            time.sleep(0.5)
+
+    def finds(self, problem, *texts, status):
+        """Wait for a finding that contains `texts`, and return its remedy."""
+
+        def matching(report):
+            found = [one for one in report["findings"] if one["problem"] == problem]
+            return [one for one in found if all(text in f"{one['evidence']} {one['remedy']}" for text in texts)]
+
+        # An election or a busy machine can add a critical finding for a moment.
+        severity = {1: "warning", 2: "critical"}[status]
+        exited, report = self.until(lambda report: matching(report) and report["findings"][0]["severity"] == severity)
+        assert exited == status
+        return matching(report)[0]["remedy"]
+
+    def client(self, *names):
+        tls = self._root
+        files = (
+            {"ca_file": tls.authority, "cert_file": tls.client_certificate, "key_file": tls.client_key} if tls else {}
+        )
+        return Client(*(self.cluster.members[name].url for name in names), timeout=30, **files)
+
+    def write(self, name="m1"):
+        with self.client(name) as etcd:
+            etcd.put(key := f"kept/{len(self._written)}", "value")
+        self._written.append(key)
+
+    def is_healthy_again(self):
+        def is_healthy(report):
+            states = sorted(member["state"] for member in report["members"])
+            return not report["findings"] and states == ["follower", "follower", "leader"]
+
+        assert self.until(is_healthy)[0] == 0
+        self.write()
+        for name in NAMES:
+            with self.client(name) as etcd:
+                assert all(etcd.get(key) for key in self._written)
+
+    def restart(self, name, *flags):
+        if self.cluster.members[name].process:
+            self.cluster.stop(name)
+        member = self.cluster.members[name]
+        is_unattended = any("--cluster-hosts" in flag for flag in member.flags)
+        usual, member.flags = member.flags, (*member.flags, *flags)
+        self.cluster.launch(member, None if is_unattended else self.cluster.initial_cluster())
+        member.flags = usual
+
+    def lose(self, *names):
+        for name in names:
+            self.cluster.kill(name)
+            shutil.rmtree(self.cluster.members[name].directory)
+
+    @contextmanager
+    def disk(self, name, suffix):
+        file = self.cluster.directory / f"{name}.disk{suffix}"
+        file.touch()
+        yield
+        file.unlink()
+
+
+@contextmanager
+def secure_cluster(directory):
+    flags = ("--bcrypt-cost=4", "--wal-segment-bytes=4194304", "--quota-backend-bytes=4000000")
+    with Cluster(
+        directory,
+        flags,
+        make_certificates(directory / "tls"),
+        has_relays=False,
+        has_metrics_ports=True,
+        probe="/readyz",
+    ) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def manual(tmp_path, capsys):
+    with secure_cluster(tmp_path) as cluster:
+        cluster.start_new({name: slow_disk.program(tmp_path / f"{name}.disk") for name in NAMES})
+        cluster.enable_authentication()
+        operator = Operator(cluster, capsys)
+        operator.is_healthy_again()
+        yield operator
+
+
+def test_failed_members_of_a_manual_cluster(manual):
+    cluster = manual.cluster
+    status, output = manual.ctl("diagnose", via=["m1"])
+    assert (status, output.out.count("dualmode 0."), output.out.splitlines()[-1]) == (0, 3, "No problems found.")
+
+    manual.lose("m3")
+    remedy = manual.finds("member-down", "m3 is not responding", "cannot tolerate another failure", status=1)
+    manual.write()
+    manual.restart("m3", *remedy.split("`")[1].split())
+    manual.is_healthy_again()
+
+    cluster.kill("m2")
+    cluster.kill("m3")
+    manual.finds("no-leader", "2 of 3 members are needed", "Start m", status=2)
+    nameless = cluster.tls.without_user()
+    _, report = manual.until(
+        lambda report: report["members"][0]["state"] == "no leader", f"--user={cluster.user}", via=["m1"], tls=nameless
+    )
+    assert [(found["problem"], found["evidence"]) for found in report["findings"]] == [("no-leader", "")]
+    probe = httpx.get(f"http://127.0.0.1:{cluster.members['m1'].metrics_port}/readyz", timeout=30, trust_env=False).text
+    assert "docs/recover/no-leader.md" in probe
+    assert "m2" not in probe
+    cluster.restart("m2", "m3")
+    manual.is_healthy_again()
+    manual.until(lambda report: len(report["members"]) == 3, f"--user={cluster.user}", via=["m1"], tls=nameless)
+    assert "authentication failed" in manual.ctl("diagnose", "--user=root:wrong", tls=nameless)[1].err
+
+    cluster.learn_ids()
+    root = cluster.connect(cluster.members["m1"], cluster.tls.for_user("root"))
+    root.Alarm(action=pb.AlarmRequest.ACTIVATE, memberID=cluster.members["m2"].id, alarm="CORRUPT")
+    remedy = manual.finds("corrupt", "Stop m2", "alarm disarm", status=2)
+    manual.lose("m2")
+    manual.restart("m2", *remedy.split("`")[1].split())
+    manual.finds("corrupt", "no current member", status=2)
+    assert manual.ctl("alarm", "disarm", "--command-timeout=30s")[0] == 0
+    manual.is_healthy_again()
+
+
+def test_space_and_disks(manual):
+    with manual.client("m1") as etcd:
+        with ThreadPoolExecutor(20) as threads:
+            list(threads.map(lambda _: etcd.put("rewritten", "v" * 2200), range(1000)))
+        remedy = manual.finds("no-compaction", status=1)
+        etcd.put("rewritten", "v" * 1_200_000)
+        manual.finds("quota-nearly-full", status=1)
+        with pytest.raises(EtcdError, match="space exceeded"):
+            etcd.put("rewritten", "v" * 1_200_000)
+    manual.finds("quota-exceeded", "Raise --quota-backend-bytes", "alarm disarm", status=2)
+    manual.cluster.flags += ("--quota-backend-bytes=6000000", *remedy.split("`")[1].split())
+    for name in NAMES:
+        manual.restart(name)
+        manual.cluster.members[name].running.wait_ready()
+    assert manual.ctl("alarm", "disarm", "--command-timeout=30s")[0] == 0
+    manual.is_healthy_again()
+
+    leader = manual.cluster.wait_for_leader()
+    follower = next(name for name in NAMES if name != leader)
+    with manual.disk(follower, ".full"):
+        manual.finds("disk-full", follower, status=2)
+    manual.is_healthy_again()
+
+    with manual.disk(follower, ""):
+        manual.write(leader)
+        manual.finds("disk-hung", follower, status=2)
+    manual.is_healthy_again()
+
+    with manual.disk(follower, ".slow"):
+        manual.until(lambda report: manual.write(follower) or "slow-disk" in str(report))
+        manual.finds("slow-disk", follower, "faster disk", status=1)
+    manual.restart(follower)
+    manual.is_healthy_again()
+
+
+def test_certificates_and_a_member_that_waits(manual, tmp_path):
+    cluster, tls = manual.cluster, manual.cluster.tls
+    ca = shutil.copy(make_certificates(tmp_path / "other").authority, tmp_path / "peer-ca.pem")
+    manual.restart("m3", f"--peer-trusted-ca-file={ca}")
+    manual.until(lambda report: report["members"][-1]["state"] == "waiting to start", via=["m3"])
+    assert "force" not in manual.finds("member-down", "m3", "certs show", status=2)
+    with httpx.Client(verify=tls.for_user("root").client_context(), http2=True, trust_env=False, timeout=30) as http:
+        ready = http.get(cluster.members["m3"].url + "/readyz")
+    assert (ready.status_code, "certificate verify failed" in ready.text, "force" in ready.text) == (503, True, False)
+    assert "m1" not in cluster.http.get(cluster.members["m3"].url + "/readyz").text, "its certificate names no user"
+    for words in (("endpoint", "health"), ("endpoint", "status"), ("put", "a", "b")):
+        assert "certificate verify failed" in manual.ctl(*words, "--command-timeout=2s", via=["m3"])[1].err
+    for _ in range(6):  # etcd's client balances its writes over all endpoints that accept HTTP/2.
+        cluster.ctl("put", "a", "b", "--command-timeout=30s", "--dial-timeout=30s")
+    with manual.client("m3", "m1") as etcd:
+        etcd.put("a", "b")
+    shutil.copy(tls.authority, ca)
+    manual.is_healthy_again()
+
+    def issue(days):
+        expiry = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
+        return tls.for_user("outgoing", not_after=expiry)
+
+    issued = issue(3)
+    manual.restart("m3", f"--client-cert-file={issued.client_certificate}", f"--client-key-file={issued.client_key}")
+    manual.finds("certificate-expiring", "outgoing-cert.pem on m3 expires in 3.0 days", status=1)
+    issue(365)
+    manual.is_healthy_again()
+
+
+def test_failed_members_of_an_unattended_cluster(tmp_path, capsys):
+    with secure_cluster(tmp_path) as cluster:
+        members = [cluster.prepare(name, "dualmode") for name in NAMES]
+        hosts = ",".join(f"127.0.0.1:{member.listen_port}" for member in members)
+        for member in members:
+            member.flags = (f"--cluster-hosts={hosts}", "--cluster-size=3")
+        operator = Operator(cluster, capsys)
+        operator.restart("m1")
+        operator.restart("m2")
+        operator.finds("waiting", str(members[2].listen_port), status=2)
+        operator.restart("m3")
+        operator.is_healthy_again()
+        cluster.enable_authentication()
+
+        operator.lose("m3")
+        operator.finds("member-down", "m3", "its usual command", status=1)
+        operator.write()
+        operator.restart("m3")
+        operator.is_healthy_again()
+
+        operator.lose("m1", "m3")
+        assert "backup" not in operator.finds("no-leader", "start m2", "--force-new-cluster", status=2)
+        operator.restart("m2", "--force-new-cluster")
+        operator.restart("m1")
+        operator.restart("m3")
+        operator.is_healthy_again()
+
+
+def test_etcd_is_diagnosed_from_its_api_without_a_write(tmp_path, capsys):
+    with Cluster(tmp_path, has_relays=False) as cluster:
+        cluster.start_new(dict.fromkeys(NAMES, "etcd"))
+        operator = Operator(cluster, capsys)
+        operator.is_healthy_again()
+        index = cluster.root.Status().raftIndex
+        _, report = operator.until(lambda report: not report["findings"], via=["m2"])
+        assert [member["release"] for member in report["members"]] == ["etcd 3.5.1"] * 3
+        assert cluster.root.Status().raftIndex == index
+        cluster.root.Alarm(action=pb.AlarmRequest.ACTIVATE, memberID=cluster.members["m1"].id, alarm="NOSPACE")
+        operator.finds("quota-exceeded", "m1", "defragment", status=2)
+        cluster.ctl("alarm", "disarm")
+        cluster.kill("m3")
+        operator.finds("member-down", "m3", "remove it and add it again", status=1)
+        cluster.kill("m2")
+        operator.finds("no-leader", "2 of 3", status=2)
+
+
+def test_the_status_is_2_if_no_endpoint_responds(capsys):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        endpoints = f"127.0.0.1:{free_port()},127.0.0.1:{silent.getsockname()[1]}"
+        assert main(["diagnose", f"--endpoints={endpoints}", "--command-timeout=1s"], lambda: None, "ctl") == 2
+    printed = " ".join(capsys.readouterr().out.split())
+    assert "Connection refused" in printed
+    assert "no response within 1 s" in printed

@@ -1,0 +1,91 @@
+"""The findings for what a member observes, and their remedies for each kind of cluster."""
+
+import json
+
+import pytest
+
+from dualmode.status.diagnosis import combine, diagnose
+from dualmode.status.findings import Diagnosis
+from dualmode.status.observation import Explanation, Observation, Peer
+
+UP, DOWN, ALSO_DOWN = Peer("m2"), Peer("m3", error="10.0.0.3 refused"), Peer("m2", error="10.0.0.2 refused")
+LEARNER = Peer("m4", is_voter=False)
+DAY = 86_400
+
+
+def findings(**facts):
+    return diagnose(Observation("m1", **facts))
+
+
+@pytest.mark.parametrize(
+    ("facts", "problems"),
+    [
+        ({"peers": (UP, LEARNER)}, []),
+        ({"peers": (UP, DOWN)}, ["member-down"]),
+        ({"peers": (UP, DOWN), "read_error": "timeout"}, ["reads-fail", "member-down"]),
+        ({"peers": (ALSO_DOWN, DOWN, LEARNER), "read_error": "timeout"}, ["no-leader"]),
+        ({"is_serving": False}, ["waiting"]),
+        ({"lacks_leader": True, "is_disk_hung": True}, ["disk-hung"]),
+        ({"peers": (UP, DOWN), "is_disk_full": True}, ["disk-full", "member-down"]),
+        ({"unattended": Explanation(rival="another cluster")}, ["two-clusters"]),
+        ({"size_bytes": 79, "quota_bytes": 100}, []),
+        ({"size_bytes": 80, "quota_bytes": 100}, ["quota-nearly-full"]),
+        ({"size_bytes": 99, "quota_bytes": 100, "alarms": (("NOSPACE", "m1"), ("NOSPACE", "m2"))}, ["quota-exceeded"]),
+        ({"alarms": (("CORRUPT", ""),)}, ["corrupt"]),
+        ({"uncompacted_revisions": 99_999}, []),
+        ({"uncompacted_revisions": 100_000}, ["no-compaction"]),
+        ({"uncompacted_revisions": 1000, "size_bytes": 50, "quota_bytes": 100}, ["no-compaction"]),
+        ({"syncs": 4, "slow_syncs": 4}, []),
+        ({"syncs": 1000, "slow_syncs": 99}, []),
+        ({"syncs": 50, "slow_syncs": 5}, ["slow-disk"]),
+        ({"certificates": (("a.pem", 15 * DAY),)}, []),
+        ({"certificates": (("a.pem", 13 * DAY), ("b.pem", -1))}, ["certificate-expired", "certificate-expiring"]),
+    ],
+)
+def test_problems_are_found_from_their_thresholds_with_the_most_urgent_first(facts, problems):
+    assert [found.problem for found in findings(**facts)] == problems
+
+
+@pytest.mark.parametrize("facts", [{"peers": (UP, DOWN)}, {"alarms": (("CORRUPT", "m3"),)}, {"is_disk_hung": True}])
+@pytest.mark.parametrize("kind", [{}, {"unattended": Explanation()}, {"is_etcd": True}])
+def test_only_a_manual_dualmode_cluster_is_told_to_use_replace_lost_member(facts, kind):
+    [found] = findings(**facts, **kind)
+    assert ("--replace-lost-member" in found.remedy) == (not kind)
+
+
+@pytest.mark.parametrize(
+    ("peers", "unattended", "advises_forcing"),
+    [
+        ((ALSO_DOWN, DOWN), None, True),
+        ((UP, DOWN), None, False),
+        ((ALSO_DOWN, DOWN), Explanation(), False),
+        ((ALSO_DOWN, DOWN), Explanation("start m1 with --force-new-cluster"), True),
+        ((Peer("m2", error="TLS: unknown CA"), DOWN), None, False),
+        ((Peer("m2", error="TLS: unknown CA"), DOWN), Explanation("start m1 with --force-new-cluster"), False),
+    ],
+)
+def test_forcing_is_advised_only_if_a_quorum_may_be_lost(peers, unattended, advises_forcing):
+    [found] = findings(lacks_leader=True, peers=peers, unattended=unattended)
+    assert ("--force-new-cluster" in found.remedy) == advises_forcing
+    assert "backup" not in found.remedy
+    assert all(peer.error in found.evidence for peer in peers)
+
+
+def test_a_partitioned_member_is_not_told_to_force_once_a_leader_has_responded():
+    alone = Diagnosis("", "no leader", findings(lacks_leader=True, peers=(ALSO_DOWN, DOWN)), "m1")
+    assert combine([alone, alone]) == alone.findings
+    [found] = combine([alone, Diagnosis("", "leader")])
+    assert "do not force" in found.remedy
+
+
+def test_members_of_different_clusters_are_reported():
+    [found] = combine([Diagnosis("", "leader", cluster_id="a"), Diagnosis("", "leader", cluster_id="b")])
+    assert found.problem == "two-clusters"
+
+
+def test_a_caller_without_credentials_learns_no_name_address_or_file():
+    found = findings(peers=(UP, DOWN), certificates=(("a.pem", 1),), alarms=(("CORRUPT", "m2"),))
+    diagnosis = Diagnosis("dualmode", "leader", found, "m1", client_urls=("http://10.0.0.1",))
+    public = json.dumps(diagnosis.without_details().to_json())
+    assert not [text for text in ("m1", "m2", "m3", "10.0.0", "a.pem") if text in public]
+    assert Diagnosis.from_json(json.loads(json.dumps(diagnosis.to_json())) | {"of a later release": 1}) == diagnosis
