@@ -19,6 +19,7 @@ BENCHMARKS: Final = {
     "scale": ("scale", "One member with very many connections or leases"),
     "pagination": ("pagination", "What each read cache contributes to a paginated list"),
     "starts": ("starts", "Time to start and stop a member, and to restart three"),
+    "fixture": ("fixture", "Time that the `etcd` fixture adds to each test"),
     "clients": ("clients", "CPU per call of Python client libraries"),
     "instructions": ("instructions", "Instructions per operation, counted by valgrind"),
     "guard": ("guard", "Regressions of the hot path, relative to recorded values"),

@@ -55,6 +55,7 @@ class ForkServer:
         self._control = control
         self._parent_pid = parent_pid
         self._import_error = ""
+        self._has_forked = False
         self._status_sockets: dict[int, socket.socket] = {}
         #: The last process that used each temporary directory.
         self._directory_users: dict[str, int] = {}
@@ -67,7 +68,13 @@ class ForkServer:
         try:
             with collector_paused():
                 import_structlog_alone()
-                for module in ("main", "start", "lifecycle", *(f"{mode}.start" for mode in modes)):
+                for module in (
+                    "main",
+                    "start",
+                    "lifecycle",
+                    "runtime.python_reports",
+                    *(f"{mode}.start" for mode in modes),
+                ):
                     import_module(f"dualmode.{module}")
         except Exception as error:  # A dependency is missing, or was built for another Python.
             self._import_error = f"{type(error).__name__}: {error}"
@@ -128,6 +135,9 @@ class ForkServer:
         if directory:
             self._directory_users[directory] = pid
         _report(status, f"pid {pid}")
+        if not self._has_forked:
+            self._has_forked = True
+            _preload_deferred()
 
     def _kill(self, pid: int) -> None:
         if pid in self._status_sockets:  # Once a child is reaped, its pid may belong to another process.
@@ -139,6 +149,18 @@ class ForkServer:
         if reaped:
             with self._status_sockets.pop(pid) as status:
                 _report(status, f"exit {os.waitstatus_to_exitcode(wait_status)}")
+
+
+def _preload_deferred() -> None:
+    """Load what a server loads on first use. Only the second and later servers gain from that."""
+    from dualmode.api import etcdserverpb
+    from dualmode.api.descriptors import POOL
+
+    with suppress(ImportError):  # A server reports that when it needs the module.
+        import_module("dualmode.http.h1.connection")
+    for name in POOL.FindFileByName("etcdserverpb/rpc.proto").message_types_by_name:
+        getattr(etcdserverpb, name)
+    gc.freeze()
 
 
 def _report(status: socket.socket, line: str) -> bool:

@@ -6,6 +6,7 @@ With authentication enabled the gRPC status calls require a user, and a `Cluster
 from __future__ import annotations
 
 import http.client
+import json
 import re
 import time
 from collections.abc import Mapping
@@ -33,6 +34,9 @@ def has_watchers(url: str, files: Mapping[str, Any], timeout_seconds: float) -> 
     """Return whether the member at `url` reports that it serves a watch. A Unix socket is not asked."""
     if not url.startswith("http"):
         return False
+    # The first scrape of the metrics takes as long as a start, but needs neither the status page nor a user.
+    if (listing := _page(url, "/status/watches", files, timeout_seconds)) is not None:
+        return any(member["watches"] for member in json.loads(listing)["members"])
     metrics = _page(url, "/metrics", files, timeout_seconds) or b""
     return re.search(rb"\netcd_debugging_mvcc_watcher_total [1-9]", metrics) is not None
 

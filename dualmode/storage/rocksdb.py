@@ -156,6 +156,7 @@ def _options_of_data(read_only: bool, cache: Cache | None) -> Options:
     options.set_max_bytes_for_level_base(STORE_FIRST_LEVEL_BYTES)
     options.set_target_file_size_base(STORE_FILE_BYTES)
     options.set_max_open_files(limits.store_open_files(platform.descriptor_limit()))
+    options.set_max_file_opening_threads(1)  # most files are opened on first use, so 16 threads only delay the start
     options.set_table_cache_num_shard_bits(0)  # each shard rounds its share of the open files up
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(1 << 20)

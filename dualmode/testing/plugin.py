@@ -152,7 +152,7 @@ def etcd_cluster(_etcd_clusters: list[Kept[Cluster]], etcd_options: dict[str, An
 def _reset_or_create(
     kept: list[Kept[Shared]],
     size: int,
-    restore: Callable[[Shared, Client], None],
+    restore: Callable[[Shared, Client], bool],
     create: Callable[[], Shared],
     options: dict[str, Any],
 ) -> Shared:
@@ -163,7 +163,8 @@ def _reset_or_create(
     for shared, client, created_with in list(kept):
         if created_with == options:
             with suppress(EtcdError, StartError, TimeoutError, RuntimeError):  # RuntimeError: a test has closed it
-                restore(shared, client)
+                if restore(shared, client):
+                    return shared
                 empty(client)
                 if not needs_replacing(client, size):
                     return shared

@@ -35,17 +35,24 @@ def needs_replacing(client: Client, size: int) -> bool:
     return bool(client.alarms()) or len(client.members()) != size
 
 
-def restore_member(member: Member, client: Client) -> None:
+def restore_member(member: Member, client: Client) -> bool:
     """Make a member run again, at the same URL, and discard its revision history if its data is temporary.
 
     The history is kept for a watch that outlives a test, which would otherwise end and miss the deletions. A compacted
-    history is discarded even then, because it would make later tests fail.
+    history is discarded even then, because it would make later tests fail. Returns whether the member is new.
     """
     member.start()
-    if member._plan.directory and client.status().revision > 1 and (not _is_watched(member) or _is_compacted(client)):
-        member.kill()
-        shutil.rmtree(Path(member._plan.directory, "data", "member"))
-        member.start()
+    directory = member._plan.directory
+    if not directory or client.status().revision == 1 or (_is_watched(member) and not _is_compacted(client)):
+        return False
+    member.kill()
+    discarded = Path(directory, "data", "member").rename(Path(directory, "discarded"))
+    try:
+        member.launch()
+    finally:
+        shutil.rmtree(discarded)  # while the member starts
+    member.wait_ready()
+    return True
 
 
 def _is_compacted(client: Client) -> bool:
@@ -61,10 +68,11 @@ def _is_watched(member: Member) -> bool:
     return is_watching(member.url) or has_watchers(member.url, member._plan.client_files, CLIENT_CALL_SECONDS)
 
 
-def restore_cluster(cluster: Cluster, _: Client) -> None:
-    """Undo the failures that a test has injected, and wait for a leader."""
+def restore_cluster(cluster: Cluster, _: Client) -> bool:
+    """Undo the failures that a test has injected, and wait for a leader. Returns False: the members are not new."""
     cluster.heal()
     for member in cluster.members:
         member.thaw()
     cluster.start()
     cluster.leader  # noqa: B018 - the property waits for an election
+    return False

@@ -90,6 +90,11 @@ def test_the_revisions_benchmark_measures_sizes_on_both_sides_of_the_apply_budge
 
 
 @pytest.mark.slow
+def test_the_fixture_benchmark_runs_its_suites() -> None:
+    assert row_names(run("fixture", "--tests=3")) == ["No fixture", "`etcd`, reading", "`etcd`, writing"]
+
+
+@pytest.mark.slow
 def test_the_pauses_benchmark_measures_a_deleting_transaction() -> None:
     assert row_names(run("pauses", "--program=plain", "--scale=0.01", "--only=Txn")) == list(pauses.EVENTS)[1:2]
 

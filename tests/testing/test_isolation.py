@@ -4,6 +4,8 @@ from pathlib import Path
 
 import pytest
 
+import dualmode
+from dualmode.embed.monitoring import has_watchers
 from tests.testing.test_plugin import _run_pytest
 
 LEAKED_WATCH = """
@@ -38,3 +40,12 @@ def test_a_leaked_watch_does_not_pass_a_compaction_on_to_later_tests(tmp_path: P
 def test_the_former_option_has_the_callers_default(options: tuple[str, ...], expected: str, tmp_path: Path) -> None:
     output = _run_pytest(DEFAULTS.format(expected), tmp_path, *options)
     assert "1 passed" in output, output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("status_page", [True, False])
+def test_a_member_reports_its_watches_with_and_without_the_status_page(status_page: bool) -> None:
+    with dualmode.Member(enable_status_page=status_page) as member, member.client() as etcd:
+        assert not has_watchers(member.url, {}, 60)
+        with etcd.watch("a"):
+            assert has_watchers(member.url, {}, 60)
