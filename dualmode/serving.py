@@ -50,6 +50,7 @@ HTTP: Final = "http"
 
 #: How long a peer's machine may accept no data before its connection is dropped. Raft messages would otherwise go into
 #: a dead stream until TCP gives up: a new member that restarts without a member list does not request another.
+#: --raft-write-timeout can only lengthen it, because it also counts lost packets, which etcd's timeout does not.
 _PEER_UNACKNOWLEDGED_SECONDS: Final = 20.0
 
 
@@ -64,6 +65,7 @@ class Serving:
         peer_urls: Sequence[Url] = (),
         peer_tls: TlsSettings | None = None,
         other_certificates: tuple[str, ...] = (),
+        peer_write_seconds: float = 0.0,
     ) -> None:
         """Bind the sockets and load the certificates, including those for peers if `peer_tls` is given.
 
@@ -116,7 +118,7 @@ class Serving:
             self._metrics_listeners = self._bind(settings.metrics_urls)
             self._peer_listeners = self._bind(peer_urls)
             for listener in self._peer_listeners:  # The connections that it accepts inherit the limit.
-                bound_writes(listener.sock, _PEER_UNACKNOWLEDGED_SECONDS)
+                bound_writes(listener.sock, max(peer_write_seconds, _PEER_UNACKNOWLEDGED_SECONDS))
         except BaseException:
             self.abandon()
             raise

@@ -84,14 +84,19 @@ async def test_a_drain_fails_readiness_before_goaway(tmp_path: Path, mock_clock:
 
 
 @pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="the system has no TCP_USER_TIMEOUT")
-def test_a_peer_connection_is_dropped_if_its_data_is_not_acknowledged(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("write_seconds", "expected_ms"), [(5, 20_000), (90, 90_000), (1e7, 0), (float("inf"), 0)])
+def test_a_peer_connection_is_dropped_if_its_data_is_not_acknowledged(
+    tmp_path: Path, write_seconds: float, expected_ms: int
+) -> None:
     """Messages for a peer that has returned at another address would otherwise go to its old stream for minutes."""
     settings = proxy_settings("--listen-client-urls=http://127.0.0.1:0").serving
-    serving = Serving(settings, tmp_path, Flusher(), [parse_url("http://127.0.0.1:0")])
+    serving = Serving(
+        settings, tmp_path, Flusher(), [parse_url("http://127.0.0.1:0")], peer_write_seconds=write_seconds
+    )
     try:
         (listener,) = serving._peer_listeners
         listener.sock.settimeout(30)
         with socket.create_connection(listener.sock.getsockname()), listener.sock.accept()[0] as accepted:
-            assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) > 0
+            assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == expected_ms
     finally:
         serving.abandon()

@@ -278,7 +278,8 @@ GROUPS: Final = (
             Option("raft-read-timeout", DURATION, "5s",
                    "Timeout for reading from a peer connection. 0 means no timeout.", since="3.5"),
             Option("raft-write-timeout", DURATION, "5s",
-                   "Timeout for writing to a peer connection. 0 means no timeout.", since="3.5"),
+                   "Timeout for writing to a peer connection. A stream of Raft messages gets at least 20s. "
+                   "0 means no timeout.", since="3.5"),
             Option("unsafe-no-fsync", BOOL, "false",
                    "Disable fsync. A machine crash can then lose acknowledged writes. For testing only."),
         ),

@@ -170,8 +170,11 @@ def keep_alive(sock: socket.socket | trio.socket.SocketType) -> None:
 
 
 def bound_writes(sock: socket.socket | trio.socket.SocketType, timeout_seconds: float) -> None:
-    """Make the kernel drop the connection if the remote accepts no data for `timeout_seconds`; 0 means never."""
-    if timeout_seconds and sock.family != socket.AF_UNIX and hasattr(socket, "TCP_USER_TIMEOUT"):
+    """Make the kernel drop the connection if the remote accepts no data for `timeout_seconds`.
+
+    0 means never, and so does a timeout that is too long for the kernel.
+    """
+    if 0 < timeout_seconds * 1000 < 1 << 31 and sock.family != socket.AF_UNIX and hasattr(socket, "TCP_USER_TIMEOUT"):
         _set_optional(sock, socket.IPPROTO_TCP, "TCP_USER_TIMEOUT", int(timeout_seconds * 1000))
 
 

@@ -131,7 +131,14 @@ def _listening(settings: MemberSettings, addresses: Addresses) -> Iterator[_Netw
     cluster, flusher = settings.cluster, Flusher()
     # As in etcd, members found by SRV discovery must have certificates for that domain.
     server_name = cluster.discovery.srv_domain if not cluster.peer_tls.trusted_ca_file else ""
-    serving = Serving(settings.serving, settings.data_dir, flusher, cluster.peer_urls, cluster.peer_tls)
+    serving = Serving(
+        settings.serving,
+        settings.data_dir,
+        flusher,
+        cluster.peer_urls,
+        cluster.peer_tls,
+        peer_write_seconds=settings.core.peer_write_seconds,
+    )
     try:
         urls = (*cluster.peer_urls, *(url for urls in cluster.initial_cluster.values() for url in urls))
         stream_tls, call_tls = peer_client_tls(
