@@ -1,7 +1,13 @@
-"""`--etcd-endpoints`, the former name of `--dualmode-endpoints`, which a project may also define for itself.
+"""Keep `--etcd-endpoints`, the former name of pytest's option `--dualmode-endpoints`, working for two kinds of project.
 
-Defining the option in every run would make such a project fail. Its value is therefore stored where `getoption` finds
-it, without defining it.
+1. A project that was written for an earlier release passes `--etcd-endpoints`, or reads it with
+   `config.getoption("--etcd-endpoints")` or `config.option.etcd_endpoints`. It must get this plugin's value.
+2. An unrelated project defines an `--etcd-endpoints` of its own. pytest loads this plugin wherever dualmode is
+   installed, and fails if an option is defined twice. Such a project must keep its own option and default.
+
+So `plugin.py` defines the former name only if it is in use and still free. For reading, `FormerOption` copies the value
+to the former names in `config.option`, without defining an option, and withdraws if a project of the second kind
+appears during collection.
 """
 
 from __future__ import annotations
@@ -31,7 +37,7 @@ class FormerOption:
 
     def __init__(self, parser: pytest.Parser) -> None:
         self._parser = parser
-        #: The values of all options, or None while the former name is not this plugin's.
+        #: The attributes of `config.option` while its `etcd_endpoints` is this plugin's copy, and otherwise None.
         self._values: dict[str, object] | None = None
 
     @pytest.hookimpl(tryfirst=True)

@@ -1,5 +1,15 @@
 """The queues and tables of proposals and membership changes that are in flight.
 
+`PendingRequests` moves each write through these containers, which do no I/O and send no response:
+
+    IncomingProposals ---- appended by this leader (`enter`) ----> WaitingProposals ---- applied (`take`,
+            ^         ---- forwarded (`enter_forwarded`) -------->        |              `take_forwarded`)
+            +-------- certainly not in any log that can commit it --------+
+                      (`take_undelivered`, `take_lost`)
+
+`expired`, `displaced`, `take_abandoned` and `take_outdated` return proposals for the caller to fail. Membership changes
+have their own `ProposedChanges`, because Raft accepts only one at a time.
+
 A proposal made on the leader is looked up by its index, and its term shows whether the committed entry is really its
 own. A forwarded proposal is looked up by the request ID in its entry. Both tables are ordered by age.
 
@@ -57,6 +67,7 @@ class Proposal:
         request_id: int = 0,
         term: int = 0,
     ) -> None:
+        #: The payload of the log entry. `request` is its decoded form, if known, which saves decoding it again.
         self.data = data
         self.request_id = request_id
         self.request = request
@@ -139,11 +150,15 @@ class WaitingProposals:
     __slots__ = ("_by_index", "_forwarded", "_kept", "_unordered_until")
 
     def __init__(self) -> None:
+        #: The proposals that this member has appended as the leader, by log index.
         self._by_index: dict[int, Proposal] = {}
+        #: The proposals whose index is unknown, by request ID.
         self._forwarded: dict[int, Proposal] = {}
-        #: The index and proposal of the entry that has to wait for the next batch, or is paused.
+        #: The index and proposal of a committed entry that the applier has taken but not finished, because its batch
+        #: was full or the entry is applied in steps.
         self._kept: tuple[int, Proposal] | None = None
-        #: The latest deadline of the proposals that may follow younger ones in a table, or 0 if there are none.
+        #: `expired` normally stops at the first proposal that has time left. One that enters a table a second time
+        #: follows younger ones, so until its deadline, which this is, the whole tables are searched. Otherwise 0.
         self._unordered_until = 0.0
 
     def __len__(self) -> int:
@@ -164,6 +179,7 @@ class WaitingProposals:
             by_index[index] = proposal
 
     def _track_by_id(self, proposals: list[Proposal]) -> None:
+        """Track proposals that have lost their place in this log but may be committed, so must not be repeated."""
         self._note_unordered(proposals)
         for proposal in proposals:
             proposal.forwarded_term = proposal.term or proposal.forwarded_term

@@ -1,7 +1,13 @@
-"""The fields of an audit record for the body of a call that takes one request, even if it cannot be decoded in full.
+"""Extract the keys and names for an audit record from the body of a unary call.
 
-Such a request may still be applied: a proxy forwards bodies of any size, and members accept some encodings that the
-protobuf library refuses.
+A body that cannot be decoded here may still be applied: a proxy forwards more than it keeps for the audit log, and
+members accept some encodings that the protobuf library refuses. Its keys must not escape the log, so there are three
+results:
+
+- A body that decodes is described in full.
+- A malformed or incomplete one is marked `unreadable`. For protobuf, `_salvage` recovers the fields that it can. For
+  JSON, a regular expression finds the first key.
+- JSON that would take too long to decode is marked `truncated`, and also yields only its first key.
 """
 
 from __future__ import annotations
@@ -29,9 +35,11 @@ _SALVAGED_LEVELS: Final = 4
 #: requests that may have been applied is that of a member with default options.
 _REFUSED_OPERATIONS: Final = limits.MAX_TXN_OPERATIONS
 _POSSIBLY_APPLIED_OPERATIONS: Final = limits.MAX_TXN_OPERATIONS * limits.NESTED_TXN_FACTOR
-#: Matches a key, or else the start of a value that is not a string, within which no key may be taken.
+#: Captures the base64 of a "key" field, up to just over the 1,024 bytes that a record keeps. The second alternative
+#: ends the search at a "value" that is an object or a list: a "key" inside it is part of a value, and is never logged.
 _JSON_KEY: Final = re.compile(rb'"key"\s*:\s*"((?:[\w+/-]{4}){0,342}+(?:[\w+/=-]{2,4})?)|"value"\s*:\s*[\[{]')
 
+#: Protobuf's wire types, which are the low 3 bits of a field's tag. The other bits are the field's number.
 _VARINT: Final = 0
 _WITH_LENGTH: Final = 2
 _FIXED_BYTES: Final = {1: 8, 5: 4}
@@ -51,9 +59,9 @@ def describe_grpc_body(
     """Describe the request in a gRPC body, which may be incomplete."""
     try:
         return _describe(message_class.FromString(only_message(body, encoding, limit_bytes)), outcome)
-    except RpcError:
+    except RpcError:  # The frame is incomplete or too large. Its first byte is 0 unless it is compressed.
         data = body[PREFIX_BYTES:] if body[:1] == b"\0" else b""
-    except DecodeError:
+    except DecodeError:  # The frame is intact, but not its message.
         data = only_message(body, encoding, limit_bytes)
     request = message_class()
     _salvage(request, data, iter(range(_SALVAGED_FIELDS)), _SALVAGED_LEVELS)
@@ -62,6 +70,7 @@ def describe_grpc_body(
 
 def describe_json_body(message_class: Any, body: bytes, outcome: Outcome) -> Record:
     """Describe the request in a JSON body, which may be incomplete."""
+    # A transaction with a known outcome has passed a member's limits, so it is decoded whatever its size.
     if outcome.has_succeeded is None and (record := describe_costly_json(message_class, body, outcome.is_refused)):
         return record
     try:
@@ -93,9 +102,12 @@ def _first_key(body: bytes) -> Record:
 
 
 def _salvage(message: Any, data: bytes, steps: Iterator[int], levels: int) -> None:
-    """Merge the readable fields of a malformed or incomplete encoding into `message`, taking one step for each."""
+    """Merge the readable fields of a malformed or incomplete encoding into `message`.
+
+    Each field consumes one of `steps`, which all levels share, so that the total work is bounded.
+    """
     position = 0
-    with suppress(IndexError, KeyError):
+    with suppress(IndexError, KeyError):  # the end of the data, or an unknown wire type
         for _ in steps:
             tag, start = read_varint(data, position)
             if tag & 7 == _WITH_LENGTH:
@@ -111,6 +123,7 @@ def _salvage(message: Any, data: bytes, steps: Iterator[int], levels: int) -> No
 
 
 def _salvage_field(message: Any, tag: int, content: bytes, steps: Iterator[int], levels: int) -> None:
+    """Merge one length-delimited field. If it is a malformed message, salvage that, for at most `levels` levels."""
     field = message.DESCRIPTOR.fields_by_number.get(tag >> 3)
     if field is None:
         return
