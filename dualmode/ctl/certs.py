@@ -84,10 +84,14 @@ def _show(words: Sequence[str], ca: str) -> None:
     if len(words) != 1 or not Path(words[0]).is_file():
         raise UsageError("certs show requires the path of one existing file")
     certificates = _read_certificates(words[0])
-    known = [*certificates, *(_read_certificates(ca) if ca else ())]
+    trusted = _read_certificates(ca) if ca else []
+    known = [*certificates, *trusted]
+    is_trusted = not ca or any(one == issuer or is_issued_by(issuer, one) for one in certificates for issuer in trusted)
     now = datetime.datetime.now(datetime.UTC)
     for certificate in certificates:
         problems = [("problem", problem) for problem in find_problems(certificate, known)]
+        if not is_trusted and certificate is certificates[0]:
+            problems.append(("problem", f"no CA in {ca} has signed it; add its CA to that file, or reissue it"))
         for label, value in describe(certificate, now) + problems:
             print(f"{label + ':':10} {value}")
         if certificate is not certificates[-1]:

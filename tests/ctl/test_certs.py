@@ -24,6 +24,13 @@ def _contents(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
+@pytest.mark.parametrize(("ca", "is_signed"), [("certs", True), ("other", False)])
+def test_show_reports_a_certificate_from_another_ca(directory, capsys, ca, is_signed) -> None:
+    assert _create(directory) == _create(directory.with_name("other")) == 0
+    main(["show", "--ca", str(directory.with_name(ca) / "ca.pem"), str(directory / "peer.pem")])
+    assert ("problem:   no CA in" in capsys.readouterr().out) != is_signed
+
+
 def test_the_first_call_creates_all_files(directory: Path) -> None:
     assert _create(directory, "--client-cn", "root", "--client-cn", "alice", "--hosts", "etcd.example, 10.0.0.1") == 0
     names = ["ca", "client-alice", "client-root", "peer", "proxy", "server"]
