@@ -23,7 +23,7 @@ PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 # pytest recompiles the whole package of each plugin that it finds by itself, in every worker of a first run.
 NAMED_PLUGINS = --disable-plugin-autoload -p xdist.plugin -p pytest_trio.plugin -p hypothesispytest -p dualmode.testing.plugin
 
-.PHONY: member cluster proxy wheel image release can-compile compile-if-possible test test-slow test-all test-compiled test-image test-platforms test-platforms-long test-python test-released test-lowest lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
+.PHONY: member cluster proxy wheel image release can-compile compile-if-possible test test-slow test-all test-compiled test-image test-platforms test-platforms-long test-python test-released test-lowest docs lint lint-workflows guard sim sim-planted comparison-programs compare judge fuzz bench bench-workloads bench-proxies bench-networks bench-large bench-sustained bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 21
@@ -74,7 +74,7 @@ can-compile: $(READY_DEV)
 # Runs tests beside the installed package in the directory $(1), so that they import it and not the checkout.
 define test-installed
 rm -rf $(addprefix $(1)/,tests benchmarks tools)
-cp -r tests benchmarks tools docs conf certs examples packages requirements *.md LICENSE NOTICE Makefile pyproject.toml $(1)
+cp -r tests benchmarks tools docs conf certs examples packages requirements *.md LICENSE NOTICE Makefile mkdocs.yml pyproject.toml $(1)
 cd $(1) && PYTHONPATH=$$PWD $(abspath $(BIN))/python $(PYTEST) $(2)
 endef
 
@@ -126,6 +126,20 @@ LOWEST_TESTS := $(addprefix tests/,test_end_to_end.py api backups client/public/
   rpc/test_json.py runtime status/test_metrics.py storage/test_backend.py storage/test_column_families.py)
 test-lowest: $(READY_LOWEST) ## run tests with the lowest version of each dependency that pyproject.toml allows
 	PYTHONPATH=$(CURDIR)/build/lowest $(BIN)/python $(PYTEST) $(or $(ARGS),$(LOWEST_TESTS))
+
+# The site generator has an environment of its own, so that its dependencies cannot change dualmode's.
+build/docs-venv/.ready: requirements/docs.txt | $(VENV)/bin/python
+	$(BIN)/python -m venv build/docs-venv
+	build/docs-venv/bin/python -m pip install --quiet --disable-pip-version-check -r requirements/docs.txt
+	touch $@
+
+build/mermaid/mermaid.min.js:
+	mkdir -p $(@D)
+	cd $(@D) && tar -xmzf "$$(npm pack --silent mermaid@12.4.1)" --strip-components 2 package/dist/mermaid.min.js
+
+docs: build/docs-venv/.ready $(if $(shell command -v npm),build/mermaid/mermaid.min.js) ## build the manual's site in build/site (ARGS=serve shows it)
+	$(BIN)/python -m tools.site_pages
+	build/docs-venv/bin/zensical $(or $(ARGS),build --clean --strict)
 
 lint: $(READY_DEV) ## run ruff, mypy --strict and import-linter
 	$(BIN)/ruff check .

@@ -30,7 +30,7 @@ class Readme(MetadataHookInterface):
             text = absolute(text, repository, tag)
             metadata["urls"] = {
                 "Source": repository,
-                "Documentation": f"{repository}/blob/{tag}/docs/python.md",
+                "Documentation": f"{repository}/blob/{tag}/docs/index.md",
                 "Changelog": f"{repository}/blob/{tag}/CHANGELOG.md",
                 "Issues": f"{repository}/issues",
             }

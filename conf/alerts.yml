@@ -7,6 +7,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/member-down.md"
           summary: "{{ $labels.instance }} is not responding"
 
       - alert: NoLeader
@@ -14,6 +15,7 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/no-leader.md"
           summary: "{{ $labels.instance }} has no leader and cannot accept writes. Its log lists the missing members"
 
       - alert: NoSpareVoter
@@ -21,18 +23,21 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/member-down.md"
           summary: "{{ $labels.instance }} cannot reach member {{ $labels.Remote }}, and one more failure would lose quorum. Restart or replace that member"
 
       - alert: RepeatedRepairs
         expr: dualmode_recent_repairs >= 2
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/corruption.md"
           summary: "{{ $labels.instance }} has replaced damaged data more than once within 24 hours. Check its disk"
 
       - alert: AlarmRaised
         expr: etcd_debugging_server_alarms > 0
         labels: {severity: critical}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/{{ if eq $labels.alarm_type `NOSPACE` }}quota{{ else }}corruption{{ end }}.md"
           summary: "Alarm {{ $labels.alarm_type }} is active. Writes are refused until its cause is fixed and it is disarmed"
 
       - alert: QuotaNearlyReached
@@ -40,6 +45,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/quota.md"
           summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its storage quota. Compact, or raise the quota"
 
       - alert: PrefixNearlyFull
@@ -49,6 +55,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/limits.md#prefix-quotas"
           summary: "{{ $labels.prefix }} is {{ $value | humanizePercentage }} full. Delete keys, or raise its limit"
 
       - alert: SlowDisk
@@ -56,12 +63,14 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/slow.md"
           summary: "WAL syncs on {{ $labels.instance }} take {{ $value | humanizeDuration }} at the 99th percentile"
 
       - alert: LeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total[1h]) > 3
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/slow.md"
           summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leader changes in an hour. Check disk and network latency"
 
       - alert: ProposalsFail
@@ -69,12 +78,14 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/slow.md"
           summary: "Proposals are failing on {{ $labels.instance }}"
 
       - alert: CertificateEnds
         expr: dualmode_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/certificates.md"
           summary: "{{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
 
       - alert: EverybodyWaits
@@ -82,6 +93,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/slow.md"
           summary: "The event loop of {{ $labels.instance }} is stalling, which delays all clients. Its log names the cause"
 
       - alert: BackupFailing
@@ -89,10 +101,12 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/backup-check.md"
           summary: "The backup job on {{ $labels.instance }} fails or needs an operator. Its log names the cause"
 
       - alert: NoBackup
         expr: time() - dualmode_backup_last_success_timestamp_seconds > 86400
         labels: {severity: warning}
         annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/backup-check.md"
           summary: "The newest backup is {{ $value | humanizeDuration }} old"

@@ -1,4 +1,5 @@
-# Three unattended members with mutual TLS, on one machine. docs/containers.md creates the certificates and starts them.
+# Three unattended members with mutual TLS and hourly backups, on one machine.
+# docs/containers.md creates the certificates and starts them.
 name: dualmode
 
 x-member: &member
@@ -10,10 +11,11 @@ x-member: &member
   tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: [no-new-privileges]
-  environment:
+  environment: &environment
     DUALMODE_CLUSTER_HOSTS: m1,m2,m3
     DUALMODE_CLUSTER_SIZE: "3"
     ETCD_AUTO_COMPACTION_RETENTION: 1h
+    ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
     ETCD_LISTEN_CLIENT_URLS: https://0.0.0.0:2379
     ETCD_CERT_FILE: /tls/server.pem
     ETCD_KEY_FILE: /tls/server-key.pem
@@ -48,8 +50,17 @@ services:
     command: member --name m3 --advertise-client-urls https://m3:2379 --initial-advertise-peer-urls https://m3:2380
     ports: ["127.0.0.1:32379:2379"]
     volumes: ["m3:/data", "dualmode-tls:/tls:ro"]
+  backup:
+    <<: *member
+    command: backup take /data --every 1h --keep 24h,7d,4w
+    environment:
+      <<: *environment
+      ETCDCTL_ENDPOINTS: https://m1:2379,https://m2:2379,https://m3:2379
+    # A new volume takes its owner from /data.
+    volumes: ["backups:/data", "dualmode-tls:/tls:ro"]
 
 volumes:
+  backups:
   m1:
   m2:
   m3:

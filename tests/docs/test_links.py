@@ -38,6 +38,11 @@ def test_referenced_source_files_exist(page: Path) -> None:
     assert not [name for name in named if not any((ROOT / base / name).exists() for base in BASES)]
 
 
+def test_the_sites_navigation_lists_every_page() -> None:
+    listed = set(re.findall(r"[\w/-]+\.md", (ROOT / "mkdocs.yml").read_text()))
+    assert {str(page.relative_to(ROOT / "docs")) for page in (ROOT / "docs").rglob("*.md")} <= listed
+
+
 #: For each row of the README's table, the benchmark's row and, for a latency, its column.
 README_RATIOS = {
     "Median of 9 measures, 2 ms syncs": ("Median", "3 members, RTT 1 ms, sync 2 ms"),

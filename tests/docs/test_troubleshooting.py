@@ -29,7 +29,7 @@ def strings_in(source: str) -> Iterator[str]:
 
 @pytest.mark.slow
 def test_messages_quoted_on_the_troubleshooting_page_exist_in_the_source() -> None:
-    messages = quoted_messages((ROOT / "docs" / "troubleshooting.md").read_text())
+    messages = quoted_messages((ROOT / "docs" / "troubleshooting.md").read_text().partition("## Client errors")[2])
     assert "no leader" in messages
     missing = {part for message in messages for part in message.split(" ... ")}
     for file in (ROOT / "dualmode").rglob("*.py"):

@@ -124,7 +124,7 @@ def test_a_release_on_copies_of_the_volumes_stays_apart_from_the_original(releas
     for one in (release, copy):
         one.ctl(f"put only-in/{one.namespace} ''")
     with release.under_load():
-        release.upgrade(extraArgs=["--auto-compaction-retention=1h"])  # A rollout frees each identity in turn.
+        release.upgrade(extraArgs=["--auto-compaction-retention=2h"])  # A rollout frees each identity in turn.
     assert release.voters() == voters
     for one in (release, copy):
         assert one.ctl("get --prefix only-in/") == f"only-in/{one.namespace}"

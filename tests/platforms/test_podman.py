@@ -76,6 +76,7 @@ def test_the_compose_cluster_is_secure_and_keeps_its_keys(host):
     issue_test_certificates(host)
     m1 = host.run("podman inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' dualmode_m1_1")
     check_security(host, addresses[0], f"{m1}:2380")
+    assert "etcd_server_has_leader 1" in host.run(f"curl --fail http://{m1}:2381/metrics")
     assert "ca-key" not in host.run("podman exec dualmode_m1_1 ls /tls")
 
     host.power_cycle()

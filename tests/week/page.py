@@ -10,7 +10,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 #: The pages whose `sh` blocks run, in this order. The first one sets up the cluster that the others use.
-PAGES = ("operations", "clusters", "backup", "storage", "tls", "troubleshooting")
+PAGES = ("operations", "clusters", "backup", "recover/quota", "tls")
 #: The command that causes the failure which a runbook repairs, by heading. Each is one line.
 FAILURES = {
     "Replacing a failed member": "kill -9 $(cat m3.pid)",
@@ -42,7 +42,7 @@ def runbooks(pages: Sequence[str] = PAGES) -> dict[str, str]:
     found = {}
     for part in re.split(r"^##? ", text, flags=re.MULTILINE)[1:]:
         commands = re.findall(r"^```sh\n(.*?)^```", part, re.MULTILINE | re.DOTALL)
-        if commands:
+        if commands and not part.startswith("Symptom\n"):
             found[part.partition("\n")[0]] = "\n".join(commands)
     return found
 

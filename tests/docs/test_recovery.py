@@ -1,0 +1,129 @@
+"""The tutorial and the recovery pages work as written, and print what they show."""
+
+import re
+from pathlib import Path
+
+import pytest
+import yaml
+
+from dualmode.status.diagnosis import PROBLEMS, finding
+from tests.docs.reader import open_reader, shows
+from tests.docs.test_links import anchors
+from tests.week.page import ROOT, runbooks
+
+#: What the pages say in words. Each takes members' names; `start` takes one, and flags.
+FUNCTIONS = r"""
+signal() {
+    for name in "${@:2}"; do
+        pid=$(grep -lsaxz "$name[.]yml" /proc/[0-9]*/cmdline | cut -d / -f 3)
+        kill -$1 $pid; wait $pid || true
+    done
+}
+stop() { signal TERM "$@"; }
+crash() { signal KILL "$@"; }
+lose() { crash "$@"; for name in "$@"; do rm -r $name.etcd; done; }
+start() { dualmode member --config-file $1.yml "${@:2}" & }
+healthy() { until dualmode ctl endpoint health; do sleep 1; done; }
+export ETCD_QUOTA_BACKEND_BYTES=8000000 DUALMODE_WAL_SEGMENT_BYTES=4194304
+"""
+FILL_QUOTA = "while head -c 1000000 /dev/zero | dualmode ctl put old/key; do :; done"
+#: The alarm of a check in which no majority agrees, which no member repairs by itself.
+RAISE_CORRUPT = """$PYTHON -c 'import httpx, ssl
+context = ssl.create_default_context(cafile="certs/ca.pem")
+context.load_cert_chain("certs/client-root.pem", "certs/client-root-key.pem")
+alarm = {"action": "ACTIVATE", "alarm": "CORRUPT"}
+url = "https://127.0.0.1:12379/v3/maintenance/alarm"
+httpx.post(url, json=alarm, verify=context, trust_env=False, timeout=60).raise_for_status()'"""
+#: m1 misses a write, and is forced while the members that have it are down.
+LOSE_A_WRITE = """
+stop m1; dualmode ctl put orders/17 paid; crash m3; lose m2
+start m1 --force-new-cluster; until dualmode ctl get hello; do sleep 1; done
+start m2; start m3
+"""
+DELETE_KEYS = """
+dualmode ctl put app/users/anna 1; dualmode ctl put app/users/ben 2; dualmode backup take backups
+deleted=$(dualmode ctl del --prefix app/ -w fields | awk '/"Revision"/ {print $3}')
+"""
+
+
+@pytest.fixture
+def reader(tmp_path):
+    with open_reader(tmp_path) as reader:
+        yield reader
+
+
+def start_cluster(reader, preparation=""):
+    reader.run(f"{FUNCTIONS}{preparation}\n{runbooks(['tutorial'])['4. Start a cluster'].rstrip()} || true")
+
+
+def recover(reader, page, before=None, value="world", **options):
+    reader.follow(f"recover/{page}", before or {}, **options)
+    reader.run("dualmode ctl get hello", f"... hello {value}")
+
+
+@pytest.mark.slow
+def test_the_tutorial(reader):
+    reader.follow("tutorial")
+
+
+@pytest.mark.slow
+def test_the_pages_for_failed_members(reader):
+    start_cluster(reader)
+    wait = "crash m1 m2 m3; start m1 --cluster-witness-timeout 0; start m2 --cluster-witness-timeout 0"
+    recover(reader, "member-waiting", {"Symptom": wait})
+    recover(reader, "member-down", {"Symptom": "rm -r m3.etcd"})
+    recover(reader, "corruption", {"Symptom": RAISE_CORRUPT, "2. Replace the member that differs": "stop m3"})
+    recover(reader, "no-leader", {"Symptom": "lose m2 m3", "1. Force the survivor that the remedy names": "stop m1"})
+
+
+@pytest.mark.slow
+def test_the_pages_for_lost_data(reader):
+    start_cluster(reader)
+    recover(reader, "lost-writes", {"Symptom": LOSE_A_WRITE})
+    revisions = {"811": "$((deleted - 1))", "812": "$deleted"}
+    recover(reader, "keys-deleted", {"Undoing the change": DELETE_KEYS}, replaced=revisions)
+    before = {
+        "1. Check the backup": "dualmode backup take backups",
+        "2. Stop all members and move their data aside": "lose m1; stop m2 m3",
+    }
+    recover(reader, "everything-lost", before)
+    wipe = "lose m1 m2 m3; start m1; start m2; start m3; healthy; dualmode backup take backups || true"
+    restore = """lose m1 m2 m3; last=$(ls backups | grep db$ | tail -n 2 | head -n 1)
+        for name in m1 m2 m3; do start $name --restore-from backups --restore-candidate $last; done; healthy"""
+    recover(reader, "backup-check", {"Several histories": wipe, "2. If the wipe was an accident, restore": restore})
+
+
+@pytest.mark.slow
+def test_the_pages_for_space_speed_and_certificates(reader):
+    start_cluster(reader, "mkdir m1.etcd; mount -t tmpfs -o size=100m,mode=700 tmpfs m1.etcd")
+    fill = "cat /dev/zero >m1.etcd/filler || true"
+    recover(reader, "disk-full", {"Symptom": fill, "2. Enlarge the volume, or remove other files": "rm m1.etcd/filler"})
+    recover(reader, "slow")
+    recover(reader, "certificates", {"Symptom": "rm certs/{server,peer}*; dualmode certs create --days 3"})
+    recover(reader, "quota", {"Symptom": FILL_QUOTA}, value="again")
+
+
+def test_every_recovery_page_is_run_and_listed():
+    pages = {page.stem for page in (ROOT / "docs" / "recover").glob("*.md")}
+    assert pages == set(re.findall(r'recover\(\s*reader,\s*"([\w-]+)"', Path(__file__).read_text()))
+    assert pages == set(re.findall(r"recover/([\w-]+)\.md", (ROOT / "docs" / "troubleshooting.md").read_text()))
+
+
+def test_each_finding_is_documented_with_its_severity_and_page():
+    rows = re.findall(r"^\| \[`(.+)`\]\((.+?)\) \| (\w+)", (ROOT / "docs" / "diagnosis.md").read_text(), re.MULTILINE)
+    findings = [finding(problem, "", "", "") for problem in PROBLEMS]
+    assert set(rows) == {(one.problem, one.page.removeprefix("docs/"), one.severity.title()) for one in findings}
+
+
+def test_each_alert_links_to_its_page():
+    for rule in yaml.safe_load((ROOT / "conf" / "alerts.yml").read_text())["groups"][0]["rules"]:
+        template = rule["annotations"]["runbook_url"].removeprefix("{{ $externalLabels.manual }}")
+        for branch in (r"\1", r"\2"):
+            page, _, anchor = re.sub("{{ if .*? }}(.*){{ else }}(.*){{ end }}", branch, template).partition("#")
+            assert anchor in {"", *anchors(ROOT / page)}
+
+
+def test_output_must_match_the_example_apart_from_numbers_and_omissions():
+    assert shows("first\nm1 is at 14\n", "... m1 is at  7")
+    assert not shows("m2 is at 14", "m1 is at 14")
+    assert not shows("OK\nError", "OK")
