@@ -56,6 +56,10 @@ class OtherHistoryError(DualmodeError):
     """The data directory is an older copy, or belongs to an earlier cluster, so its history is not the cluster's."""
 
 
+class ForkedLogError(OtherHistoryError):
+    """The cluster has continued without entries that this member has committed, so only its data has them."""
+
+
 class IncompleteDataError(StartError):
     """A member's data directory has lost its marker or the end of its write-ahead log."""
 

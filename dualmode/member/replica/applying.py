@@ -16,6 +16,7 @@ import trio
 from dualmode import errors
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import NoSpaceError, RpcError
+from dualmode.member.replica import term_starts
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.proposals import PROPOSALS_PER_BATCH, Proposal, ProposedChanges, WaitingProposals
 from dualmode.member.replica.reads import LinearizableReads
@@ -156,11 +157,17 @@ class BatchApplier:
             self._apply_change(entry, responses)
         elif entry.data:
             return self._apply_request(entry, responses)
-        elif self._begun_term < entry.term == self._node.term and self._node.leader == self._node.id:
+        else:
+            self._apply_empty(entry)
+        return True
+
+    def _apply_empty(self, entry: Entry) -> None:
+        """Apply an entry without data, such as the one with which every leader begins its term."""
+        term_starts.note_applied(self._store, entry.term, entry.index)
+        if self._begun_term < entry.term == self._node.term and self._node.leader == self._node.id:
             self._begun_term = entry.term
             for callback in self.on_term_begun:
                 callback()
-        return True
 
     def _apply_request(self, entry: Entry, responses: Responses) -> bool:
         decoded = requests.decode(entry.data)

@@ -13,7 +13,8 @@ from typing import Final
 
 import trio
 
-from dualmode.errors import OtherHistoryError
+from dualmode.errors import ForkedLogError, OtherHistoryError
+from dualmode.member.replica import term_starts
 from dualmode.member.replica.commit_notices import CommitNotices
 from dualmode.member.replica.peers import Peers
 from dualmode.member.replica.raft_node import APPEND_BYTES
@@ -40,6 +41,12 @@ ARRIVED_MESSAGES: Final = 4096
 UNAPPLIED_ENTRIES: Final = 65_536
 #: The default time for which proposals are held: etcd's request timeout of 7 s, in ticks.
 HELD_PROPOSAL_TICKS: Final = 70
+
+_FORKED: Final = (
+    "the cluster has continued without writes that this member had committed, because another member's data directory "
+    "was replaced by an older copy. This member's data is unchanged. Save it with `dualmode snapshot export DATA-DIR "
+    f"FILE`, then {REPLACE}"
+)
 
 _log = log.get("raft")
 
@@ -163,6 +170,10 @@ class PeerMessages:
         if not self._held.hold(replace(message, sender=self._node.id)):
             self.dropped += 1
 
+    def skip_to_term(self, term: int) -> None:
+        """Make this member a follower without a leader in `term`, unless it is in a later one."""
+        self.receive(Message(MessageType.FORGET_LEADER, to=self._node.id, sender=self._node.id, term=term))
+
     def report_unreachable(self, member_id: int) -> None:
         """Report that a message to a peer could not be sent."""
         self._report(member_id, None)
@@ -203,6 +214,9 @@ class PeerMessages:
             if message.type is _APPEND and node.committed - node.applied > UNAPPLIED_ENTRIES:
                 self.dropped += 1
                 continue
+            overlaps = message.type is _SNAPSHOT or (message.type is _APPEND and message.index < node.committed)
+            if overlaps and term_starts.lacks_committed_entry(message, node):
+                raise ForkedLogError(_FORKED)
             try:
                 node.step(message)
                 if message.type is _PROPOSAL:

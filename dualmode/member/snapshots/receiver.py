@@ -17,7 +17,7 @@ import trio
 from google.protobuf.message import DecodeError
 
 from dualmode.errors import NoSpaceError, StorageError
-from dualmode.member.replica import store_directories
+from dualmode.member.replica import store_directories, term_starts
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.log_writer import LogWriter
@@ -94,19 +94,19 @@ class SnapshotReceiver:
         assert snapshot is not None, "the transport passes only snapshot messages"
         try:
             async with self._loading:
-                await self._load(snapshot, file)
+                await self._load(snapshot, file, message.context)
         finally:
             with trio.CancelScope(shield=True):
                 await self._run_blocking(_delete_file, file)
         self._replica.peer_messages.receive(message)
 
-    async def _load(self, snapshot: Snapshot, file: Path) -> None:
+    async def _load(self, snapshot: Snapshot, file: Path, terms: bytes) -> None:
         applied_index, index = self._replica.store.applied_index, snapshot.metadata.index
         # Delete the stores of snapshots that Raft did not accept, which would otherwise accumulate.
         await self._run_blocking(store_directories.drop_older, self._member_dir, applied_index)
         if index > applied_index:
             _log.info("loading a snapshot from the leader", snapshot_index=index)
-            await self._run_blocking(make_incoming, self._member_dir, snapshot, file)
+            await self._run_blocking(make_incoming, self._member_dir, snapshot, file, terms)
 
     async def install(self, ready: Ready, snapshot: Snapshot) -> None:
         """Record the snapshot that Raft accepted in the log, then replace the store. Raises `StorageError`."""
@@ -158,14 +158,17 @@ def _close_and_delete(replaced: Backend) -> None:
     shutil.rmtree(replaced.directory, ignore_errors=True)
 
 
-def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path) -> None:
-    """Create the complete store for `snapshot` atomically. Runs in a thread; raises `StorageError`."""
+def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path, terms: bytes = b"") -> None:
+    """Create the complete store for `snapshot` atomically. Runs in a thread; raises `StorageError`.
+
+    `terms` is the sender's list from `term_starts.read`.
+    """
     metadata = snapshot.metadata
     loading, incoming = store_directories.loading(member_dir), store_directories.incoming(member_dir, metadata.index)
     shutil.rmtree(loading, ignore_errors=True)
     try:
         if not incoming.exists():
-            _fill(loading, snapshot, file)
+            _fill(loading, snapshot, file, terms)
             loading.rename(incoming)
         # Also for a snapshot that is sent again, because the earlier attempt may have failed at this step.
         sync_directory(member_dir)
@@ -175,7 +178,7 @@ def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path) -> None:
         shutil.rmtree(loading, ignore_errors=True)
 
 
-def _fill(directory: Path, snapshot: Snapshot, file: Path) -> None:
+def _fill(directory: Path, snapshot: Snapshot, file: Path, terms: bytes) -> None:
     from dualmode.storage.bbolt.check import check  # Imported late: few members ever receive a snapshot.
     from dualmode.storage.bbolt.files import open_mapped
     from dualmode.storage.bbolt.load import load
@@ -198,6 +201,8 @@ def _fill(directory: Path, snapshot: Snapshot, file: Path) -> None:
                 store.bucket_put(b"cluster", key, value)
             _write_members(store, snapshot, mapped.bbolt.items)
             LogSnapshot(metadata.index, metadata.term, metadata.conf_state).write(store)
+            if term_starts.decode(terms):
+                term_starts.write(store, terms)
             store.end_batch(index, store.applied_term)
             backend.flush()
         except DecodeError as error:

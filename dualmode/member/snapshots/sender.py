@@ -13,6 +13,7 @@ from typing import IO
 
 from dualmode import limits
 from dualmode.errors import RpcError, StorageError
+from dualmode.member.replica import term_starts
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.replica.replica import Replica
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
@@ -97,8 +98,9 @@ class SnapshotSender:
         snapshot = Snapshot()
 
         def describe() -> ConfState:
-            nonlocal snapshot
+            nonlocal snapshot, message
             snapshot = self._describe()
+            message = replace(message, context=term_starts.read(self._replica.store))
             self._wanted.begin(peer, snapshot.metadata.index)
             return snapshot.metadata.conf_state
 

@@ -247,7 +247,7 @@ def test_a_repeated_append_is_acknowledged_again() -> None:
 def test_a_follower_that_is_far_behind_in_applying_takes_heartbeats_but_no_appends() -> None:
     messages, node, _ = make_peer_messages()
     append, heartbeat = (Message(kind, to=1, sender=2, term=1) for kind in (MessageType.APPEND, MessageType.HEARTBEAT))
-    node.committed = UNAPPLIED_ENTRIES + 1
+    node.committed = append.index = UNAPPLIED_ENTRIES + 1
     for applied in (0, 1):
         node.applied = applied
         messages.receive(append)

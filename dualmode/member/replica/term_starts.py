@@ -1,0 +1,66 @@
+"""Notice that a cluster has continued without entries that a member knows to be committed.
+
+Raft rules that out unless a volume was rolled back. Terms never decrease along one log, so an entry of a later term at
+or before a committed index proves it. The first entry of a term is the best such proof. Each store remembers where its
+recent terms began, because the log itself is soon compacted, and a snapshot message carries that list in its `context`,
+which etcd ignores.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable
+from typing import Final
+
+from dualmode.member.state.buckets import BucketRows
+from dualmode.raft import Message, RawNode
+from dualmode.raft.log_end import LogEnd
+
+MAX_TERMS: Final = 256
+_BUCKET: Final = b"dualmode"
+_ROW: Final = b"termStarts"
+_POSITION: Final = struct.Struct(">QQ")
+
+
+def read(rows: BucketRows) -> bytes:
+    """Return the encoded list of a store."""
+    return rows.bucket_get(_BUCKET, _ROW) or b""
+
+
+def write(rows: BucketRows, encoded: bytes) -> None:
+    """Replace the list of a store, as part of the current batch."""
+    rows.bucket_put(_BUCKET, _ROW, encoded[-MAX_TERMS * _POSITION.size :])
+
+
+def decode(encoded: bytes) -> tuple[LogEnd, ...]:
+    """Return the positions in an encoded list, oldest first, or none if it is malformed."""
+    return () if len(encoded) % _POSITION.size else tuple(LogEnd(*one) for one in _POSITION.iter_unpack(encoded))
+
+
+def note_applied(rows: BucketRows, term: int, index: int) -> None:
+    """Add an applied entry to the list of a store, unless the list has its term."""
+    encoded = read(rows)
+    if all(last.term < term for last in decode(encoded[-_POSITION.size :])):
+        write(rows, encoded + _POSITION.pack(term, index))
+
+
+def excludes(positions: Iterable[LogEnd], entry: LogEnd) -> bool:
+    """Return whether a log with entries at `positions` cannot have `entry`. A term of 0 is unknown."""
+    return any(0 < entry.term < term and index <= entry.last_index for term, index in positions)
+
+
+def committed_of(node: RawNode) -> LogEnd:
+    """Return the last entry that `node` knows to be committed."""
+    return LogEnd(node.core.log.term_or_zero(node.committed), node.committed)
+
+
+def lacks_committed_entry(message: Message, node: RawNode) -> bool:
+    """Return whether an append or a snapshot shows that its sender leads without an entry that `node` has committed."""
+    if message.snapshot is not None:
+        positions = [*decode(message.context), LogEnd(message.snapshot.metadata.term, message.snapshot.metadata.index)]
+    else:
+        overlap = message.entries[: max(0, node.committed - message.index)]
+        positions = [
+            LogEnd(overlap[-1].term, overlap[-1].index) if overlap else LogEnd(message.log_term, message.index)
+        ]
+    return message.term >= node.term and excludes(positions, committed_of(node))
