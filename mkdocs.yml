@@ -54,4 +54,4 @@ nav:
       - failover.md
       - storage.md
       - repository/CHANGELOG.md
-  - Internals: [architecture.md, testing.md, benchmarks.md, repository/CONTRIBUTING.md]
+  - Internals: [architecture.md, self-repair.md, testing.md, benchmarks.md, repository/CONTRIBUTING.md]

@@ -26,6 +26,13 @@ groups:
           runbook_url: "{{ $externalLabels.manual }}docs/recover/member-down.md"
           summary: "{{ $labels.instance }} cannot reach member {{ $labels.Remote }}, and one more failure would lose quorum. Restart or replace that member"
 
+      - alert: LostWrites
+        expr: dualmode_member_has_lost_writes == 1
+        labels: {severity: critical}
+        annotations:
+          runbook_url: "{{ $externalLabels.manual }}docs/recover/lost-writes.md"
+          summary: "{{ $labels.instance }} may hold the only copy of writes that its cluster has lost. Keep its volume. Its /readyz page says how to export them"
+
       - alert: RepeatedRepairs
         expr: dualmode_recent_repairs >= 2
         labels: {severity: warning}

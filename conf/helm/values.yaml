@@ -26,9 +26,8 @@ storage:
   size: 8Gi
   className: ""
 
-# If all members stop together and one does not return, the others wait for it, because they cannot otherwise tell whether
-# their volumes are older copies. A duration such as 5m limits that wait; use it only if volumes are never restored from
-# copies. It does not reach pods that are already waiting: docs/kubernetes.md has the command for those.
+# How long a restarted member waits for absent members to confirm that its volume is not an older copy; by default 5s. If it
+# is one, and the other member with its last writes is down, the cluster then loses those writes. "0" waits indefinitely.
 witnessTimeout: ""
 
 # Whether members whose volumes are all empty wait for a backup instead of founding an empty cluster. Set it to true once the

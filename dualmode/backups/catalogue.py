@@ -11,7 +11,7 @@ from dualmode.backups.errors import LocationError
 from dualmode.backups.histories import Histories
 from dualmode.backups.interface import Location, Progress
 from dualmode.backups.listing import Backup, Listing, read_listing
-from dualmode.backups.names import Record, Supersession, Upload
+from dualmode.backups.names import Marker, Record, Upload
 from dualmode.backups.remains import late_confirmations, remains
 
 
@@ -34,7 +34,7 @@ def newest_backup(location: Location, candidate: str = "") -> Backup:
     return read_histories(location).newest(candidate)
 
 
-def write_marker(location: Location, marker: Record | Supersession) -> None:
+def write_marker(location: Location, marker: Marker) -> None:
     """Store `marker`. A record loses samples until the file system accepts its name; eCryptfs allows only 143 bytes."""
     try:
         location.mark(marker.file_name)

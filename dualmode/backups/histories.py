@@ -4,6 +4,10 @@ A history is a series of backups in which each continues the one before it. Its 
 revision, since clocks can be wrong. A history is current until another one supersedes its tip, and it is current again
 if it gets a new tip. A location is unambiguous if exactly one history is current.
 
+A history never spans two epochs, so backups are pruned only within one, and the newest of each stays. A new epoch
+supersedes the history from which it was forced or restored. Samples of writes are compared within an epoch too, because
+a manual cluster that lost its data, or volumes that were rolled back, begin no new one.
+
 Only markers that are present count, so a replica that misses deletions, or a bucket that refuses them, has the same
 newest backup.
 """
@@ -13,13 +17,24 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
+from hashlib import sha256
 from typing import Final, NamedTuple
 
+from dualmode.api.snapshot_epochs import NO_EPOCHS, SnapshotEpochs
 from dualmode.backups.errors import AmbiguousBackupsError, DamagedBackupError, NoBackupsError
 from dualmode.backups.interface import ABANDONED_SECONDS
 from dualmode.backups.lineage import Lineage
 from dualmode.backups.listing import Backup, Listing, time_order
-from dualmode.backups.names import Health, Record, Sample, Supersession, parse_stem, stem_of
+from dualmode.backups.names import (
+    EpochRecord,
+    Health,
+    Marker,
+    Record,
+    Sample,
+    Supersession,
+    parse_stem,
+    stem_of,
+)
 from dualmode.backups.retention import KeepRule
 
 #: Clocks may differ by this much. A backup dated further ahead shows that one of them is or was wrong.
@@ -41,6 +56,7 @@ class Origin(NamedTuple):
 
     cluster_id: int
     health: Health
+    epochs: SnapshotEpochs = NO_EPOCHS
 
 
 class Entry(NamedTuple):
@@ -57,6 +73,9 @@ class History:
     name: str
     entries: list[Entry]
     tip: Entry
+    #: See `EpochRecord`.
+    epoch_id: str
+    series: str
 
     @property
     def evidence(self) -> Record | None:
@@ -71,7 +90,7 @@ class _Relation(IntEnum):
     """How a new snapshot relates to the tip of a history."""
 
     NONE = 0
-    #: It was restored from that history, but may lack the tip's last writes.
+    #: It was forced or restored from that history, but may lack the tip's last writes.
     RESTORED = 1
     #: Only the tip's revision is known, and the snapshot's is not lower.
     PRESUMED = 2
@@ -91,6 +110,11 @@ def _relation(history: History, origin: Origin, lineage: Lineage) -> _Relation:
     """
     tip, evidence = history.tip.record, history.evidence
     is_same = evidence is not None and evidence.cluster_id == origin.cluster_id != 0
+    if history.epoch_id != origin.epochs.current_id:
+        if _began_from(history, origin, lineage, is_same):
+            return _Relation.RESTORED
+        # etcd and earlier releases name no epoch, whichever one their cluster is in.
+        is_same = is_same and not (history.epoch_id and origin.epochs.ids)
     if tip.health is Health.CORRUPT:
         return _Relation.SAME if is_same else _Relation.NONE
     if lineage.revision < tip.revision:
@@ -106,6 +130,21 @@ def _relation(history: History, origin: Origin, lineage: Lineage) -> _Relation:
     if has_all:
         return _Relation.CONTAINS
     return _Relation.RESTORED if any(map(lineage.has, evidence.samples)) else _Relation.NONE
+
+
+def _began_from(history: History, origin: Origin, lineage: Lineage, is_same_cluster: bool) -> bool:
+    """Return whether the snapshot's cluster was forced or restored from an epoch that `history` has backed up."""
+    epochs = origin.epochs
+    if history.epoch_id in epochs.ids:
+        return True
+    if epochs.restored_revision:
+        sources = [
+            record
+            for backup, record in history.entries
+            if epochs.restored_revision in (backup.revision, record.revision)
+        ]
+        return any(not any(map(lineage.contradicts, record.samples)) for record in sources)
+    return bool(epochs.ids) and not history.epoch_id and (is_same_cluster or history.evidence is None)
 
 
 def _with_records(listing: Listing) -> Iterator[Entry]:
@@ -125,18 +164,35 @@ def _with_records(listing: Listing) -> Iterator[Entry]:
         yield Entry(backup, record)
 
 
+def _digest(*parts: object) -> str:
+    return sha256(" ".join(map(str, parts)).encode()).hexdigest()[:16]
+
+
 class Histories:
     """The histories in one listing of a location."""
 
     def __init__(self, listing: Listing) -> None:
         self._listing = listing
-        self._entries = list(_with_records(listing))
+        self._recorded = list(_with_records(listing))
+        epochs = {marker.stem: marker for marker in listing.epochs}
+        about = {record.history: epochs[record.stem] for _, record in self._recorded if record.stem in epochs}
+        # The histories of one series are one, under the earliest of their names.
+        first = {marker.series: name for name, marker in sorted(about.items(), reverse=True)}
+        names = {name: first[marker.series] for name, marker in about.items()}
+        self._entries = [
+            Entry(backup, record._replace(history=names.get(record.history, record.history)))
+            for backup, record in self._recorded
+        ]
+        self._supersessions = [one._replace(by=names.get(one.by, one.by)) for one in listing.supersessions]
         #: The backups whose date in the future an operator has accepted, each with its history.
-        self._misdated = {(marker.stem, marker.by) for marker in listing.supersessions}
+        self._misdated = {(marker.stem, marker.by) for marker in self._supersessions}
         grouped: dict[str, list[Entry]] = {}
         for entry in self._entries:
             grouped.setdefault(entry.record.history, []).append(entry)
-        self._all = {name: History(name, entries, max(entries, key=self._rank)) for name, entries in grouped.items()}
+        self._all: dict[str, History] = {}
+        for name, entries in grouped.items():
+            _, epoch_id, series = about.get(name) or EpochRecord(name, "", _digest(name))
+            self._all[name] = History(name, entries, max(entries, key=self._rank), epoch_id, series)
         self.current = [history for history in self._all.values() if not self._is_superseded(history)]
 
     def _rank(self, entry: Entry) -> tuple[bool, int, bool, float]:
@@ -147,7 +203,7 @@ class Histories:
         return (entry.record.stem, entry.record.history) in self._misdated
 
     def _is_superseded(self, history: History) -> bool:
-        markers = self._listing.supersessions
+        markers = self._supersessions
         accepted = max((marker.number for marker in markers if marker.by == history.name), default=0)
         return any(
             marker.stem == history.tip.record.stem and marker.by in self._all and marker.number > accepted
@@ -171,14 +227,14 @@ class Histories:
 
     def samples(self) -> set[Sample]:
         """Return the samples for which a new snapshot must be searched."""
-        return {sample for history in self._all.values() if history.evidence for sample in history.evidence.samples}
+        return {sample for _, record in self._entries for sample in record.samples}
 
     def missing_records(self) -> list[Record]:
         """Return the records that backups lack. Once stored, they keep their history whatever is added or deleted."""
         stored = set(self._listing.records)
-        return list(dict.fromkeys(record for _, record in self._entries if record not in stored))
+        return list(dict.fromkeys(record for _, record in self._recorded if record not in stored))
 
-    def place(self, name: str, origin: Origin, lineage: Lineage) -> list[Record | Supersession]:
+    def place(self, name: str, origin: Origin, lineage: Lineage) -> list[Marker]:
         """Return the markers for the new backup `name`, which say what it continues and supersedes."""
         relations = {history.name: _relation(history, origin, lineage) for history in self._all.values()}
         joined = self._history_to_join(relations, origin, lineage)
@@ -192,7 +248,10 @@ class Histories:
         stem = stem_of(name)
         history = joined.name if joined else stem
         record = Record(stem, history, origin.health, origin.cluster_id, lineage.revision, lineage.samples)
-        return [record, *self._supersede(superseded, history)]
+        epoch_id = origin.epochs.current_id or (joined.epoch_id if joined else "")
+        seen = sorted(one.series for one in self._all.values())
+        series = joined.series if joined else _digest(origin.cluster_id or stem, epoch_id, origin.health, *seen)
+        return [record, EpochRecord(stem, epoch_id, series), *self._supersede(superseded, history)]
 
     def _replaced_tips(self, relations: dict[str, _Relation], joined: History | None) -> list[Entry]:
         """Return the tips of the other current histories that a sound snapshot takes over from."""
@@ -200,7 +259,8 @@ class Histories:
             return []
         # Only a cluster's first backup takes over from what it was restored from. If a later one could, a copy of a
         # cluster would take over again after each backup of the original.
-        is_first = all(relation < _Relation.SAME for relation in relations.values())
+        begun = {record.history for _, record in self._entries if record.health not in _DOUBTS}
+        is_first = all(relations[name] < _Relation.SAME for name in begun)
 
         def is_replaced(history: History) -> bool:
             relation = relations[history.name]
@@ -218,6 +278,8 @@ class Histories:
             return relation >= _Relation.SAME, history in self.current, has_all, revision, tip.backup.taken_at
 
         def may_join(history: History) -> bool:
+            if origin.epochs.current_id not in ("", history.epoch_id):
+                return False
             if relations[history.name] is _Relation.PRESUMED:
                 return history in self.current and history.name == self._entries[-1].record.history
             # The snapshot of a member that lags or is corrupt says nothing new about its cluster.
@@ -243,6 +305,12 @@ class Histories:
         return [entry for entry in ahead if not self._is_excused(entry)]
 
     # --- Deleting --------------------------------------------------------------------------------------------------
+
+    def is_replaced(self, name: str, markers: Sequence[Marker]) -> bool:
+        """Return whether another job has already pruned the backup `name`, which was stored with `markers`."""
+        series = {marker.series for marker in markers if isinstance(marker, EpochRecord)}
+        names = [entry.backup.name for one in self._all.values() if one.series in series for entry in one.entries]
+        return name not in names and any(other > name for other in names)
 
     def prunable(self, name: str, rule: KeepRule, now: float) -> list[Backup]:
         """Return the backups that may be deleted, now that the backup `name` has been verified and stored.

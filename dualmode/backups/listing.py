@@ -9,6 +9,7 @@ from typing import NamedTuple
 from dualmode.backups.interface import Location
 from dualmode.backups.names import (
     ENCRYPTED_SUFFIX,
+    EpochRecord,
     Record,
     Supersession,
     Upload,
@@ -58,6 +59,7 @@ class Listing:
     records: list[Record]
     supersessions: list[Supersession]
     uploads: list[Upload]
+    epochs: list[EpochRecord]
 
     def has_declared_size(self, backup: Backup) -> bool:
         """Return whether an unconfirmed backup is as large as its upload declared."""
@@ -84,4 +86,5 @@ def read_listing(location: Location, sizes: Mapping[str, int]) -> Listing:
         [marker for marker in markers if isinstance(marker, Record)],
         [marker for marker in markers if isinstance(marker, Supersession)],
         uploads,
+        [marker for marker in markers if isinstance(marker, EpochRecord)],
     )

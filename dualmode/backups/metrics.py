@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import tempfile
 from pathlib import Path
 from typing import Final
 
+from dualmode.backups.directory import SCRATCH_PREFIX
 from dualmode.backups.taking import BackupResult
 from dualmode.runtime.directories import write_durably
 
@@ -43,7 +45,10 @@ def write_metrics(directory: Path, taken: BackupResult | None, at: float) -> Non
     """
     path = directory / _FILE_NAME
     if taken is not None and not taken.problems:
-        write_durably(path, metrics_text(taken, at), _MODE)
-        return
-    lines = path.read_text(encoding="ascii", errors="ignore").splitlines(keepends=True) if path.exists() else []
-    write_durably(path, "".join(line for line in lines if _FAILED not in line) + _failure(True), _MODE)
+        text = metrics_text(taken, at)
+    else:
+        lines = path.read_text(encoding="ascii", errors="ignore").splitlines(keepends=True) if path.exists() else []
+        text = "".join(line for line in lines if _FAILED not in line) + _failure(True)
+    with tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=directory) as scratch:  # Other jobs may be writing too.
+        write_durably(staged := Path(scratch, _FILE_NAME), text, _MODE)
+        staged.replace(path)

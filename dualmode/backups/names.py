@@ -6,6 +6,7 @@ files are empty markers. Their facts are in their names, because a backup job ma
     uploading-SIZE-bytes-BACKUP     The upload has started. It hides the backup.
     uploaded-SIZE-bytes-BACKUP      The server has confirmed the upload. It overrules `uploading`.
     .record_STEM_HISTORY_HEALTH_CLUSTER_REVISION_SAMPLES_CRC       See `Record`.
+    .epoch_STEM_EPOCH_SERIES_CRC                                   See `EpochRecord`.
     .superseded_STEM_HISTORY_NUMBER_CRC                            See `Supersession`.
 """
 
@@ -26,6 +27,7 @@ _SAMPLE: Final = r"([0-9a-f]+)\.([0-9a-f]+)\.([0-9a-f]+)-"
 _RECORD: Final = re.compile(
     rf"\.record_({_STEM})_({_STEM})_(sound|isolated|corrupt|unknown)_([0-9a-f]+)_([0-9]+)_((?:{_SAMPLE})*)_[0-9a-f]+"
 )
+_EPOCH: Final = re.compile(rf"\.epoch_({_STEM})_([0-9a-f]*)_([0-9a-f]*)_[0-9a-f]+")
 _SUPERSESSION: Final = re.compile(rf"\.superseded_({_STEM})_({_STEM})_([0-9]+)_[0-9a-f]+")
 
 
@@ -81,6 +83,20 @@ class Record(NamedTuple):
         )
 
 
+class EpochRecord(NamedTuple):
+    """More about the backup `stem`. It is a marker of its own, so that release 0.3.0 can still read the `Record`."""
+
+    stem: str
+    #: Empty for etcd, and for a cluster that was never forced or restored.
+    epoch_id: str
+    #: Equal for the histories that several jobs began at once for one cluster, each before it could see the others'.
+    series: str
+
+    @property
+    def file_name(self) -> str:
+        return _sealed(f".epoch_{self.stem}_{self.epoch_id}_{self.series}")
+
+
 class Supersession(NamedTuple):
     """A statement that the history `by` takes precedence over the backup `stem`. Later ones have higher numbers."""
 
@@ -103,6 +119,10 @@ class Upload(NamedTuple):
     @property
     def file_name(self) -> str:
         return f"{'uploaded' if self.is_confirmed else 'uploading'}-{self.size_bytes}-bytes-{self.name}"
+
+
+#: The markers that place a backup among the others.
+Marker = Record | EpochRecord | Supersession
 
 
 def _sealed(text: str) -> str:
@@ -137,15 +157,17 @@ def parse_stem(stem: str) -> ParsedName | None:
     return parse_name(f"{stem}.db")
 
 
-def parse_marker(name: str) -> Record | Supersession | Upload | None:
+def parse_marker(name: str) -> Marker | Upload | None:
     """Return the marker that the file `name` is, or None if it is another file or its checksum is wrong."""
-    marker: Record | Supersession | Upload
+    marker: Marker | Upload
     if match := _UPLOAD.fullmatch(name):
         marker, parsed = Upload(match[3], int(match[2]), match[1] == "ed"), parse_name(match[3])
     elif match := _RECORD.fullmatch(name):
         samples = tuple(Sample(*(int(part, 16) for part in parts)) for parts in re.findall(_SAMPLE, match[6]))
         marker = Record(match[1], match[2], Health(match[3]), int(match[4], 16), int(match[5]), samples)
         parsed = parse_stem(marker.stem)
+    elif match := _EPOCH.fullmatch(name):
+        marker, parsed = EpochRecord(match[1], match[2], match[3]), parse_stem(match[1])
     elif match := _SUPERSESSION.fullmatch(name):
         marker, parsed = Supersession(match[1], match[2], int(match[3])), parse_stem(match[1])
     else:

@@ -50,6 +50,7 @@ def remains(listing: Listing, now: float, pruned: Collection[str] = ()) -> list[
         for upload in sorted(listing.uploads, key=lambda upload: upload.is_confirmed)
         if is_gone(stem_of(upload.name)) or (not upload.is_confirmed and upload.name in confirmed)
     ]
+    names += [record.file_name for record in listing.epochs if is_gone(record.stem)]
     names += [record.file_name for record in listing.records if is_gone(record.stem)]
     # The latest marker in favour of a history also overrules the earlier ones against it.
     latest = {marker.by: marker for marker in sorted(listing.supersessions, key=lambda marker: marker.number)}

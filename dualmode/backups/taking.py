@@ -25,7 +25,7 @@ from dualmode.backups.errors import LocationError, NoBackupsError
 from dualmode.backups.histories import Histories, Origin, describe_doubt
 from dualmode.backups.interface import Location, Progress, no_progress
 from dualmode.backups.lineage import read_lineage
-from dualmode.backups.names import Health, Record, Supersession, backup_name
+from dualmode.backups.names import Health, Marker, backup_name
 from dualmode.backups.retention import KeepRule
 from dualmode.backups.verification import verify_snapshot
 from dualmode.errors import StorageError
@@ -98,26 +98,24 @@ def take(plan: Plan, save: Save, progress: Progress = no_progress) -> BackupResu
                 write_marker(location, marker)
             publish(location, snapshot, name, progress)
     if location is not None:
-        pruning_error, problems = _prune(location, name, plan.keep)
+        pruning_error, problems = _prune(location, name, plan.keep, markers)
     else:
         pruning_error, problems = "", [describe_doubt(name, origin.health)] if origin.health is not Health.SOUND else []
     return BackupResult(name, revision, size_bytes, time.monotonic() - started, pruning_error, problems)
 
 
-def _markers(
-    histories: Histories, name: str, origin: Origin, snapshot: Path, progress: Progress
-) -> list[Record | Supersession]:
+def _markers(histories: Histories, name: str, origin: Origin, snapshot: Path, progress: Progress) -> list[Marker]:
     """Return the markers that must precede the backup `name`."""
     markers = histories.place(name, origin, read_lineage(snapshot, histories.samples(), progress))
     return [*histories.missing_records(), *markers]
 
 
-def _prune(location: Location, name: str, rule: KeepRule) -> tuple[str, list[str]]:
+def _prune(location: Location, name: str, rule: KeepRule, markers: Sequence[Marker]) -> tuple[str, list[str]]:
     """Delete what the stored backup `name` replaces. Return an error message or "", and the location's problems."""
     now = time.time()
     try:
         histories = read_histories(location)
-        prunable = histories.prunable(name, rule, now)
+        prunable = [] if histories.is_replaced(name, markers) else histories.prunable(name, rule, now)
     except (LocationError, NoBackupsError) as error:
         return "", [str(error)]
     error_text, pruned = "", set()

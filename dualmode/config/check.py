@@ -209,7 +209,7 @@ def _one_bootstrap(values: Values) -> Errors:
 def _requires(name: str, required: str) -> None:
     @_register(name, required)
     def _(values: Values) -> Errors:
-        if values[name] and not values[required]:
+        if values.is_given(name) and values[name] and not values[required]:
             yield f"--{name} requires --{required}"
 
 

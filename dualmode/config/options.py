@@ -39,6 +39,8 @@ _V2_DISCOVERY = "members do not use v2 discovery"
 _TRACING = "traces are not exported"
 _OBSOLETE = "obsolete; etcd ignores it too"
 
+DEFAULT_CLUSTER_TOKEN: Final = "etcd-cluster"  # noqa: S105 - not a secret
+
 GROUPS: Final = (
     Group(
         "General",
@@ -171,7 +173,7 @@ GROUPS: Final = (
                    "member only. A proxy queries these peer URLs for its endpoints.", BOTH),
             Option("initial-cluster-state", choice("new", "existing"), "new",
                    "Whether a member with an empty data directory creates a new cluster or joins an existing one."),
-            Option("initial-cluster-token", TEXT, "etcd-cluster",
+            Option("initial-cluster-token", TEXT, DEFAULT_CLUSTER_TOKEN,
                    "Token from which a new cluster's IDs are derived. Use a unique token to distinguish clusters "
                    "that have the same peer URLs."),
             Option("discovery", TEXT, "", "v2 discovery URL at which a proxy finds the members. Members refuse it.",
@@ -240,9 +242,9 @@ GROUPS: Final = (
             Option("cluster-allow-insecure-peers", BOOL, "false",
                    "Allow --cluster-hosts without mutual TLS on the peer port. Any host that reaches the port can then "
                    "join the cluster and read its data.", since=DUALMODE),
-            Option("cluster-witness-timeout", DURATION, "0",
+            Option("cluster-witness-timeout", DURATION, "5s",
                    "With --cluster-hosts, how long a restarted member waits for absent members to confirm that its "
-                   "data is not an older copy. 0 waits indefinitely.", since=DUALMODE),
+                   "data is not an older copy. It then starts, as etcd would. 0 waits indefinitely.", since=DUALMODE),
             Option("cluster-forbid-empty", BOOL, "false",
                    "With --cluster-hosts, never found an empty cluster. If all members are empty, they wait until "
                    "--restore-from provides a backup. Set it once the cluster exists.", since=DUALMODE),

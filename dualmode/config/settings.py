@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -138,7 +137,7 @@ class UnattendedSettings:
     hosts: tuple[Url, ...]  # where to look for members; a host may resolve to several
     size: int
     allows_insecure_peers: bool = False
-    witness_timeout_seconds: float = math.inf
+    witness_timeout_seconds: float = 5.0
     restore_from: str = ""  # the location of backups; empty: a new cluster starts empty
     restore_identity: Path | None = None
     restore_candidate: str = ""

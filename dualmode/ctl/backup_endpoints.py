@@ -60,12 +60,12 @@ def save_from_healthiest(session: Session, path: Path) -> Origin:
 
 
 def _save(session: Session, endpoint: str, origin: Origin, path: Path) -> Origin:
-    save(session.options, path, endpoint)
+    saved = save(session.options, path, endpoint)
     # A download can take long enough for the alarm to be raised meanwhile. Losing the quorum by then does no harm.
     after = examine(session, endpoint, needs_quorum=False)
     # A member that was still starting has not reported its cluster, and its backup would begin a new history.
     cluster_id = origin.cluster_id or after.cluster_id
-    return Origin(cluster_id, Health.CORRUPT if after.health is Health.CORRUPT else origin.health)
+    return Origin(cluster_id, Health.CORRUPT if after.health is Health.CORRUPT else origin.health, saved.epochs)
 
 
 def examine(session: Session, endpoint: str, needs_quorum: bool = True) -> Origin:

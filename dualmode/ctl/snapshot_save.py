@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from dualmode.client.core.snapshots import save_snapshot
+from dualmode.client.core.snapshots import Saved, save_snapshot
 from dualmode.client.status import CallError
 from dualmode.ctl.concurrent_session import ConcurrentSession
 from dualmode.ctl.errors import innermost
@@ -20,20 +20,20 @@ from dualmode.errors import StorageError
 _IDLE_TIMEOUT_SECONDS: Final = 120.0
 
 
-def save(options: GlobalOptions, file: Path, endpoint: str) -> int:
-    """Save a snapshot of `endpoint` to `file` and return its size in bytes. Raises StorageError or StartError."""
+def save(options: GlobalOptions, file: Path, endpoint: str) -> Saved:
+    """Save a snapshot of `endpoint` to `file`. Raises StorageError or StartError."""
 
     session = ConcurrentSession(options)
 
-    async def receive() -> int:
+    async def receive() -> Saved:
         try:
             async with session.connected(endpoint) as cluster, trio.open_nursery() as nursery:
                 nursery.start_soon(_report_size, trio.Path(f"{file}.part"))
-                size_bytes = await save_snapshot(cluster, file, _IDLE_TIMEOUT_SECONDS)
+                saved = await save_snapshot(cluster, file, _IDLE_TIMEOUT_SECONDS)
                 nursery.cancel_scope.cancel()
         except BaseExceptionGroup as group:
             raise innermost(group) from None
-        return size_bytes
+        return saved
 
     try:
         return trio.run(receive)

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, nullcontext
-from dataclasses import replace
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
+from typing import Final
 
 import trio
 
@@ -13,7 +13,7 @@ from dualmode import datadir
 from dualmode.config.settings import MemberSettings
 from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.edge.tls import ClientTlsOptions
-from dualmode.errors import StartError
+from dualmode.errors import DualmodeError, PeerError, StartError
 from dualmode.http.interface import RequestHead
 from dualmode.member.cluster.joining import Replacer, check_is_new, check_own_urls, join
 from dualmode.member.cluster.opening import Opened, open_data
@@ -23,16 +23,30 @@ from dualmode.member.replica.open_member import Bootstrap
 from dualmode.member.replica.start_checks import check_has_never_run
 from dualmode.member.server import MemberServer
 from dualmode.member.state.identity import member_id
-from dualmode.member.unattended import forcing, progress_record
-from dualmode.member.unattended.reporter import empty_report, running_report, starting_report
-from dualmode.member.unattended.reports import LogEnd, Report
+from dualmode.member.unattended import forcing
+from dualmode.member.unattended.reporter import (
+    empty_report,
+    fetch_report,
+    report_route,
+    running_report,
+    starting_report,
+)
+from dualmode.member.unattended.reports import REPORT_PATH, Report, Survey
 from dualmode.peer.client import PeerClient
+from dualmode.peer.data_dir_identity import Conflict
 from dualmode.raft import Message
+from dualmode.raft.log_end import LogEnd
+from dualmode.runtime import log
 from dualmode.serving import Serving
 from dualmode.status.metrics import Bindings
 from dualmode.storage.directory_lock import DirectoryLock, lock_if_exists
 from dualmode.storage.wal.files import list_segments
 from dualmode.urls import Url
+
+_COMPARISON_PAUSE_SECONDS: Final = 1.0
+_REJOIN: Final = "move the data directory aside, run `member add`, and start with --initial-cluster-state existing"
+
+_log = log.get("member")
 
 
 class AnyAddresses:
@@ -49,16 +63,14 @@ class AnyAddresses:
 
 
 class Unsupervised:
-    """The `Supervision` of a manual member, which only reports to unattended peers."""
+    """The `Supervision` of a manual member, which reports to its peers and keeps track of the epoch."""
 
     def __init__(self, settings: MemberSettings, member: MemberServer, data: Opened) -> None:
         self._replaces_lost_member = settings.cluster.replace_lost_member
         self._empty = empty_report(settings)
         self._member = member
         self._data_dirs = data.data_dirs
-        if record := progress_record.read_progress(settings.member_dir, self.report().data_identity).forcing:
-            own = starting_report(self._empty, data.member, data.data_dirs, settings.core.max_learners)
-            self._empty = replace(self._empty, forcing=replace(own, forcing=record).finished_forcing())
+        self._tracker = data.tracker
 
     def admits(self, message: Message) -> bool:
         return True
@@ -70,8 +82,37 @@ class Unsupervised:
         return {}
 
     async def run(self, peering: Peering) -> None:
-        if self._replaces_lost_member:
-            await peering.become_voter()
+        async with trio.open_nursery() as nursery:
+            if self._replaces_lost_member:
+                nursery.start_soon(peering.become_voter)
+            while not peering.removed.is_set():
+                await peering.met_stranger.wait()
+                await self._compare_epochs(peering)
+                await trio.sleep(_COMPARISON_PAUSE_SECONDS)
+
+    async def _compare_epochs(self, peering: Peering) -> None:
+        """Adopt the epoch in which this member was added, or stop if a new cluster was forced without it."""
+        reports = {}
+        for peer in [one for one in peering.transport.peers.values() if one.has_other_epoch or one.is_address_taken]:
+            for url in peer.urls:
+                with suppress(PeerError):
+                    if report := await fetch_report(peering.client, url):
+                        reports[peer] = report
+                    break
+        await self._tracker.set_epoch(Survey(tuple(reports.values())).epoch_of(self.report()))
+        own = self.report()
+        for peer, report in reports.items():
+            # A follower may simply not have applied this member's addition yet.
+            is_certain = own.member_id in report.removed or (report.is_leader and own.lists(own.member_id))
+            if is_certain and report.succeeds(own) and report.fork_from(own) is not None:
+                _log.error(f"a new cluster was forced without this member. To join it, {_REJOIN}", seen_at=report.name)
+                peering.on_removed()
+            elif (
+                peer.has_other_epoch
+                and report.epoch != own.epoch
+                and not (own.shares_history(report) and own.has_admitted(report))
+            ):
+                peer.warn(Conflict.EPOCH.value)
 
     async def until_ready(self) -> None:
         """Return immediately."""
@@ -99,17 +140,22 @@ class ManualStarter:
     async def prepare(self, serving: Serving, client: PeerClient) -> Opened:
         settings = self._settings
         bootstrap = await _bootstrap(settings, serving, client)
-        # The other members of an unattended cluster need the record, or they would give up longer logs.
-        if (settings.member_dir / progress_record.NAME).exists() and forcing.is_flag_pending(settings):
+        empty = empty_report(settings)
+        if list_segments(settings.wal_dir) and forcing.is_flag_pending(settings):
             datadir.identify(datadir.read_listing(settings.data_dir, settings.wal_dir))
-            forcing.save_record(settings, empty_report(settings), LogEnd())
-        return await open_data(settings, client, bootstrap, self._lock)
+            own = forcing.inspect_data(settings, empty)
+            await _responding(serving, partial(forcing.refuse_if_restored_together, settings, own, client), own)
+            if forcing.is_flag_pending(settings):
+                forcing.begin_epoch(settings, empty, LogEnd())
+        data = await open_data(settings, client, bootstrap, self._lock)
+        if data.data_dirs.epoch is not None:
+            own = starting_report(empty, data.member, data.data_dirs, settings.core.max_learners)
+            with trio.CancelScope(shield=True):  # Only the caller closes the data.
+                await data.tracker.set_epoch(forcing.begun_epoch(own))
+        return data
 
     def supervise(self, member: MemberServer, data: Opened) -> Unsupervised:
-        supervision = Unsupervised(self._settings, member, data)
-        # A manual member ignores no peer, so a pair from an unattended run would vouch for too much in a later one.
-        progress_record.drop_pair(self._settings.member_dir, supervision.report().data_identity)
-        return supervision
+        return Unsupervised(self._settings, member, data)
 
 
 async def _bootstrap(settings: MemberSettings, serving: Serving, client: PeerClient) -> Bootstrap:
@@ -143,22 +189,24 @@ async def _bootstrap(settings: MemberSettings, serving: Serving, client: PeerCli
         record.delete()  # The member is listed, so any later removal is the operator's.
         return Bootstrap(settings.name, members, cluster.token, joined)
     if len(members) > 1:
-        await _responding_as_empty(serving, partial(check_is_new, settings.name, members, cluster.token, client))
+        await _responding(serving, partial(check_is_new, settings.name, members, cluster.token, client))
     return Bootstrap(settings.name, members, cluster.token)
 
 
-async def _responding_as_empty(serving: Serving, check: Callable[[], Awaitable[None]]) -> None:
+async def _responding(serving: Serving, check: Callable[[], Awaitable[object]], own: Report | None = None) -> None:
     """Run `check` while refusing the peers' requests, so that members that start together do not wait for each other.
 
-    etcd, too, takes any response other than a member list to mean that this member knows nothing.
+    etcd, too, takes any response other than a member list to mean that this member knows nothing. Only the
+    report `own` is served, if there is one.
     """
-    mux = MuxBuilder().fallback(text_route(503, "the member has no data yet\n")).build()
-    refusal: StartError | None = None
+    builder = MuxBuilder().path(REPORT_PATH.encode(), report_route(lambda: own, lambda head: None))
+    mux = builder.fallback(text_route(503, "the member has not started yet\n")).build()
+    refusal: DualmodeError | None = None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serving.run_interim_peers, mux)
         try:
             await check()
-        except StartError as error:  # The nursery would wrap it in a group.
+        except DualmodeError as error:  # The nursery would wrap it in a group.
             refusal = error
         nursery.cancel_scope.cancel()
     if refusal is not None:

@@ -29,6 +29,7 @@ from dualmode.raft import Message
 from dualmode.raft.quorum import quorum_of
 from dualmode.runtime import log
 from dualmode.runtime.backoff import Backoff
+from dualmode.runtime.waking import WakeUp
 
 #: How long a removed member keeps serving its peers, unless one of them confirms the removal sooner.
 REMOVED_STOP_SECONDS: Final = 1.0
@@ -56,6 +57,8 @@ class Peering:
         #: Set when another member has confirmed that this one was removed.
         self._is_known = trio.Event()
         self._superseded = trio.Event()
+        #: Set when a peer's address responds with another epoch, data directory or member than expected.
+        self.met_stranger = WakeUp()
         self._admits = admits
         self._member = member
         self._remotes = remotes
@@ -220,6 +223,7 @@ class Peering:
             self.removed.set()
 
     def on_other_data_dir(self) -> None:
+        self.met_stranger.set()
         voters = self._replica.conf_state.voters
         peers = [self.transport.peers[one] for one in voters if one in self.transport.peers]
         # A peer whose address another member has taken may simply have been replaced, which the log will show. Only a

@@ -64,6 +64,7 @@ from dualmode.member.watch.hub import WatchHub
 from dualmode.member.watch.service import WatchService
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds
 from dualmode.peer.client import PeerClient
+from dualmode.peer.epoch import Epoch
 from dualmode.peer.identity_headers import is_before
 from dualmode.raft import RawNode
 from dualmode.rpc.calls import Method, Reply
@@ -89,12 +90,14 @@ class MemberServer:
         peer_client: PeerClient | None = None,
         watch_bounds: WatchBounds = DEFAULT_BOUNDS,
         apply_budget: ApplyBudget = DEFAULT_BUDGET,
+        epoch: Callable[[], Epoch | None] = lambda: None,
     ) -> None:
         """`peers` is the transport to the other members. Without it, the member has no peers."""
         self.settings = settings
         self.peers = peers or NoPeers()
         self.environment = environment or Environment()
         self.opened = opened
+        self._epoch = epoch
         self.flusher = flusher
         self.store = opened.store
         self.headers = ResponseHeaders(opened.cluster_id, opened.member_id)
@@ -381,7 +384,10 @@ class MemberServer:
         )
         self.limits = LimitsService(self.prefix_quotas, self.store, self.headers)
         self.snapshot = SnapshotService(
-            replica, self.environment.run_blocking, observe_seconds=self.snapshot_files.seconds.observe
+            replica,
+            self.environment.run_blocking,
+            observe_seconds=self.snapshot_files.seconds.observe,
+            epoch=self._epoch,
         )
         local = Services(self.kv.range, self.kv.txn, self.kv.delete_range, self.lease.grant, self.watch_hub)
         self._departed_clients = DepartedClients()

@@ -180,7 +180,14 @@ async def _run_member(
             dialer=network.client.dialer,
             on_caller=starter.addresses.note_caller,
         )
-        member = MemberServer(core, opened, network.flusher, peers=transport, peer_client=network.client)
+        member = MemberServer(
+            core,
+            opened,
+            network.flusher,
+            peers=transport,
+            peer_client=network.client,
+            epoch=lambda: data.data_dirs.epoch,
+        )
         supervision = starter.supervise(member, data)
         peering = Peering(member, transport, data.remotes, supervision.admits)
         peer_mux = _peer_mux(settings.cluster, member, peering, supervision, starter.addresses)
@@ -193,8 +200,9 @@ async def _run_member(
 def _peer_mux(
     cluster: ClusterSettings, member: MemberServer, peering: Peering, supervision: Supervision, addresses: Addresses
 ) -> Mux:
+    hosts = [host.address for host in cluster.unattended.hosts] if cluster.unattended else []
     admissions = Admissions(
-        member.replica, member.cluster, cluster.trusts_peers, cluster.token, addresses.is_configured
+        member.replica, member.cluster, cluster.trusts_peers, cluster.token, addresses.is_configured, hosts
     )
     reports = report_route(supervision.report, addresses.note_caller)
     return peering.mux({REPORT_PATH: reports, JOIN_PATH: Endpoint(admissions.handle, b"POST")})

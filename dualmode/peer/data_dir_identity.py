@@ -8,6 +8,8 @@ copy of a data directory is started.
 Every data directory therefore gets a random ID when it is created. Members send theirs in a header that etcd ignores,
 store those of their peers, and reject a peer whose ID has changed. etcd members send no such header and are trusted by
 member ID, unless that member was previously known with a dualmode data directory.
+
+The same header names the sender's epoch, and members of different epochs reject each other too.
 """
 
 from __future__ import annotations
@@ -17,13 +19,14 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from dualmode.http.interface import Pairs
+from dualmode.peer.epoch import Epoch
 from dualmode.runtime.frozen import frozen
 
 HEADER: Final = b"x-dualmode-data-dir"
 #: The body of the 412 response to a conflicting peer. The response headers carry the details.
 MISMATCH: Final = "data dir mismatch"
 _NOTHING: Final = "-"
-_FIELD_COUNT: Final = 4
+_REQUIRED_FIELDS: Final = 4
 #: The instructions for rejoining the cluster with an empty data directory. The old one may be the only copy of some
 #: writes until the replacement has succeeded, so it is not deleted.
 REPLACE: Final = "move the data directory aside and start with --initial-cluster-state existing --replace-lost-member"
@@ -63,6 +66,10 @@ class Conflict(Enum):
         "the peer or this member runs with another member's data directory: start each member with its own. "
         "No data directory needs to be deleted"
     )
+    EPOCH = (
+        "the peer is in another epoch, because one of the two was forced or restored without the other. On the one "
+        f"that does not belong to the cluster, {REPLACE}"
+    )
     COPY = (
         "another process runs with a copy of the peer's data directory: stop it and delete the copy. To add a member, "
         "run `member add` and start it with an empty data directory"
@@ -77,6 +84,8 @@ class _Header(NamedTuple):
     begun_at: str
     #: The ID that the sender has stored for the recipient's data directory.
     yours: str
+    #: Empty from a release that sends none.
+    epoch_id: str = ""
 
 
 class KnownDataDirs:
@@ -92,19 +101,26 @@ class KnownDataDirs:
         run: str = _NOTHING,
         known: Mapping[int, str] | None = None,
         on_learnt: Callable[[], None] = lambda: None,
+        epoch: Epoch | None = None,
     ) -> None:
         """`on_learnt` is called when `known` has changed and must be persisted."""
         self.own = own
         self.known = dict(known or {})
         self.on_learnt = on_learnt
+        self.epoch = epoch
         self._run = run
+
+    @property
+    def _epoch_id(self) -> str:
+        return self.epoch.id if self.epoch else _NOTHING
 
     def fields(self, peer_id: int) -> dict[str, str]:
         """Return the extra headers of a request to a peer."""
         if not self.own.id:
             return {}
         begun_at = _NOTHING if self.own.begun_at is None else str(self.own.begun_at)
-        return {HEADER.decode(): f"{self.own.id} {self._run} {begun_at} {self.known.get(peer_id, _NOTHING)}"}
+        header = _Header(self.own.id, self._run, begun_at, self.known.get(peer_id, _NOTHING), self._epoch_id)
+        return {HEADER.decode(): " ".join(header)}
 
     def response_fields(self, peer_id: int) -> Pairs:
         """Return the extra headers of a response to a peer."""
@@ -133,6 +149,8 @@ class KnownDataDirs:
             and received.begun_at not in (_NOTHING, str(self.own.begun_at))
         ):
             return Conflict.BACKUP
+        if received.epoch_id not in ("", self._epoch_id):
+            return Conflict.EPOCH
         return Conflict.COPY if reading_run and received.run != reading_run else None
 
     def learn(self, peer_id: int, header: bytes | None) -> str:
@@ -154,4 +172,4 @@ class KnownDataDirs:
 def _parse(header: bytes | None) -> _Header | None:
     """Parse the header, or return None if it is missing or malformed. Extra fields of later releases are ignored."""
     words = (header or b"").decode("latin-1").split()
-    return _Header(*words[:_FIELD_COUNT]) if len(words) >= _FIELD_COUNT else None
+    return _Header(*words[: len(_Header._fields)]) if len(words) >= _REQUIRED_FIELDS else None

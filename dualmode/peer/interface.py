@@ -54,7 +54,7 @@ class RaftReceiver(Protocol):
         """Handle a peer's notice that this member has been removed."""
 
     def on_other_data_dir(self) -> None:
-        """Handle the discovery that a peer has a new data directory, or that another member has its address."""
+        """Handle the discovery that a peer has a new data directory or epoch, or that another one has its address."""
 
     async def receive_snapshot(self, message: Message, file: Path) -> None:
         """Take ownership of `file`, the complete and synced database of a snapshot.

@@ -78,8 +78,8 @@ class RemotePeer:
         self.has_new_data_dir = False
         #: Whether a different member responds at the peer's address.
         self.is_address_taken = False
-        #: Whether the last attempt to connect was refused, so that the peer's process has probably exited.
-        self.is_refusing = False
+        #: Whether the peer has last named another epoch than this member's.
+        self.has_other_epoch = False
         self.is_remote = is_remote
         #: Why the last stream was lost or could not be opened.
         self.last_error = ""
@@ -87,6 +87,10 @@ class RemotePeer:
         self._scope = trio.CancelScope()
         #: The time since which a stream from this peer has been open, or None.
         self.active_since: float | None = None
+        #: The period for which the peer's POSTs show that it is present, although no stream is open.
+        self._posting_since = 0.0
+        self._posting_until = -math.inf
+        self._posting_gap_seconds = dialer.timeout_seconds
         self._identity = identity
         self._receiver = receiver
         self._reader = StreamReader(self, identity, receiver, polling, tls, start_task, read_seconds, dialer)
@@ -195,6 +199,10 @@ class RemotePeer:
         data_dirs = self._identity.data_dirs
         conflict = data_dirs.conflict(self.member_id, header, self._run if self._reading and not is_response else "")
         self.has_new_data_dir = conflict is Conflict.PEER_REPLACED
+        self.has_other_epoch = conflict is Conflict.EPOCH
+        if self.has_other_epoch:
+            self._receiver.on_other_data_dir()  # It is not logged here, since a new member has yet to learn the epoch.
+            return True
         if conflict is None:
             run = data_dirs.learn(self.member_id, header) if not self.is_remote else ""
             if is_response and run != self._run:
@@ -222,14 +230,26 @@ class RemotePeer:
                 nursery.start_soon(self._reader.run, MESSAGE)
                 nursery.start_soon(self._reader.run, APPEND)
 
+    @property
+    def present_since(self) -> float | None:
+        """The time since which the peer's messages have been arriving, on a stream or by POST, or None."""
+        if self.active_since is None and trio.current_time() < self._posting_until:
+            return self._posting_since
+        return self.active_since
+
+    def message_posted(self) -> None:
+        """Record a POST from the peer. It sends those while this member cannot dial it, as with a stale DNS cache."""
+        now = trio.current_time()
+        if now >= self._posting_until:
+            self._posting_since = now
+        self._posting_until = now + self._posting_gap_seconds
+
     def dialled(self, *, is_connected: bool) -> None:
         """Record whether a connection for a stream could be established."""
         self._failed_dials = 0 if is_connected else self._failed_dials + 1
-        self.is_refusing = False
 
     def connection_refused(self, url: str) -> None:
         """Record a refused connection, and report the peer down once all its URLs have refused one."""
-        self.is_refusing = True
         refusing = self._refusing_urls
         if refusing is not None:
             refusing.add(url)
@@ -258,6 +278,7 @@ class RemotePeer:
         self._reading -= 1
         if not self._reading:
             self.active_since = None
+            self._posting_until = -math.inf
             self._refusing_urls = set()
             self._run, self.last_error = "", reason
             self.counters.disconnects += 1

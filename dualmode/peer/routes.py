@@ -166,6 +166,8 @@ class PipelineRoute:
             if transport.receiver.is_removed(message.sender):
                 respond(link, stream_id, 403, REMOVED_BODY, JSON, more)
                 return None
+            if peer := transport.peers.get(sender_of(head)[0]):
+                peer.message_posted()
             transport.receiver.receive(message)
         link.respond(stream_id, Fields((b":status", b"204"), *more), b"")
         return None

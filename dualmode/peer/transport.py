@@ -189,9 +189,9 @@ class PeerTransport:
             self.add_peer(member_id, urls)
 
     def active_since(self, member_id: int) -> float | None:
-        """Return the trio time since which a peer has been connected, or None if it is not."""
+        """Return the trio time since which a peer's messages have been arriving, or None if they are not."""
         peer = self.peers.get(member_id)
-        return None if peer is None else peer.active_since
+        return None if peer is None else peer.present_since
 
     def server_version(self, member_id: int) -> str | None:
         """Return the version that a peer has reported, or None if it has never been connected."""

@@ -82,6 +82,11 @@ _SERVER: Final = (
         "Number of automatic membership changes, by kind and outcome.",
         ("change", "outcome"),
     ),
+    Family(
+        "dualmode_member_has_lost_writes",
+        GAUGE,
+        "Whether this unattended member waits because it may hold writes that its cluster has lost (1) or not (0).",
+    ),
     Family("dualmode_member_waiting", GAUGE, "Whether this unattended member is waiting to start (1) or not (0)."),
     Family(
         "dualmode_observed_log_index",

@@ -219,7 +219,7 @@ def test_check_fails_when_the_newest_backup_is_too_old(tmp_path, capsys):
 @pytest.mark.slow
 def test_a_backup_is_kept_even_if_its_metrics_file_cannot_be_written(member, tmp_path, capsys, monkeypatch):
     """A periodic run takes the next backup on schedule and does not report this one as failed."""
-    (tmp_path / "backup.tmp").mkdir()  # blocks the temporary file through which the metrics are written
+    (tmp_path / "backup.prom").mkdir()
     assert run_backup("take", tmp_path, "--endpoints", member.url) == 6  # the exit code for I/O errors
     assert "the backup was taken, but its result could not be written: " in capsys.readouterr().err
     pauses = []

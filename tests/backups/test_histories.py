@@ -17,7 +17,7 @@ import pytest
 
 import dualmode
 from dualmode.api import etcdserverpb as pb
-from dualmode.backups.catalogue import list_backups
+from dualmode.backups.catalogue import list_backups, newest_backup
 from dualmode.backups.directory import Directory
 from dualmode.backups.histories import Origin
 from dualmode.backups.names import Health, backup_name
@@ -109,7 +109,7 @@ def test_a_restored_cluster_continues_the_backups_without_the_alarms(tmp_path):
     with unattended(tmp_path) as restored:
         put(restored, c="3")
         assert take(restored, tmp_path) == 0
-    assert len(names_in(tmp_path)) == 1
+    assert len(names_in(tmp_path)) == 2  # the newest of each epoch
     assert run_backup("check", tmp_path) == 0
 
 
@@ -207,7 +207,7 @@ def test_the_healthiest_endpoint_supplies_the_backup(member, tmp_path, monkeypat
 
     def save_from(options, path, endpoint):
         tried.append(endpoint)
-        save(options, path, member.url)
+        return save(options, path, member.url)
 
     monkeypatch.setattr(backup_endpoints, "examine", lambda session, endpoint, **_: origins[endpoint])
     monkeypatch.setattr(backup_endpoints, "save", save_from)
@@ -268,7 +268,7 @@ def test_a_scheduled_job_survives_an_unexpected_error(member, tmp_path, monkeypa
     def fail_once(*arguments):
         if failures:
             raise failures.pop()
-        save(*arguments)
+        return save(*arguments)
 
     def sleep(seconds):
         pauses.append((tmp_path / "backup.prom").read_text().splitlines()[-1])
@@ -345,3 +345,26 @@ def test_a_file_system_with_short_names_gets_backups_and_notices_a_wiped_cluster
             put(restored, **dict.fromkeys(writes, "1"))
             assert [take(restored, directory) for _ in range(2)] == statuses
     assert len(names_in(directory)) == 2
+
+
+@pytest.mark.parametrize("recovery", ["force", "restore"])
+def test_a_new_epoch_with_a_lower_revision_continues_the_backups_and_keeps_the_last_old_one(tmp_path, recovery):
+    directory, data, recovered = tmp_path / "b", tmp_path / "data", tmp_path / "recovered"
+    with dualmode.Member(data_dir=data) as member:
+        put(member, a="1")
+        assert take(member, directory) == 0
+    if recovery == "force":
+        shutil.copytree(data, recovered)
+    else:
+        assert run_backup("restore", directory, "--data-dir", recovered) == 0
+    with dualmode.Member(data_dir=data) as member:
+        put(member, b="2", c="3", d="4")
+        assert take(member, directory, "--keep", "") == 0
+    last_old = names_in(directory)[0]
+    with dualmode.Member(data_dir=recovered, force_new_cluster=recovery == "force") as member:
+        for value in "12":
+            put(member, a=value)
+            assert take(member, directory) == 0
+    newest, *older = names_in(directory)
+    assert older == [last_old]
+    assert newest_backup(Directory(directory)).name == newest

@@ -93,18 +93,6 @@ KNOWN: Final = (
         "path=proxy etcd_members=1 tokens=simple; stale_tokens client=json count=20",
         is_in_proxy=True,
     ),
-    Known(
-        "intact-majority-waits-for-witness",
-        "power_cut: a member does not serve: it waits: .*start-anyway.*",
-        lambda day, step: day.unattended and step["returning"] == 2,
-        "members=3 unattended=1; power_cut returning=2",
-    ),
-    Known(
-        "forced-survivor-cannot-restart",
-        "forced_survivor: a member does not serve after its next restart: it waits: .*start-anyway.*",
-        lambda day, step: day.unattended,
-        "members=3 unattended=1; forced_survivor",
-    ),
 )
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from dualmode.member.replica.epoch_record import read_epoch
 from dualmode.member.snapshots.restoring import RestorePlan, restore_snapshot
 from tests.interop.clusters.cluster import Cluster, ClusterMember, eventually
 from tests.interop.processes import free_port
@@ -259,3 +260,44 @@ def test_force_new_cluster_applies_only_once(tmp_path: Path) -> None:
         wait_for_log(cluster.members["m1"], "ignoring --force-new-cluster because it took effect at an earlier start")
         assert len(cluster.list()) == 2
         assert keys(cluster, "m4") == ["kept"]
+
+
+def test_members_that_a_forcing_has_left_behind_exit_as_removed(cluster: Cluster) -> None:
+    cluster.stop("m1")
+    cluster.members["m1"] = replace(cluster.members["m1"], flags=("--force-new-cluster",))
+    cluster.restart("m1")
+    for name in ("m2", "m3"):
+        old = cluster.members.pop(name)
+        assert old.running.wait_for_exit() == 0
+        wait_for_log(old, "a new cluster was forced without this member")
+
+
+def test_etcd_and_dualmode_members_join_a_forced_cluster_by_snapshot(tmp_path: Path) -> None:
+    with Cluster(tmp_path, ("--snapshot-count=2",)) as cluster:
+        cluster.start_new({"m1": "dualmode", "m2": "etcd"})
+        for name in cluster.members:
+            cluster.kill(name)
+        del cluster.members["m2"]
+        flags = ("--force-new-cluster", "--highest-cluster-version=3.5")
+        cluster.members["m1"] = replace(cluster.members["m1"], flags=flags)
+        cluster.restart("m1")
+        for name, program in (("m4", "etcd"), ("m5", "dualmode")):
+            cluster.add(name, program, learner=True)
+            cluster.promote(name)
+            cluster.ctl("put", name, "1", via=name)
+        wait_for_log(cluster.members["m4"], "applied snapshot")
+        epochs = [read_epoch(cluster.members[name].directory / "member", "") for name in ("m1", "m5")]
+        assert epochs[0] == epochs[1] is not None
+
+
+@pytest.mark.parametrize(("others", "size"), [(("m2", "m3"), 3), ((), 1)], ids=["left over", "on purpose"])
+def test_a_restored_member_is_forced_only_if_no_other_was_restored_with_it(cluster: Cluster, others, size) -> None:
+    backup = save_snapshot(cluster)
+    for name in cluster.members:
+        cluster.kill(name)
+    restore(cluster, backup, "m1", *others)
+    if others:
+        cluster.restart(*others)
+    cluster.members["m1"] = replace(cluster.members["m1"], flags=("--force-new-cluster",))
+    cluster.restart("m1")
+    assert len(cluster.list("m1")) == size

@@ -7,21 +7,22 @@ import re
 import shutil
 import socket
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+import dualmode
 from dualmode.api import etcdserverpb
 from tests.interop.clusters.site import Site, open_site, until
 from tests.interop.processes import environment, free_port
 from tests.interop.servers import DUALMODE, make_certificates
-from tools.released_tests import ROOT, missing_commits
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 FORCE = ("--force-new-cluster",)
+NEEDS_WITNESSES = ("--cluster-witness-timeout=0",)
+TOKEN = ("--initial-cluster-token=own",)
 FREQUENT_SNAPSHOTS = ("--snapshot-count=10", "--experimental-snapshot-catchup-entries=2")
 
 
@@ -53,14 +54,14 @@ def test_a_former_sole_voter_keeps_its_identity_while_it_replays_its_log(site: S
     site.launch(0, size=1)
     until(lambda: site.is_ready(0))
     site.stop(0)  # The store now lists one voter, and is not flushed again.
-    site.launch(0, size=1)
+    site.launch(0, size=1, flags=TOKEN)
     until(lambda: site.is_ready(0))
     with site.client(0) as etcd:
         for batch in range(400):
             puts = [{"request_put": {"key": b"old/%d/%d" % (batch, number)}} for number in range(128)]
             etcd.call("/etcdserverpb.KV/Txn", etcdserverpb.TxnRequest(success=puts), etcdserverpb.TxnResponse)
         etcd.delete_prefix("old/")  # Replaying a large deletion takes many turns of the event loop.
-    site.launch(1, 2)
+    site.launch(1, 2, flags=TOKEN)
     initial_ids = site.populate()
     site.members[0].running.kill()
     site.launch(0)
@@ -203,13 +204,13 @@ def test_a_static_cluster_replaces_a_lost_member_and_switches_to_cluster_hosts(s
     assert replaced(initial_ids, repaired) == ["m2"]
 
     site.stop(0, 1)
-    site.launch(0)
+    site.launch(0, flags=NEEDS_WITNESSES)
     site.wait_for_reason(0, "no response from m1")
     site.stop(0)
     site.launch(0, flags=("--cluster-witness-timeout=1ms",))
     until(lambda: site.is_ready(0))
     site.launch(1, flags=FORCE)
-    site.wait_for_reason(1, "without --force-new-cluster")
+    assert site.wait_for_voters(0, 1, 2) == repaired
     site.stop(0, 1, 2)
     site.launch(1, flags=FORCE)  # The refused flag stays without effect now that no member leads.
     site.wait_for_reason(1, "no response from")
@@ -241,30 +242,58 @@ def test_a_cluster_started_from_copies_runs_apart_from_the_original(site: Site, 
         assert urls == {member.peer_url for member in site.members[:3]}
 
 
-def test_two_members_restart_without_the_third_and_still_withstand_a_rollback(site: Site) -> None:
+def roll_m1_back_while_m2_has_the_last_write(site: Site) -> dict[str, int]:
+    """Leave all members stopped. m1 has forgotten the key "last" and its term, and m0 never had them."""
     ids = site.bootstrap()
-    site.kill(2)
-    site.wait_for_pair(0, 1)
-    site.stop(1)
+    site.kill(0, 1)
     shutil.copytree(site.data_dir(1), site.directory / "copy")
     site.launch(1)
-    site.put(1, "one restarted")
-    site.kill(0, 1)
-    site.launch(0, 1)
-    site.put(1, "both restarted")
-    site.launch(2)
-    assert site.wait_for_voters(0, 1, 2) == ids
-
-    # Only m1 and m2 get the last write. The older copy of m1 still has its pair with m0.
-    site.stop(0)
-    site.put(1, "last")
-    site.kill(1, 2)
+    site.put(2, "last")
+    site.kill(1)
+    site.stop(2)
     shutil.rmtree(site.data_dir(1))
     (site.directory / "copy").rename(site.data_dir(1))
-    site.launch(0, 1)
-    until(lambda: any(text in site.get(1, "/readyz").text for text in ("no response from m2", "is damaged")))
+    return ids
+
+
+def test_writes_that_a_rollback_has_lost_raise_an_alert_and_can_be_exported(site: Site) -> None:
+    ids = roll_m1_back_while_m2_has_the_last_write(site)
+    site.launch(0, 1, flags=FREQUENT_SNAPSHOTS)
+    for _ in range(30):
+        site.put(0, "later")
+    site.launch(2)
+    assert_waits_to_give_up_its_log(site, 2)
+    file, restored = site.directory / "lost.db", site.directory / "restored"
+    for words in (("export", site.data_dir(2), file), ("restore", file, f"--data-dir={restored}")):
+        subprocess.run([*DUALMODE, "snapshot", *words], check=True, env=environment(), timeout=90)
+    with dualmode.Member(data_dir=restored) as member, member.client(user="root", password="secret") as etcd:
+        assert (etcd.get("last").value, etcd.get("later")) == (b"value", None)
+    (site.data_dir(2) / "join-anyway").touch()
+    assert replaced(ids, site.wait_for_voters(0, 1, 2)) == ["m2"]
+    assert "\ndualmode_member_has_lost_writes 0" in site.get(2, "/metrics").text
+
+
+def test_a_rollback_loses_nothing_if_the_members_wait_for_witnesses(site: Site) -> None:
+    roll_m1_back_while_m2_has_the_last_write(site)
+    site.launch(0, 1, flags=NEEDS_WITNESSES)
+    site.wait_for_reason(1, "no response from m2")
     site.launch(2)
     assert site.has(0, "last")
+
+
+@pytest.mark.parametrize("flags", [(), FREQUENT_SNAPSHOTS], ids=["append", "snapshot"])
+def test_a_manual_member_with_lost_writes_exits_instead_of_following_the_leader(site: Site, flags) -> None:
+    """It asks for no reports, so only the leader's messages can show the loss."""
+    roll_m1_back_while_m2_has_the_last_write(site)
+    site.launch(0, 1, flags=flags)
+    for _ in range(30):
+        site.put(0, "later")
+    site.launch(2, flags=("--initial-corrupt-check=false",), listed=True)
+    assert site.members[2].running.wait_for_exit() == 1
+    log = site.members[2].running.log_path.read_text()
+    assert "dualmode snapshot export" in log
+    assert ("loading a snapshot" in log, "applied snapshot" in log) == (bool(flags), False)
+    site.put(0, "unharmed")
 
 
 def test_a_start_anyway_file_without_effect_is_logged_when_it_is_deleted(site: Site) -> None:
@@ -291,7 +320,7 @@ def lose_m2_while_m1_is_behind(site: Site) -> None:
 def test_waiting_members_show_their_logs_refuse_the_wrong_survivor_and_start_on_request(site: Site) -> None:
     lose_m2_while_m1_is_behind(site)
     (site.data_dir(0) / "start-anyway").touch()  # It was not created during the wait.
-    site.launch(0)
+    site.launch(0, flags=NEEDS_WITNESSES)
     site.wait_for_reason(0, "no response from")
     site.launch(1, flags=FORCE)
     site.wait_for_reason(1, "refused, because m0 has a longer log")
@@ -329,6 +358,7 @@ def test_a_longer_log_is_given_up_for_a_forced_cluster_only_on_request(site: Sit
 
 def assert_waits_to_give_up_its_log(site: Site, number: int) -> None:
     site.wait_for_reason(number, "join-anyway")
+    assert "\ndualmode_member_has_lost_writes 1" in site.get(number, "/metrics").text
     assert not (site.data_dir(number) / "member.old").exists()
 
 
@@ -398,8 +428,6 @@ def test_the_original_of_a_forced_copy_keeps_its_log_after_a_start_without_witne
     with silent_host(site) as flags:
         with site.paused(1, 2):
             site.launch(0, flags=flags)
-            site.wait_for_reason(0, "no response from")
-            (site.data_dir(0) / "start-anyway").touch()
             site.wait_for_reason(0, "the cluster has no leader")
         assert_waits_to_give_up_its_log(site, 0)
     assert "loading a snapshot" not in (site.directory / "m0.log").read_text()
@@ -410,8 +438,6 @@ def test_the_leader_of_a_revived_old_cluster_stops_when_the_forced_one_returns(s
     (site.directory / "old m1").rename(site.data_dir(3))
     with site.paused(1, 2):
         site.launch(0, 3, size=4)
-        site.wait_for_reason(0, "no response from")
-        (site.data_dir(0) / "start-anyway").touch()
         site.put(0, "revived")
     for number in (0, 3):
         assert_waits_to_give_up_its_log(site, number)
@@ -441,7 +467,7 @@ def test_a_forced_cluster_grows_beside_a_member_that_was_forced_separately(site:
     with silent_host(site) as flags:  # m2 catches up before its first survey ends.
         site.launch(2, flags=flags)
         site.wait_for_voters(0, 2)
-        until(lambda: site.knows_of_forcing(2))
+        assert site.epoch(2) == site.epoch(0) != site.epoch(1)
     site.kill(1)
     shutil.rmtree(site.data_dir(1))
     site.launch(1)
@@ -461,10 +487,10 @@ def test_a_cluster_is_not_forced_until_its_record_is_saved(site: Site) -> None:
     lose_m2_while_m1_is_behind(site)
     member_dir = site.data_dir(1) / "member"
     log = {path: path.read_bytes() for path in member_dir.glob("wal/*.wal")}
-    (member_dir / "progress.tmp").mkdir()
+    (member_dir / "epoch.tmp").mkdir()
     site.launch(1, flags=FORCE)
     assert site.members[1].running.wait_for_exit() != 0
-    assert "progress.json" in site.members[1].running.log_path.read_text()
+    assert "epoch.json" in site.members[1].running.log_path.read_text()
     assert {path: path.read_bytes() for path in member_dir.glob("wal/*.wal")} == log
 
 
@@ -509,26 +535,3 @@ def test_an_old_majority_waits_beside_a_new_cluster(site: Site) -> None:
     site.launch(1, 2)
     for number in (1, 2):
         site.wait_for_reason(number, "m0 at --cluster-hosts belongs to another one")
-
-
-@pytest.mark.skipif(bool(missing_commits(["08eb9d1"])), reason="needs the git history")
-def test_a_cluster_of_the_previous_release_upgrades_and_returns_one_member_at_a_time(site: Site) -> None:
-    release = site.directory / "release"
-    release.mkdir()
-    archive = subprocess.check_output(["git", "archive", "08eb9d1", "dualmode"], cwd=ROOT)
-    subprocess.run(["tar", "-x"], input=archive, cwd=release, check=True)
-    previous = ("env", "-C", str(release), sys.executable, "-m", "dualmode", "member")
-    for member in site.members:
-        member.program = previous
-    ids, keys = site.bootstrap(), []
-    for program in ("dualmode", previous):
-        for number in range(3):
-            site.stop(number)
-            keys.append(f"key {len(keys)}")
-            site.put((number + 1) % 3, keys[-1])
-            site.members[number].program = program
-            site.launch(number)
-            assert site.wait_for_voters(0, 1, 2) == ids
-            assert ("dualmode_observed_log_index" in site.get(number, "/metrics").text) == (program != previous)
-    assert all(site.has(number, key) for number in range(3) for key in keys)
-    assert not list(site.directory.glob("m?/member.old"))

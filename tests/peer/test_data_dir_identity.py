@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from dualmode.peer.data_dir_identity import Conflict, DataDir, KnownDataDirs
+from dualmode.peer.epoch import Epoch
+from dualmode.raft.log_end import LogEnd
 
 
 class Member:
@@ -129,4 +131,19 @@ def test_a_malformed_header_is_ignored(header: bytes) -> None:
 
 def test_extra_header_fields_from_a_later_release_are_ignored() -> None:
     """The header's four known fields say that peer 2 has directory "b" and knows this member's as "a"."""
-    assert KnownDataDirs(DataDir("a"), "r", {2: "b"}).conflict(2, b"b run - a more") is None
+    assert KnownDataDirs(DataDir("a"), "r", {2: "b"}).conflict(2, b"b run - a - more") is None
+
+
+@pytest.mark.parametrize(
+    ("own", "theirs", "conflict"),
+    [
+        ("e1", b" e1", None),
+        ("e1", b"", None),
+        ("e1", b" e2", Conflict.EPOCH),
+        ("e1", b" -", Conflict.EPOCH),
+        ("", b" e1", Conflict.EPOCH),
+    ],
+)
+def test_a_peer_that_names_another_epoch_is_refused(own, theirs, conflict) -> None:
+    data_dirs = KnownDataDirs(DataDir("a"), "r", epoch=Epoch(own, LogEnd(1, 1)) if own else None)
+    assert data_dirs.conflict(2, b"b run - a" + theirs) is conflict

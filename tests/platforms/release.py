@@ -52,6 +52,15 @@ class Release:
         wait_until(lambda: self.voters().keys() == names, TIMEOUT_SECONDS, "the pods are the voters")
         self.ctl("endpoint health")
 
+    def evict(self, ordinal):
+        """Evict a pod as soon as the disruption budget allows that."""
+        pod = f"etcd-{ordinal}"
+        self.host.write(
+            "eviction.json", json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}})
+        )
+        request = f"kubectl create --raw /api/v1/namespaces/{self.namespace}/pods/{pod}/eviction -f eviction.json"
+        self.host.run(f"until {request}; do sleep 0.2; done", timeout_seconds=TIMEOUT_SECONDS)
+
     @contextmanager
     def stopped(self, *ordinals):
         """Delete pods, and keep their successors from being scheduled until the block ends."""
@@ -61,10 +70,12 @@ class Release:
         self.kubectl("uncordon node")
 
     @contextmanager
-    def under_load(self):
+    def under_load(self, longest_pause_seconds=TIMEOUT_SECONDS):
         """Write during the block and until the cluster has recovered. Each member must then have every write."""
         name = f"writer-{secrets.token_hex(4)}"
-        log, endpoints = f"/var/log/{name}.log", " ".join(f"https://{one}" for one in self.addresses()[:3])
+        # The service's address stays valid while the DNS cache still has former addresses of all pods.
+        addresses = [*self.addresses()[:3], f"etcd.{self.namespace}.svc.cluster.local:2379"]
+        log, endpoints = f"/var/log/{name}.log", " ".join(f"https://{one}" for one in addresses)
         self.host.write("application.py", Path(__file__).with_name("application.py").read_text())
         self.host.run("rm -f stop")
         self.host.start(name, f"/opt/dualmode/bin/python -P application.py {name}/ {endpoints}")
@@ -83,3 +94,4 @@ class Release:
             assert {(key, revision) for key, revision, _ in writes} - stored == set(), address
         pause_seconds = max(float(later[2]) - float(earlier[2]) for earlier, later in itertools.pairwise(writes))
         print(f"{len(writes)} writes, none lost; the longest pause was {pause_seconds:.1f} s")
+        assert pause_seconds < longest_pause_seconds

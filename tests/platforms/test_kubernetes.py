@@ -18,6 +18,8 @@ pytestmark = needs(*node.PROGRAMS)
 MANUAL = runbooks(["kubernetes"])
 #: All pods must fit on one small node.
 ONE_NODE = f"{node.IMAGE} --set antiAffinity=preferred --set resources.requests.cpu=100m"
+#: A pause of the writes that an election does not explain.
+QUORUM_LOSS_SECONDS = 10
 S3_ADDRESS = f"{node.ADDRESS}:9000"
 
 
@@ -95,6 +97,25 @@ def test_a_member_with_an_older_volume_is_replaced_although_all_pods_restart(rel
         with release.stopped(0, 1, 2):
             release.host.run(f"rm -r {data}; mv /srv/older {data}")
     assert release.voters()["etcd-2"] != former
+
+
+@long_scenario
+def test_ten_rollouts_keep_the_quorum(release):
+    voters = release.voters()
+    with release.under_load(QUORUM_LOSS_SECONDS):
+        for _ in range(10):
+            release.kubectl("rollout restart statefulset/etcd")
+            release.kubectl("rollout status statefulset/etcd")
+    assert release.voters() == voters
+
+
+@long_scenario
+def test_ten_evictions_as_fast_as_the_disruption_budget_allows_keep_the_quorum(release):
+    voters = release.voters()
+    with release.under_load(QUORUM_LOSS_SECONDS):
+        for count in range(10):
+            release.evict(count % 3)
+    assert release.voters() == voters
 
 
 @long_scenario

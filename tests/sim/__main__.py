@@ -7,7 +7,7 @@ import multiprocessing
 import os
 import sys
 import time
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable
 from importlib import import_module
 
@@ -83,8 +83,6 @@ def runner_of(mode: str) -> Callable[..., Outcome]:
 
 def _replay(mode: str, seed: int) -> int:
     outcome = runner_of(mode)(seed, print)
-    for failure in outcome.expected_failures:
-        print(f"{mode}: expected failure: {failure}")
     print(f"{mode}: {outcome.violation or f'no violation, digest {outcome.digest}'}")
     return 1 if outcome.violation else 0
 
@@ -92,13 +90,10 @@ def _replay(mode: str, seed: int) -> int:
 def _run_many(mode: str, seeds: range, jobs: int, until_failure: bool) -> int:
     began, failed, simulated = time.monotonic(), [], 0.0
     totals: Counter[str] = Counter()
-    expected: defaultdict[str, list[int]] = defaultdict(list)
     with multiprocessing.Pool(jobs, maxtasksperchild=1000) as pool:
         for number, outcome in enumerate(pool.imap_unordered(runner_of(mode), seeds), 1):
             simulated += outcome.simulated_seconds
             totals.update(outcome.counts)
-            for failure in outcome.expected_failures:
-                expected[failure].append(outcome.seed)
             if outcome.violation is not None:
                 failed.append(outcome.seed)
                 print(describe_failure(outcome, mode), flush=True)
@@ -108,8 +103,6 @@ def _run_many(mode: str, seeds: range, jobs: int, until_failure: bool) -> int:
                 hours = simulated / 3600
                 print(f"{mode}: {number} seeds, {len(failed)} failed, {hours:.2f} simulated hours", flush=True)
     print(", ".join(f"{totals[name]} {label}" for name, label in _SUMMARY_LABELS.items() if totals[name]))
-    for failure, met_by in sorted(expected.items()):
-        print(f"expected failure in {len(met_by)} seeds, first {min(met_by)}: {failure}")
     print(f"took {time.monotonic() - began:.0f} s; failed: {sorted(failed) or 'none'}")
     return 1 if failed else 0
 

@@ -27,7 +27,6 @@ from tests.sim import loop
 from tests.sim.agreement import outlast_faults, wait_for_convergence
 from tests.sim.autopilot import INTERVAL_SECONDS
 from tests.sim.calls import UnaryCall
-from tests.sim.expected_failures import ExpectedFailure
 from tests.sim.faults import FaultInjector
 from tests.sim.inspections import Inspector
 from tests.sim.load import Load
@@ -65,11 +64,6 @@ class Outcome:
     counts: dict[str, int]
     violation: str | None
     last_lines: tuple[str, ...]
-
-    @property
-    def expected_failures(self) -> list[ExpectedFailure]:
-        """The known bugs that the run has met."""
-        return [one for one in ExpectedFailure if one in self.counts]
 
 
 async def simulate(world: World) -> None:

@@ -7,9 +7,10 @@ import os
 from contextlib import suppress
 from functools import partial
 from os import PathLike
-from typing import IO, Final
+from typing import IO, Final, NamedTuple
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.api.snapshot_epochs import SnapshotEpochs, epochs_in
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.link import Stream
 from dualmode.client.status import CallError
@@ -19,18 +20,25 @@ from dualmode.runtime.platform import sync_file
 _SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
 
 
-async def save_snapshot(cluster: Cluster, file: str | PathLike[str], silence_seconds: float | None = None) -> int:
-    """Save a snapshot and return its size in bytes. Raises CallError and OSError.
+class Saved(NamedTuple):
+    """A snapshot that has been saved."""
+
+    size_bytes: int
+    epochs: SnapshotEpochs
+
+
+async def save_snapshot(cluster: Cluster, file: str | PathLike[str], silence_seconds: float | None = None) -> Saved:
+    """Save a snapshot. Raises CallError and OSError.
 
     The download fails if the member sends nothing for `silence_seconds`, by default the client's timeout.
     """
     part = f"{os.fspath(file)}.part"
     try:
         with open(part, "wb", opener=partial(os.open, mode=0o600)) as target:  # noqa: ASYNC230 - only fsync is slow
-            size, is_intact = await cluster.read_stream(
+            saved = await cluster.read_stream(
                 _SNAPSHOT, lambda stream, _: _receive(stream, target, silence_seconds or cluster.timeout)
             )
-            if not is_intact:
+            if saved is None:
                 raise CallError(Code.DATA_LOSS, "the snapshot is incomplete or corrupt: its hash does not match")
             target.flush()
             await cluster.link.in_thread(partial(sync_file, target.fileno()))
@@ -39,11 +47,11 @@ async def save_snapshot(cluster: Cluster, file: str | PathLike[str], silence_sec
         with suppress(FileNotFoundError):
             os.unlink(part)
         raise
-    return size
+    return saved
 
 
-async def _receive(stream: Stream, target: IO[bytes], silence_seconds: float) -> tuple[int, bool]:
-    """Write the snapshot, including its trailing hash, and return its size and whether the hash matches."""
+async def _receive(stream: Stream, target: IO[bytes], silence_seconds: float) -> Saved | None:
+    """Write the snapshot, including its trailing hash. Return None if that does not match."""
     target.seek(0)
     target.truncate()
     digest = hashlib.sha256()
@@ -59,4 +67,6 @@ async def _receive(stream: Stream, target: IO[bytes], silence_seconds: float) ->
             target.write(newest_blob)
     except TimeoutError:
         raise CallError(Code.DEADLINE_EXCEEDED, "the member stopped sending its snapshot") from None
-    return size, response is not None and not response.remaining_bytes and digest.digest() == newest_blob
+    if response is None or response.remaining_bytes or digest.digest() != newest_blob:
+        return None
+    return Saved(size, epochs_in(response))

@@ -589,7 +589,7 @@ class AsyncClient:
         `file` appears only once it is complete and verified. `timeout` limits each pause in the transfer. Raises
         OSError if the file cannot be written.
         """
-        return await save_snapshot(self.cluster, file, None if timeout is None else call_seconds(timeout))
+        return (await save_snapshot(self.cluster, file, None if timeout is None else call_seconds(timeout))).size_bytes
 
 
 def _link_of_running_loop() -> Link:

@@ -74,7 +74,7 @@ def _save(call: Call, words: tuple[str, ...]) -> None:
         message = f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]"
         raise CommandError(message, Exit.INTERRUPTED, is_usage_error=True)
     try:
-        size = save(call.options, Path(words[0]), endpoints[0])
+        size = save(call.options, Path(words[0]), endpoints[0]).size_bytes
     except StorageError as error:
         raise CommandError(str(error), Exit.INTERRUPTED) from None
     print_status(f"{size} bytes")

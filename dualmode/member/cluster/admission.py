@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final
 
 from dualmode import errors
+from dualmode.config.options import DEFAULT_CLUSTER_TOKEN
 from dualmode.errors import PeerError, RpcError
 from dualmode.http.interface import RequestHead
 from dualmode.member.cluster import peer_urls
@@ -32,8 +33,8 @@ JOIN_PATH: Final = "/dualmode/join"
 #: Added to the timeout of a request to join, during which the leader commits up to two changes.
 _JOIN_EXTRA_SECONDS: Final = 15.0
 _NOT_CONFIGURED: Final = (
-    b"this member is not among the leader's --cluster-hosts, and has not presented its --initial-cluster-token. If it "
-    b"belongs to this cluster, give it that token and the leader's release, or add it to the leader's hosts"
+    b"this member is not among the leader's --cluster-hosts, and nothing else shows that it belongs to that cluster. "
+    b"If it does, restart the other members with the new hosts. If not, correct this member's --cluster-hosts"
 )
 
 _log = log.get("member")
@@ -49,6 +50,8 @@ class Applicant:
     size: int = 0
     #: Its --initial-cluster-token, which earlier releases and --replace-lost-member do not send.
     token: str | None = None
+    #: The addresses in its --cluster-hosts, which they do not send either.
+    hosts: tuple[str, ...] = ()
 
 
 def name_order(name: str) -> tuple[list[str | int], str]:
@@ -76,7 +79,8 @@ def refusal_of(applicant: Applicant, roster: Roster) -> str:
     former = former_identity(applicant, roster.members)
     others = [member for member in roster.members if member is not former]
     names = sorted((member.name for member in others), key=name_order)
-    if applicant.size and rank_of(applicant.name, names) >= applicant.size:
+    # A newcomer needs a free place. A member keeps its own place, unless the cluster is shrinking to exclude it.
+    if applicant.size and (len(others) if former is None else rank_of(applicant.name, names)) >= applicant.size:
         return (
             f"this member is surplus: --cluster-size is {applicant.size}, and the cluster has {', '.join(names)}. "
             "Stop this member, raise the size, or remove a member that is gone for good"
@@ -90,8 +94,8 @@ def refusal_of(applicant: Applicant, roster: Roster) -> str:
 class Admissions:
     """The handler of requests to join. They are refused unless the peer port `is_trusted`.
 
-    An applicant must have been configured for this cluster: it has the cluster's `token`, or it takes the place of a
-    member at the same URL, or `is_configured` finds it among this member's hosts.
+    An applicant must have been configured for this cluster: it has the cluster's own `token`, or lists all of this
+    member's `hosts`, or takes the place of a member at the same URL, or `is_configured` finds it among those hosts.
     """
 
     def __init__(
@@ -101,7 +105,9 @@ class Admissions:
         is_trusted: bool,
         token: str,
         is_configured: Callable[[Url], Awaitable[bool]],
+        hosts: Iterable[str] = (),
     ) -> None:
+        self._hosts = frozenset(hosts)
         self._token = token
         self._is_configured = is_configured
         self._replica = replica
@@ -116,7 +122,8 @@ class Admissions:
             fields = json.loads(body)
             urls = tuple(sorted(peer_urls.normalize(fields["peerURLs"], has_old_members=False)))
             cluster_id, size = int(fields["clusterID"]), int(fields["size"])
-            applicant = Applicant(str(fields["name"]), urls, cluster_id, size, fields.get("token"))
+            hosts = tuple(map(str, fields.get("hosts", ())))
+            applicant = Applicant(str(fields["name"]), urls, cluster_id, size, fields.get("token"), hosts)
         except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError, RpcError):
             return 400, b"invalid request to join", TEXT
         if not await self._belongs(applicant):
@@ -133,7 +140,10 @@ class Admissions:
 
     async def _belongs(self, applicant: Applicant) -> bool:
         listed = {url for member in self._cluster.members for url in member.peer_urls}
-        if applicant.token == self._token or not listed.isdisjoint(applicant.peer_urls):
+        # Neither the default token nor a single host counts, because one wrong name would then be enough.
+        has_token = applicant.token == self._token != DEFAULT_CLUSTER_TOKEN
+        has_hosts = len(self._hosts) > 1 and self._hosts.issubset(applicant.hosts)
+        if has_token or has_hosts or not listed.isdisjoint(applicant.peer_urls):
             return True
         return any([await self._is_configured(parse_url(url)) for url in applicant.peer_urls])
 
@@ -168,6 +178,7 @@ async def request_admission(client: PeerClient, url: str, applicant: Applicant) 
         "clusterID": applicant.cluster_id,
         "size": applicant.size,
         "token": applicant.token,
+        "hosts": applicant.hosts,
     }
     status, content = await client.post_json(url, JOIN_PATH, request, _JOIN_EXTRA_SECONDS)
     if status == 404:

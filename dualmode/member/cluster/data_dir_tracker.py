@@ -1,4 +1,4 @@
-"""Persist across restarts the IDs of the peers' data directories, and whether --force-new-cluster has taken effect."""
+"""Persist the epoch, the IDs of the peers' data directories, and whether --force-new-cluster has taken effect."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ from typing import Final
 from dualmode.errors import StorageError
 from dualmode.member.replica.data_dir_record import new_record, read_record, write_record
 from dualmode.member.replica.environment import RunBlocking, run_in_thread
+from dualmode.member.replica.epoch_record import read_epoch, write_epoch
 from dualmode.peer.data_dir_identity import KnownDataDirs
+from dualmode.peer.epoch import Epoch
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 
@@ -19,7 +21,7 @@ _RUN_BYTES: Final = 4
 
 
 class DataDirTracker:
-    """The owner of a member's `identity.json`. It is created before the data directory is opened."""
+    """The owner of a member's `identity.json` and `epoch.json`. It is created before the data directory is opened."""
 
     def __init__(self, member_dir: Path, run_blocking: RunBlocking = run_in_thread) -> None:
         """Read the existing record, if any. Raises `StorageError`."""
@@ -61,10 +63,21 @@ class DataDirTracker:
         self._record = replace(self._record, forced_new_cluster=has_force_flag, is_fresh=False)
         if self._record != self._written:
             write_record(self._member_dir, self._record)
+        epoch = read_epoch(self._member_dir, self._record.own.id)
         self._data_dirs = KnownDataDirs(
-            self._record.own, secrets.token_hex(_RUN_BYTES), self._record.peers, self._wake.set
+            self._record.own, secrets.token_hex(_RUN_BYTES), self._record.peers, self._wake.set, epoch
         )
         return self._data_dirs
+
+    async def set_epoch(self, epoch: Epoch | None) -> None:
+        """Save the member's epoch, and use it from now on."""
+        if epoch == self._data_dirs.epoch:
+            return
+        try:
+            await self._run_blocking(write_epoch, self._member_dir, self._record.own.id, epoch)
+        except StorageError as error:
+            _log.warning("cannot save the epoch; the next start will determine it again", error=str(error))
+        self._data_dirs.epoch = epoch
 
     async def run(self) -> None:
         """Save the peers' data directory IDs whenever they change, until cancelled."""

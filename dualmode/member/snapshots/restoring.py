@@ -24,10 +24,12 @@ from dualmode.errors import StartError, StorageError
 from dualmode.member.cluster.peer_urls import describe_mismatch, initial_urls_of
 from dualmode.member.replica import store_directories
 from dualmode.member.replica.data_dir_record import new_record, write_record
+from dualmode.member.replica.epoch_record import write_epoch
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.codec import encode_conf_state
+from dualmode.peer.epoch import restored_epoch
 from dualmode.peer.identity_headers import release_of
 from dualmode.peer.member import Member
 from dualmode.raft import decode_change
@@ -78,7 +80,11 @@ def restore_snapshot(source: Path, plan: RestorePlan, progress: ProgressCallback
             opened = open_member(member_dir, wal_dir, Bootstrap(plan.name, members, plan.cluster_token))
             try:
                 loaded = _fill(opened, mapped, records, plan)
-                write_record(member_dir, new_record(loaded.state.revision, is_fresh=True))
+                revision = loaded.state.revision
+                record = new_record(revision, is_fresh=True)
+                write_record(member_dir, record)
+                epoch = restored_epoch(opened.cluster_id, revision - plan.bump_revision, revision)
+                write_epoch(member_dir, record.own.id, epoch)
                 return loaded
             finally:
                 opened.close()

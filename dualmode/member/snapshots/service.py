@@ -14,11 +14,13 @@ from typing import Final, TypeVar
 import trio
 
 from dualmode.api import etcdserverpb
+from dualmode.api.snapshot_epochs import SnapshotEpochs
 from dualmode.errors import Code, RpcError, StorageError
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.replica.replica import Replica
 from dualmode.member.snapshots.conf_state import encode_conf_state
 from dualmode.member.snapshots.file import pause
+from dualmode.peer.epoch import Epoch, ancestry
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
 from dualmode.rpc.grpc import framing
@@ -106,9 +108,11 @@ class SnapshotService:
         run_blocking: RunBlocking,
         uncounted_pages: int = 0,
         observe_seconds: Callable[[float], None] = lambda seconds: None,
+        epoch: Callable[[], Epoch | None] = lambda: None,
     ) -> None:
         """Create the service. `observe_seconds` is called with the duration of each snapshot."""
         self._observe_seconds = observe_seconds
+        self._epoch = epoch
         self._replica = replica
         self._run_blocking = run_blocking
         #: Pages by which earlier snapshots exceeded their predicted size. Later snapshots reserve them.
@@ -167,7 +171,10 @@ class SnapshotService:
             await stream.wait_for_capacity()
             stream.send_frames(data, count)
         response = etcdserverpb.SnapshotResponse(blob=chunks.digest(), version=version)
-        await stream.send(response.SerializeToString())
+        epochs = ancestry(self._epoch())
+        restored_revision = epochs[0].fork.last_index if epochs and epochs[0].is_restore else 0
+        extension = SnapshotEpochs(tuple(epoch.id for epoch in epochs), restored_revision).encode()
+        await stream.send(response.SerializeToString() + extension)
 
 
 def _next_frames(chunks: SnapshotChunks, version: bytes) -> tuple[bytes, int]:

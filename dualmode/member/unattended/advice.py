@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 from dualmode.member.cluster.admission import name_order
 from dualmode.member.unattended.overrides import Override
-from dualmode.member.unattended.reports import LogEnd, Pair, Report, State, Survey
-from dualmode.peer.member import Member
+from dualmode.member.unattended.reports import Report, State, Survey
+from dualmode.raft.log_end import LogEnd
 from dualmode.raft.quorum import quorum_of
+
+_EXPORT: Final = "To save them, run `dualmode snapshot export DATA-DIR FILE` on this member's machine."
+_JOIN: Final = f"To join without them, create the file {Override.JOIN} in this member's data directory"
 
 
 def describe_logs(own: Report, survey: Survey) -> str:
@@ -27,7 +31,12 @@ def describe_logs(own: Report, survey: Survey) -> str:
 
 def without_witnesses(own: Report, survey: Survey, missing: Sequence[str]) -> str:
     """Explain that a restarted member needs a response from the `missing` members."""
-    remedy = _start_anyway("they") if _has_intact_quorum(own, survey) else _after_quorum_loss(own, survey)
+    remedy = (
+        "If they cannot be started, the wait ends after --cluster-witness-timeout unless that is 0, or when you create "
+        f"the file {Override.START} in the data directory of one waiting member"
+    )
+    if not has_intact_quorum(own, survey):
+        remedy = _after_quorum_loss(own, survey)
     return (
         f"no response from {', '.join(missing)}, so this member cannot rule out that its data is an older copy. "
         f"Start the missing members, with or without their data. {remedy}"
@@ -41,18 +50,9 @@ def without_leader(own: Report, survey: Survey) -> str:
         text += f", and there is no response from {', '.join(survey.silent)}. Start the missing members"
     if any(report.state is State.UNKNOWN for report in survey.reports):
         return f"{text}. Members that run etcd or an earlier release cannot admit this one: move the leadership"
-    if _has_intact_quorum(own, survey):
+    if has_intact_quorum(own, survey):
         return f"{text}. A quorum has its data: if this lasts, see the logs of those members"
     return f"{text}. {_after_quorum_loss(own, survey)}"
-
-
-def until_pair_ends(pair: Pair, members: Sequence[Member]) -> str:
-    """Explain that a returning member is ignored by the two that have continued without it."""
-    names = sorted((member.name for member in members if member.id != pair.absent_id), key=name_order)
-    return (
-        f"{' and '.join(names)} continued without the third member, and take it back only once both have seen it. "
-        f"Start both, with or without their data. {_start_anyway('either of them')}"
-    )
 
 
 def in_other_cluster(own: Report, other: Report) -> str:
@@ -69,13 +69,36 @@ def in_other_cluster(own: Report, other: Report) -> str:
     )
 
 
-def newer_than_forced(own: Report, other: Report, accepted: LogEnd) -> str:
+def newer_than_forced(own: Report, other: Report, fork: LogEnd) -> str:
     """Explain that joining would discard entries that the forced cluster of `other` lacks."""
     return (
-        f"the cluster of {other.name} was forced without the entries after {_position(accepted)}, but this "
-        f"member's log reaches {_position(own.log_end)} and may have acknowledged writes. To save them, stop this "
-        f"member and run `dualmode snapshot export`. To join without them, create the file {Override.JOIN} in this "
-        "member's data directory"
+        f"the cluster of {other.name} was forced without the entries after {_position(fork)}, but this member's log "
+        f"reaches {_position(own.log_end)} and may have acknowledged writes. {_EXPORT} {_JOIN}"
+    )
+
+
+def unreadable_before_fork(other: Report) -> str:
+    """Explain that damaged data from before the epoch of `other` may have entries that its cluster lacks."""
+    return (
+        f"the cluster of {other.name} was forced or restored without this member, whose data cannot be read and may "
+        f"have later writes. To save them, check its disks and copy its data directory. {_JOIN}"
+    )
+
+
+def after_rollback(own: Report) -> str:
+    """Explain that the cluster has lost writes which this member has."""
+    return (
+        f"the cluster lacks writes that this member has committed, up to {_position(own.committed)}, because a member "
+        f"was started on an older copy of its volume. {_EXPORT} {_JOIN}"
+    )
+
+
+def until_successors_respond(names: Iterable[str]) -> str:
+    """Explain that this member's data was superseded by members that are now silent."""
+    return (
+        f"no response from {', '.join(sorted(names, key=name_order))}, where the cluster had continued without this "
+        "member's data. Start them. To return to this member's data instead, start them with empty data directories, "
+        f"or create the file {Override.START} in this member's if they are gone for good"
     )
 
 
@@ -88,15 +111,13 @@ def longer_log_visible(longest: Report) -> str:
     )
 
 
-def _start_anyway(subject: str) -> str:
-    return (
-        f"If {subject} cannot be started and no data was restored from a copy, create the file {Override.START} in "
-        "the data directory of one waiting member"
-    )
+def _current(own: Report, survey: Survey) -> list[Report]:
+    return survey.current(own) + ([] if survey.successors_of(own) else [own])
 
 
-def _has_intact_quorum(own: Report, survey: Survey) -> bool:
-    intact = [report for report in (own, *survey.reports) if report.has_usable_data]
+def has_intact_quorum(own: Report, survey: Survey) -> bool:
+    """Return whether a quorum of the voters is visible with usable data."""
+    intact = [report for report in _current(own, survey) if report.has_usable_data]
     if not intact:
         return False
     voters = max(intact, key=lambda report: report.applied_index).voter_ids
@@ -104,7 +125,7 @@ def _has_intact_quorum(own: Report, survey: Survey) -> bool:
 
 
 def _after_quorum_loss(own: Report, survey: Survey) -> str:
-    reports = sorted((own, *survey.reports), key=lambda report: name_order(report.name))
+    reports = sorted(_current(own, survey), key=lambda report: name_order(report.name))
     candidates = [report for report in reports if report.is_forceable]
     if not candidates:
         return (

@@ -1,31 +1,47 @@
 """Decide what a member does, given its own report and those of the others. There is no I/O here.
 
-Never two clusters. A cluster is founded only by the first of exactly `size` members, all of which are empty, while no
-host is silent. The caller acts on the second of two equal decisions, so there was a moment at which all were empty
-together. Every other member can only be added by a leader, through the Raft log.
+`docs/self-repair.md` explains the five rules and why they are safe:
 
-No acknowledged write is lost. A member without usable data returns under a new identity. One whose data looks intact
-may still be an older copy, so it first needs witnesses: enough other voters with data that each quorum it was ever part
-of includes one of them. Whatever it acknowledged is then in a witness's log, and it supports no candidate whose log
-ends earlier (`vote_floor.py`). If all other voters respond, there is nothing more to learn, even if some are empty.
-One witness is enough if it has formed a pair with this member (`pairing.py`).
+1. If all hosts are empty, found or restore a cluster (`_found`).
+2. A member with data asks its peers for a few seconds. Unless one proves it stale (`find_defect`), it starts.
+3. An empty, damaged or stale member joins under a new ID (`_join`). It never displaces a working voter.
+4. Forcing or restoring begins an epoch (`forcing.py`). Different epochs exchange no Raft messages.
+5. A member that has a successor joins it if its log ends by the fork, and otherwise waits (`_why_data_is_kept`).
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
-from dataclasses import replace
+from typing import Final
 
 from dualmode.member.cluster.admission import name_order, rank_of
+from dualmode.member.replica.term_starts import excludes
 from dualmode.member.unattended import advice
-from dualmode.member.unattended.pairing import pair_at_start, pair_without, vouches_for
-from dualmode.member.unattended.reports import LogEnd, Pair, Report, State, Survey
+from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.member.unattended.vote_floor import VoteFloor
 from dualmode.peer.member import Member
+from dualmode.raft.log_end import LogEnd
 from dualmode.raft.quorum import quorum_of
 from dualmode.runtime.frozen import frozen
 from dualmode.urls import Url, parse_url
+
+
+@frozen
+class Circumstances:
+    """What a member knows besides the reports."""
+
+    #: Whether --cluster-witness-timeout has passed.
+    has_timed_out: bool = False
+    #: Whether the operator lets it join a cluster that lacks entries of its log.
+    may_discard: bool = False
+    #: Whether a leader's Raft messages have shown that the cluster lacks entries that this member has committed.
+    is_forked: bool = False
+    #: The names of the members that were its successors when they last responded.
+    successors: frozenset[str] = frozenset()
+
+
+_ORDINARY: Final = Circumstances()
 
 
 @frozen
@@ -46,10 +62,13 @@ class Join:
 
 @frozen
 class Start:
-    """Take part in Raft with the existing data, subject to `floor` and as a partner in `pair`."""
+    """Take part in Raft with the existing data, subject to `floor`."""
 
     floor: VoteFloor
-    pair: Pair | None = None
+    #: Whether absent members may have entries that this one has forgotten.
+    lacks_witnesses: bool = False
+    #: Whether a quorum has responded and knows no leader.
+    needs_election: bool = False
 
 
 @frozen
@@ -65,20 +84,23 @@ class Wait:
     """Change nothing, and survey the members again."""
 
     reason: str
+    #: Whether this member may have acknowledged writes that the cluster has lost.
+    has_lost_writes: bool = False
 
 
 Decision = Found | Join | Start | Abandon | Wait
 
 
-def decide(own: Report, survey: Survey, discards_newer: bool = False) -> Decision:
-    """Return this member's next step. `discards_newer` lets it join a forced cluster that lacks entries of its log."""
-    if own.has_usable_data:
-        return find_defect(own, survey) or _start(own, survey)
+def decide(own: Report, survey: Survey, circumstances: Circumstances = _ORDINARY) -> Decision:
+    """Return this member's next step."""
+    if own.has_usable_data and not survey.successors_of(own):
+        return find_defect(own, survey) or _start(own, survey, circumstances)
+    if not circumstances.may_discard and (reason := _why_data_is_kept(own, survey, circumstances)):
+        return Wait(reason, has_lost_writes=True)
     if any(report.name == own.name for report in survey.reports):
         return Wait(f"another running member is also named {own.name}: give each member its own --name")
-    leaders = [report for report in survey.reports if report.is_leader]
-    if leaders:
-        return (None if discards_newer else _keep_newer_log(own, survey)) or _join(own, leaders)
+    if leaders := [report for report in survey.current(own) if report.is_leader]:
+        return _join(own, leaders)
     if own.state is not State.EMPTY or any(report.state is not State.EMPTY for report in survey.reports):
         return Wait(advice.without_leader(own, survey))
     return _found(own, survey)
@@ -87,11 +109,9 @@ def decide(own: Report, survey: Survey, discards_newer: bool = False) -> Decisio
 def find_defect(own: Report, survey: Survey) -> Abandon | None:
     """Return the decision to abandon this member's data, if another member's report shows that it is obsolete."""
     peers = survey.peers_of(own)
-    # A forced member counts even if the old cluster has removed its ID.
-    forced = [one for one in survey.reports if one.has_usable_data and one.accepted_from(own) is not None]
-    for report in (own, *peers, *filter(own.shares_history, forced)):
-        # Evidence: a removal in this cluster's log, or a forcing, which is checked again before any data is moved.
-        if report.has_left_behind(own):
+    for report in (own, *peers):
+        # Evidence: a removal in this cluster's log.
+        if own.member_id in report.removed:
             return Abandon(State.REMOVED, f"{report.name} reports that this member was removed from the cluster")
     for twin in _twins_of(own, survey):
         # Evidence: the member whose name the data bears is there too. Two members that swapped volumes are no twins.
@@ -115,9 +135,9 @@ def find_defect(own: Report, survey: Survey) -> Abandon | None:
 
 
 def _twins_of(own: Report, survey: Survey) -> list[Report]:
-    """Return the reports of other processes that have this member's identity, unless it was forced without them."""
-    same = (report for report in survey.reports if report.has_usable_data and report.member_id == own.member_id)
-    return [report for report in same if report.shares_history(own) and not own.has_left_behind(report)]
+    """Return the reports of other current processes that have this member's identity."""
+    same = (report for report in survey.current(own) if report.has_usable_data and report.member_id == own.member_id)
+    return [report for report in same if report.shares_history(own)]
 
 
 def find_rival(own: Report, survey: Survey) -> Report | None:
@@ -172,18 +192,11 @@ def is_waived(own: Report, survey: Survey) -> bool:
     return any(report.has_waived for report in (own, *survey.peers_of(own)))
 
 
-def with_waiver(own: Report, survey: Survey, is_told: bool) -> Report:
-    """Return `own`, with a waiver if the operator has given one, here (`is_told`) or at a peer, and it ends the wait.
-
-    A member that would still wait, as it does beside another cluster, must not spare its peers their witnesses.
-    """
-    waived = replace(own, has_waived=True)
-    is_due = is_waived(own, survey) or (is_told and isinstance(decide(own, survey), Wait))
-    return waived if is_due and isinstance(decide(waived, survey), Start) else own
-
-
-def _start(own: Report, survey: Survey) -> Start | Wait:
-    peers, has_waived = survey.peers_of(own), is_waived(own, survey)
+def _start(own: Report, survey: Survey, circumstances: Circumstances) -> Start | Wait:
+    # Silence does not show that a successor is gone, and the old cluster would otherwise serve whenever it restarts.
+    if circumstances.successors and not is_waived(own, survey):
+        return Wait(advice.until_successors_respond(circumstances.successors))
+    peers, has_waited = survey.peers_of(own), circumstances.has_timed_out or is_waived(own, survey)
     newest = max((own, *peers), key=lambda report: report.applied_index)
     # Following a leader of its own cluster starts no second one, and waiting would only weaken that cluster.
     if not any(report.is_leader for report in (own, *peers)) and (rival := find_rival(own, survey)):
@@ -193,19 +206,18 @@ def _start(own: Report, survey: Survey) -> Start | Wait:
             "another member runs with a copy of this member's data directory: stop one, and move its data aside"
         )
     witnesses = [report for report in peers if not _is_rolled_back(report, (own, *peers))]
-    if not has_waived and (missing := _missing_witnesses(own, newest.members, survey, witnesses)):
+    missing = _missing_witnesses(own, newest.members, survey, witnesses)
+    if missing and not has_waited:
         return Wait(advice.without_witnesses(own, survey, missing))
-    # Once this member is ready, a rollout stops the next one, so both must have stopped ignoring it by then.
-    if not has_waived and (pair := pair_without(own, peers)):
-        return Wait(advice.until_pair_ends(pair, newest.members))
     reports = [own, *witnesses]
     term, voters = max(report.term for report in reports), set(newest.voter_ids)
     # A learner cannot be elected, so a floor that only its log reaches would block elections. It may have been promoted
     # since, but a quorum of four or more voters includes one besides it and this member.
-    if has_waived or (len(voters) >= 3 and voters <= {report.member_id for report in reports}):
+    if has_waited or (len(voters) >= 3 and voters <= {report.member_id for report in reports}):
         reports = [report for report in reports if report is own or report.member_id in voters]
     log_end = max((report.log_end for report in reports if not report.is_only_learner), default=LogEnd())
-    return Start(VoteFloor(term, log_end), pair_at_start(own, peers))
+    needs_election = advice.has_intact_quorum(own, survey) and not any(report.has_leader for report in (own, *peers))
+    return Start(VoteFloor(term, log_end), bool(missing), needs_election)
 
 
 def _is_rolled_back(report: Report, others: Sequence[Report]) -> bool:
@@ -219,9 +231,7 @@ def _is_rolled_back(report: Report, others: Sequence[Report]) -> bool:
 def _missing_witnesses(
     own: Report, members: Sequence[Member], survey: Survey, witnesses: Sequence[Report]
 ) -> list[str]:
-    """Return the names of the members that must still respond, or none if the witnesses suffice."""
-    if any(vouches_for(witness, own, members) for witness in witnesses):
-        return []
+    """Return the names of the members that must still respond for each quorum with this one to have a witness."""
     others = [member for member in members if member.id != own.member_id]
     voters = [member for member in others if not member.is_learner]
     if not voters and len(survey.reports) < own.size - 1:
@@ -252,16 +262,22 @@ def _join(own: Report, leaders: Sequence[Report]) -> Join | Wait:
     return Join(leader)
 
 
-def _keep_newer_log(own: Report, survey: Survey) -> Wait | None:
-    """Wait if this member was left behind by --force-new-cluster with a longer log than the operator knew of."""
-    for report in survey.reports:
-        accepted = report.accepted_from(own)
-        if accepted is not None and report.shares_history(own) and own.log_end > accepted:
-            return Wait(advice.newer_than_forced(own, report, accepted))
-    return None
+def _why_data_is_kept(own: Report, survey: Survey, circumstances: Circumstances) -> str:
+    """Return why this member's data may have writes that its successors lack, or "" if it has none."""
+    for report in survey.successors_of(own):
+        if (fork := report.fork_from(own)) is None:
+            return advice.after_rollback(own)
+        if not own.cluster_id:
+            return advice.unreadable_before_fork(report)
+        if own.log_end > fork:
+            return advice.newer_than_forced(own, report, fork)
+        if excludes((start for start in report.term_starts if start <= fork), own.committed):
+            return advice.after_rollback(own)
+    return advice.after_rollback(own) if circumstances.is_forked else ""
 
 
 def _found(own: Report, survey: Survey) -> Found | Wait:
+    """Let the first of exactly `size` empty members found a cluster. The caller acts on two equal decisions."""
     everyone = (own, *survey.reports)
     names = sorted({report.name for report in everyone}, key=name_order)
     if survey.silent or len(everyone) != own.size or len(names) != own.size:

@@ -1,19 +1,35 @@
-"""Decide whether --force-new-cluster may take effect, record it, and describe data that is not open."""
+"""Decide whether --force-new-cluster may take effect, record its epoch, and describe data that is not open."""
 
 from __future__ import annotations
 
 import secrets
+from contextlib import suppress
 from dataclasses import replace
+from typing import Final
+
+import trio
 
 from dualmode.api import etcdserverpb
 from dualmode.config.settings import MemberSettings
+from dualmode.errors import PeerError
 from dualmode.member.cluster.admission import name_order
 from dualmode.member.replica import store_directories
 from dualmode.member.replica.data_dir_record import new_record, read_record, write_record
+from dualmode.member.replica.epoch_record import read_epoch, write_epoch
 from dualmode.member.replica.start_checks import StoredState
-from dualmode.member.unattended.progress_record import read_progress, replace_progress
-from dualmode.member.unattended.reports import Forcing, LogEnd, Report, State, Survey
-from dualmode.raft import Entry, EntryType, decode_change
+from dualmode.member.unattended.reporter import fetch_report
+from dualmode.member.unattended.reports import Report, State, Survey
+from dualmode.peer.client import PeerClient
+from dualmode.peer.epoch import Epoch, bounded
+from dualmode.raft import ConfChangeType, Entry, EntryType, decode_change
+from dualmode.raft.log_end import LogEnd
+from dualmode.runtime import log
+
+#: How long a restored member that has the flag looks for members that were restored with it.
+RESTORED_PEERS_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 0.25
+
+_log = log.get("member")
 
 
 def inspect_data(settings: MemberSettings, empty: Report) -> Report:
@@ -24,20 +40,27 @@ def inspect_data(settings: MemberSettings, empty: Report) -> Report:
     return _inspect(settings, empty)[0]
 
 
-def save_record(settings: MemberSettings, empty: Report, accepted: LogEnd) -> None:
+def begin_epoch(settings: MemberSettings, empty: Report, accepted: LogEnd) -> None:
     """Record that a new cluster is about to be forced, in place of logs up to `accepted`. Raises like `inspect_data`.
 
-    This precedes the forcing, so that no crash leaves a forced cluster without its record. `Evidence` drops the record
-    if the forcing did not happen, and a second attempt keeps the first one's log end in `Forcing.earlier`.
+    This precedes the forcing, so that no crash leaves a forced cluster without its epoch.
     """
     set_flag_used(settings, False)  # This also gives a data directory of an earlier release its ID.
     own, known_ids = _inspect(settings, empty)
-    removed, log_end = frozenset(known_ids - {own.member_id}), max(own.log_end, accepted)
-    if own.forcing and (own.forcing.removed, own.forcing.log_end) == (removed, log_end):
-        return  # A start that keeps failing must not add a record each time.
-    forcing = Forcing(removed, log_end, own.forcing, secrets.token_hex(8), own.member_id)
-    progress = read_progress(settings.member_dir, own.data_identity)
-    replace_progress(settings.member_dir, own.data_identity, replace(progress, pair=None, forcing=forcing))
+    removed = frozenset(known_ids - {own.member_id})
+    epoch = Epoch(secrets.token_hex(8), max(own.log_end, accepted), own.epoch, own.member_id, removed)
+    write_epoch(settings.member_dir, own.data_dirs[own.member_id], bounded(epoch))
+
+
+def begun_epoch(own: Report) -> Epoch | None:
+    """Return this member's epoch, or its parent if the start that recorded it ended before it removed the others.
+
+    The member list must include the log's removals.
+    """
+    epoch = own.epoch
+    while epoch and epoch.member_id == own.member_id and any(map(own.lists, epoch.removed)):
+        epoch = epoch.parent
+    return epoch
 
 
 def _inspect(settings: MemberSettings, empty: Report) -> tuple[Report, set[int]]:
@@ -57,16 +80,17 @@ def _inspect(settings: MemberSettings, empty: Report) -> tuple[Report, set[int]]
         term=recovered.hard_state[0] if recovered.hard_state else 0,
         log_end=max(LogEnd(last_term, recovered.last_index), LogEnd(stored.applied_term, stored.applied_index)),
         applied_index=stored.applied_index,
-        members=stored.members,
+        committed=LogEnd(stored.applied_term, stored.applied_index),
         removed=frozenset(stored.removed_ids),
         data_dirs={**record.peers, metadata.NodeID: record.own.id} if record else {},
+        epoch=read_epoch(settings.member_dir, record.own.id) if record else None,
     )
-    known_ids = {*stored.removed_ids, *(member.id for member in stored.members)}
-    for one in recovered.entries:
-        if one.type != EntryType.NORMAL:
-            change = decode_change(Entry(EntryType(one.type), one.term, one.index, one.data))
-            known_ids.update(single.node_id for single in change.as_v2().changes)
-    return replace(report, forcing=read_progress(settings.member_dir, report.data_identity).forcing), known_ids
+    entries = (Entry(EntryType(one.type), one.term, one.index, one.data) for one in recovered.entries if one.type)
+    changes = [change for entry in entries for change in decode_change(entry).as_v2().changes]
+    removed = {change.node_id for change in changes if change.type == ConfChangeType.REMOVE_NODE}
+    report = replace(report, members=tuple(member for member in stored.members if member.id not in removed))
+    known_ids = {*stored.removed_ids, *(member.id for member in stored.members), *(one.node_id for one in changes)}
+    return replace(report, epoch=begun_epoch(report)), known_ids
 
 
 def is_flag_pending(settings: MemberSettings) -> bool:
@@ -81,10 +105,49 @@ def set_flag_used(settings: MemberSettings, is_used: bool) -> None:
     write_record(settings.member_dir, replace(record, forced_new_cluster=is_used))
 
 
+async def refuse_if_restored_together(settings: MemberSettings, own: Report, client: PeerClient) -> bool:
+    """Refuse the flag at the first start after a restore if a peer was restored too, and return whether it was.
+
+    The flag is then left over from an earlier recovery. Raises `StorageError`.
+    """
+    record = read_record(settings.member_dir)
+    urls = [url for member in own.members if member.id != own.member_id for url in member.peer_urls]
+    if not (record and record.is_fresh and urls):
+        return False
+
+    found = trio.Event()
+
+    async def ask(url: str) -> None:
+        while True:
+            with suppress(PeerError):
+                report = await fetch_report(client, url)
+                cluster_id, members = (report.cluster_id, report.members) if report else await client.members(url)
+                # A member of the cluster from before the restore would know this one's client URLs.
+                if cluster_id == own.cluster_id and any(m.id == own.member_id and not m.client_urls for m in members):
+                    found.set()
+            await trio.sleep(_POLL_SECONDS)
+
+    async with trio.open_nursery() as nursery:
+        for url in urls:
+            nursery.start_soon(ask, url)
+        with trio.move_on_after(RESTORED_PEERS_SECONDS):
+            await found.wait()
+        nursery.cancel_scope.cancel()
+    if found.is_set():
+        refuse_flag(settings, "other members were restored together with this one")
+    return found.is_set()
+
+
+def refuse_flag(settings: MemberSettings, reason: str) -> None:
+    """Record that --force-new-cluster has no effect, so that it cannot take one later. Raises `StorageError`."""
+    _log.warning("refusing --force-new-cluster: remove it from the configuration", reason=reason)
+    set_flag_used(settings, True)
+
+
 def survivors(own: Report, survey: Survey) -> list[Report]:
     """Return the reports of the other members on which this cluster could be forced, with the longest log first."""
     others = (report for report in survey.reports if report.is_forceable and report.shares_history(own))
-    current = (report for report in others if not own.has_left_behind(report))
+    current = (report for report in others if not own.succeeds(report) and report.member_id not in own.removed)
     return sorted(current, key=lambda report: report.log_end, reverse=True)
 
 
@@ -95,7 +158,7 @@ def better_survivor(own: Report, survey: Survey) -> Report | None:
     """
     for report in survivors(own, survey):
         is_preferred = report.is_forcing and report.log_end == own.log_end
-        if report.log_end > own.log_end or report.has_left_behind(own):
+        if report.log_end > own.log_end or report.succeeds(own) or own.member_id in report.removed:
             return report
         if is_preferred and name_order(report.name) < name_order(own.name):
             return report

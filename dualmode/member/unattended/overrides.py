@@ -20,7 +20,7 @@ class Override(StrEnum):
     START = "start-anyway"
     #: Force a new cluster although another member has a longer log.
     FORCE = "force-anyway"
-    #: Join a forced cluster although that lacks entries of this member's log.
+    #: Join a cluster although that lacks entries of this member's log.
     JOIN = "join-anyway"
 
     def take(self, data_dir: Path) -> bool:

@@ -1,4 +1,4 @@
-"""The file `member/progress.json`: how far the other members' logs have got, and what this member has promised them.
+"""The file `member/progress.json`: what this member has seen of the others.
 
 Other members act on its contents, so it has a checksum and names the data directory that wrote it.
 """
@@ -6,106 +6,79 @@ Other members act on its contents, so it has a checksum and names the data direc
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
-from dataclasses import field, replace
+from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
-from dualmode.errors import StorageError
+import trio
+
 from dualmode.member.replica.data_dir_record import has_valid_checksum, with_checksum
-from dualmode.member.unattended.reports import Forcing, Pair, Report
-from dualmode.raft import RawNode
+from dualmode.member.unattended.reports import Report, Survey
+from dualmode.peer.epoch import Epoch
 from dualmode.runtime import log
-from dualmode.runtime.directories import sync_directory, write_durably
-from dualmode.runtime.frozen import frozen
-from dualmode.storage.failures import classify
+from dualmode.runtime.directories import write_durably
 
 NAME: Final = "progress.json"
 
 _log = log.get("member")
 
 
-@frozen
-class Progress:
-    """The contents of the file. `Report` describes the fields."""
+class ProgressRecord:
+    """The record of the data that `own` describes. Any other file is ignored, which only weakens a witness."""
 
-    reached: Mapping[int, int] = field(default_factory=dict)
-    pair: Pair | None = None
-    forcing: Forcing | None = None
-
-
-def with_acknowledged(reached: Mapping[int, int], node: RawNode) -> dict[int, int]:
-    """Return `reached`, advanced by what the followers of `node` have acknowledged if it is the leader."""
-    advanced = dict(reached)
-    for member_id, progress in node.status().progress.items():
-        if member_id != node.id:
-            # Only committed entries count, because a later leader may make a follower drop the others.
-            advanced[member_id] = max(min(progress.match, node.committed), reached.get(member_id, 0))
-    return advanced
-
-
-def merge_progress(own: Report, peers: Iterable[Report]) -> dict[int, int]:
-    """Return `own.reached`, advanced by the applied indexes of `peers`, without removed members."""
-    reached = dict(own.reached)
-    for report in filter(own.knows_data_dir_of, peers):
-        reached[report.member_id] = max(reached.get(report.member_id, 0), report.applied_index)
-    return {one: index for one, index in reached.items() if one not in own.removed}
-
-
-def read_progress(member_dir: Path, owner: str) -> Progress:
-    """Return the record of `owner`, a `Report.data_identity`. Any other is ignored, which only weakens a witness."""
-    try:
-        fields = json.loads((member_dir / NAME).read_bytes())
-        if "owner" not in fields:  # An earlier release wrote it, and it cannot be verified.
-            return Progress()
-        if not has_valid_checksum(fields) or fields["owner"] != owner:
-            raise ValueError("it is damaged, or belongs to another data directory")
-        reached = {int(member_id, 16): int(index) for member_id, index in fields["reached"].items()}
-        return Progress(reached, Pair.from_json(fields["pair"]), Forcing.from_json(fields["forcing"]))
-    except FileNotFoundError:
-        return Progress()
-    except (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError) as error:
-        _log.warning("ignoring an unreadable file", path=str(member_dir / NAME), error=str(error))
-        return Progress()
-
-
-def drop_pair(member_dir: Path, owner: str) -> None:
-    """Remove the pair from the record of `owner`, if it has one."""
-    progress = read_progress(member_dir, owner)
-    if progress.pair is not None:
-        write_progress(member_dir, owner, replace(progress, pair=None))
-
-
-def replace_progress(member_dir: Path, owner: str, progress: Progress) -> None:
-    """Replace the record atomically and durably. Raises `StorageError`."""
-    fields = {
-        "reached": {f"{member_id:x}": index for member_id, index in sorted(progress.reached.items())},
-        "owner": owner,
-        "pair": progress.pair and progress.pair.to_json(),
-        "forcing": progress.forcing and progress.forcing.to_json(),
-    }
-    try:
-        write_durably(member_dir / NAME, with_checksum(fields))
-    except OSError as error:
-        raise classify("write", member_dir / NAME, error) from error
-
-
-def write_progress(member_dir: Path, owner: str, progress: Progress) -> bool:
-    """Replace the record, and return whether no previous pair remains. A failure, usually a full disk, is logged.
-
-    A record that cannot be replaced is deleted, because an outdated pair would vouch for too much after a restart.
-    One with a forcing and no pair is kept.
-    """
-    try:
-        replace_progress(member_dir, owner, progress)
-    except StorageError as error:
-        _log.warning("cannot save the progress of the other members; retrying at the next change", error=str(error))
-        saved = read_progress(member_dir, owner)
-        if saved.forcing and not saved.pair:
-            return True
+    def __init__(self, member_dir: Path, own: Report) -> None:
+        self._path = member_dir / NAME
+        self._owner = own.data_identity
+        self._reached: dict[int, int] = {}
+        #: The names of the members that had continued without this one's log when they last responded.
+        self.successors: frozenset[str] = frozenset()
+        self._saved = ""
         try:
-            (member_dir / NAME).unlink(missing_ok=True)
-            sync_directory(member_dir)
-        except OSError:
+            self._saved = self._path.read_bytes().decode()
+            self._load(json.loads(self._saved))
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError) as error:
+            _log.warning("ignoring an unreadable file", path=str(self._path), error=str(error))
+
+    def _load(self, fields: dict[str, Any]) -> None:
+        if "owner" not in fields:  # An earlier release wrote it, and it cannot be verified.
+            return
+        if not has_valid_checksum(fields) or fields["owner"] != self._owner:
+            raise ValueError("it is damaged, or belongs to another data directory")
+        self._reached = {int(member_id, 16): int(index) for member_id, index in fields["reached"].items()}
+        self.successors = frozenset(fields.get("successors", ()))
+
+    def added_to(self, own: Report) -> Report:
+        """Return `own` with the recorded progress of the other members."""
+        return replace(own, reached=self._advanced(own.reached.items()))
+
+    def learn(self, own: Report, survey: Survey) -> None:
+        """Note how far the other members have got, and which of them have continued without this one's log."""
+        peers = filter(own.knows_data_dir_of, survey.peers_of(own))
+        reached = self._advanced([*own.reached.items(), *((one.member_id, one.applied_index) for one in peers)])
+        self._reached = {member_id: index for member_id, index in reached.items() if member_id not in own.removed}
+        silent = self.successors - {report.name for report in survey.reports}
+        self.successors = silent | {report.name for report in survey.successors_of(own)}
+
+    def _advanced(self, indexes: Iterable[tuple[int, int]]) -> dict[int, int]:
+        reached = dict(self._reached)
+        for member_id, index in indexes:
+            reached[member_id] = max(index, reached.get(member_id, 0))
+        return reached
+
+    async def save(self, epoch: Epoch | None) -> bool:
+        """Save the record, and return whether it had changed. A failure, usually a full disk, is only logged."""
+        reached = {f"{member_id:x}": index for member_id, index in sorted(self._reached.items())}
+        fields = {"reached": reached, "owner": self._owner, "successors": sorted(self.successors)}
+        # Release 0.3.0 needs these two after a downgrade.
+        text = with_checksum({**fields, "pair": None, "forcing": epoch and epoch.to_json()})
+        if text == self._saved:
             return False
-    return True
+        self._saved = text
+        try:
+            await trio.to_thread.run_sync(write_durably, self._path, text)
+        except OSError as error:
+            _log.warning("cannot save the progress of the other members; retrying at the next change", error=str(error))
+        return True

@@ -9,19 +9,22 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from dualmode.config.settings import MemberSettings
+from dualmode.errors import PeerError
 from dualmode.http.interface import RequestHead
+from dualmode.member.replica import term_starts
 from dualmode.member.replica.open_member import OpenMember
 from dualmode.member.server import MemberServer
 from dualmode.member.state.buckets import BucketRows
 from dualmode.member.state.cluster.conf_changes import change_members
 from dualmode.member.state.cluster.membership import Membership
-from dualmode.member.unattended.progress_record import with_acknowledged
-from dualmode.member.unattended.reports import LogEnd, Report, State
+from dualmode.member.unattended.reports import REPORT_PATH, Report, State
 from dualmode.member.unattended.vote_floor import is_only_learner, log_end_of
+from dualmode.peer.client import PeerClient
 from dualmode.peer.data_dir_identity import KnownDataDirs
 from dualmode.peer.responses import JSON, TEXT
 from dualmode.peer.routes import Endpoint
 from dualmode.raft import ConfChange, EntryType, decode_change
+from dualmode.raft.log_end import LogEnd
 
 
 class _ScratchRows:
@@ -67,10 +70,12 @@ def starting_report(empty: Report, opened: OpenMember, data_dirs: KnownDataDirs,
     """
     storage, membership = opened.raft_storage, Membership(_ScratchRows(opened.store), max_learners)
     (term, _, committed), last_index = storage.initial_state()[0], storage.last_index()
-    applied_index = opened.store.applied_index
+    applied_index, starts = opened.store.applied_index, list(term_starts.decode(term_starts.read(opened.store)))
     for entry in storage.entries(applied_index + 1, committed + 1) if committed > applied_index else ():
         if entry.type != EntryType.NORMAL and isinstance(change := decode_change(entry), ConfChange):
             change_members(membership, change)
+        if not starts or entry.term > starts[-1].term:
+            starts.append(LogEnd(entry.term, entry.index))
     applied_index = max(committed, applied_index)
     unapplied = storage.entries(applied_index + 1, last_index + 1) if last_index > applied_index else ()
     return replace(
@@ -80,6 +85,8 @@ def starting_report(empty: Report, opened: OpenMember, data_dirs: KnownDataDirs,
         is_only_learner=is_only_learner(opened.member_id, membership.members(), unapplied),
         term=term,
         log_end=LogEnd(storage.term(last_index), last_index),
+        committed=LogEnd(storage.term(applied_index), applied_index),
+        term_starts=tuple(starts),
     )
 
 
@@ -95,7 +102,11 @@ def running_report(empty: Report, member: MemberServer, data_dirs: KnownDataDirs
         log_end=log_end_of(node),
         is_leader=member.replica.is_leader,
         is_only_learner=not is_installing_snapshot and is_only_learner(node.id, member.membership.members(), unapplied),
-        reached=with_acknowledged({}, node),
+        # Only committed entries count, because a later leader may make a follower drop the others.
+        reached={one: min(of.match, node.committed) for one, of in node.status().progress.items() if one != node.id},
+        has_leader=member.replica.has_leader,
+        committed=term_starts.committed_of(node),
+        term_starts=term_starts.decode(term_starts.read(member.store)),
     )
 
 
@@ -108,7 +119,19 @@ def _with_store(empty: Report, opened: OpenMember, membership: Membership, data_
         members=tuple(membership.members()),
         removed=frozenset(membership.removed),
         data_dirs={**data_dirs.known, opened.member_id: data_dirs.own.id},
+        epoch=data_dirs.epoch,
     )
+
+
+async def fetch_report(
+    client: PeerClient, url: str, server_name: str = "", headers: dict[str, str] | None = None
+) -> Report | None:
+    """Return the report of the member at `url`, or None if it has none, as etcd does. Raises `PeerError`."""
+    fields = await client.get_optional(url, REPORT_PATH, server_name, headers)
+    try:
+        return None if fields is None else Report.from_json(fields)
+    except ValueError as error:
+        raise PeerError(f"{url}: {error}") from None
 
 
 def report_route(current: Callable[[], Report | None], on_caller: Callable[[RequestHead], None]) -> Endpoint:

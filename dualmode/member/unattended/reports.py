@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field
 from enum import StrEnum
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
+from dualmode.member.replica.term_starts import excludes
+from dualmode.peer.epoch import Epoch, first_missed
 from dualmode.peer.member import Member
+from dualmode.raft.log_end import LogEnd
 from dualmode.runtime.frozen import frozen
 
 REPORT_PATH: Final = "/dualmode/report"
@@ -17,7 +20,7 @@ class State(StrEnum):
     """What a member can contribute to its cluster."""
 
     EMPTY = "empty"
-    #: It has data, and takes no part in Raft until other members have confirmed that the data is current.
+    #: It has intact data, but takes no part in Raft yet.
     STARTING = "starting"
     RUNNING = "running"
     #: Its data is damaged, diverged or rolled back.
@@ -26,82 +29,6 @@ class State(StrEnum):
     REMOVED = "removed"
     #: It runs etcd or an earlier release, so only its address is known.
     UNKNOWN = "unknown"
-
-
-class LogEnd(NamedTuple):
-    """The last entry of a Raft log. The greater of two is the more up-to-date log."""
-
-    term: int = 0
-    last_index: int = 0
-
-
-class Phase(StrEnum):
-    """How far a member has got in forming or ending a pair. `pairing.py` has the rules."""
-
-    OFFERED = "offered"
-    CONFIRMED = "confirmed"
-    WITHDRAWN = "withdrawn"
-
-
-@frozen
-class Pair:
-    """A member's promise to its partner to ignore the absent third voter, made at `term` and `last_index`."""
-
-    phase: Phase
-    partner_id: int
-    absent_id: int
-    term: int
-    last_index: int
-
-    def to_json(self) -> list[Any]:
-        """Return the form in which the pair is sent and saved."""
-        return [self.phase, self.partner_id, self.absent_id, self.term, self.last_index]
-
-    @classmethod
-    def from_json(cls, fields: Any) -> Pair | None:
-        """Create a pair from the result of `to_json`, unless `fields` is None."""
-        return None if fields is None else cls(Phase(fields[0]), *map(int, fields[1:5]))
-
-
-@frozen
-class Forcing:
-    """The members that --force-new-cluster removed, and the longest of the other logs that it knowingly replaced.
-
-    The forced member and all that join it hold this record, so it also tells their history from the old cluster's.
-    """
-
-    removed: frozenset[int]
-    log_end: LogEnd
-    #: The record of the previous time that this cluster was forced.
-    earlier: Forcing | None = None
-    #: A random value, because the same copy of a volume can be forced twice.
-    id: str = ""
-    #: The forced member. An earlier build drops this field when it saves the record.
-    member_id: int | None = field(default=None, compare=False)
-
-    @property
-    def history(self) -> list[Forcing]:
-        """The records of all times that this cluster was forced, oldest first."""
-        return [*self.earlier.history, self] if self.earlier else [self]
-
-    def to_json(self) -> list[Any]:
-        """Return the form in which the record is sent and saved."""
-        earlier = self.earlier and self.earlier.to_json()
-        return [sorted(self.removed), list(self.log_end), earlier, self.id, self.member_id]
-
-    @classmethod
-    def from_json(cls, fields: Any) -> Forcing | None:
-        """Create a record from the result of `to_json`, unless `fields` is None."""
-        if fields is None:
-            return None
-        removed, log_end, earlier, forcing_id, member_id = [*fields, None, None, None][:5]  # Older ones are shorter.
-        return cls(
-            frozenset(map(int, removed)),
-            LogEnd(*map(int, log_end)),
-            cls.from_json(earlier),
-            forcing_id or "",
-            None if member_id is None else int(member_id),
-        )
 
 
 @frozen
@@ -138,9 +65,6 @@ class Report:
     callers: tuple[str, ...] = ()
     #: By member ID, the IDs of its own data directory and of those that it knows. Earlier releases send none.
     data_dirs: Mapping[int, str] = field(default_factory=dict)
-    #: The members that are not connected to it and did not respond to its last survey.
-    absent: frozenset[int] = frozenset()
-    pair: Pair | None = None
     #: Whether the operator has ended its wait for absent members, and there has been no leader since.
     has_waived: bool = False
     #: Whether it is DAMAGED only in that the end of its log is missing.
@@ -149,8 +73,13 @@ class Report:
     is_forcing: bool = False
     #: Whether it was started with --force-new-cluster, which a restart with the same options would ignore.
     has_force_flag: bool = False
-    #: Set if the cluster was forced, on this member or on one that it has joined.
-    forcing: Forcing | None = None
+    epoch: Epoch | None = None
+    has_leader: bool = False
+    #: The last entry that it knows to be committed, and the first committed entries of recent terms.
+    committed: LogEnd = field(default_factory=LogEnd)
+    term_starts: tuple[LogEnd, ...] = ()
+    #: The names of the members to which its size refers (`upkeep.py`), or None for all.
+    sized_names: frozenset[str] | None = None
 
     @property
     def has_usable_data(self) -> bool:
@@ -180,41 +109,48 @@ class Report:
 
         Members that were forced separately have become two clusters.
         """
-        if _missed_forcings(self, other) and _missed_forcings(other, self):
+        if first_missed(self.epoch, other.epoch) and first_missed(other.epoch, self.epoch):
+            return False
+        if self._is_restored_without(other) or other._is_restored_without(self):
             return False
         both = {self.member_id, other.member_id} & self.data_dirs.keys() & other.data_dirs.keys()
         return self.cluster_id == other.cluster_id and all(self.data_dirs[one] == other.data_dirs[one] for one in both)
+
+    def _is_restored_without(self, other: Report) -> bool:
+        missed = first_missed(other.epoch, self.epoch)
+        return bool(missed and missed.is_restore) and (self.member_id in other.removed or not self.has_admitted(other))
 
     def lists(self, member_id: int) -> bool:
         """Return whether this member's list of members has `member_id`."""
         return any(member.id == member_id for member in self.members)
 
-    def knows(self, member_id: int) -> bool:
-        """Return whether `member_id` is among the current or the removed members."""
-        return self.lists(member_id) or member_id in self.removed
+    def has_admitted(self, other: Report) -> bool:
+        """Return whether the ID of `other` was issued in this member's epoch, which it may not have learned yet."""
+        is_known = self.lists(other.member_id) or other.member_id in self.removed
+        return is_known and not (self.epoch and other.member_id in {self.epoch.member_id, *self.epoch.removed})
 
-    def has_left_behind(self, other: Report) -> bool:
-        """Return whether this member's cluster has continued without `other`, by a removal or by forcing."""
-        if other.member_id in self.removed or _joined_old_cluster(other, self):
+    def fork_from(self, other: Report) -> LogEnd | None:
+        """Return where the epoch of `other` ended, if this member is in a later one."""
+        missed = first_missed(other.epoch, self.epoch)
+        return missed.fork if missed and not self.has_admitted(other) else None
+
+    def succeeds(self, other: Report) -> bool:
+        """Return whether this member has continued from the data of `other`, in a later epoch or after a rollback."""
+        if not self.has_usable_data or other.state in (State.EMPTY, State.UNKNOWN):
+            return False
+        if not other.cluster_id:  # Only its epoch is readable.
+            return self.fork_from(other) is not None
+        if not self.shares_history(other) or other.fork_from(self) is not None:
+            return False
+        if self.fork_from(other) is not None:
             return True
-        return any(_is_unforced_copy(other, self, one) for one in _missed_forcings(other, self))
+        # An early copy of a sole voter elects itself, so its later term is no reason for the real cluster to stop.
+        if other._is_alone_beside(self) and excludes(other.term_starts, self.committed):
+            return True
+        return excludes(self.term_starts, other.committed) and not self._is_alone_beside(other)
 
-    def accepted_from(self, other: Report) -> LogEnd | None:
-        """Return `log_end` of the forcing that left `other` behind, or None if none did."""
-        missed = _missed_forcings(other, self)
-        if not _joined_old_cluster(other, self):
-            missed = [one for one in missed if other.member_id in one.removed or _is_unforced_copy(other, self, one)]
-        return missed[0].log_end if missed else None
-
-    def finished_forcing(self) -> Forcing | None:
-        """Return `forcing` without the records of starts that ended before they had removed the other members.
-
-        The member list must include the committed entries.
-        """
-        forcing = self.forcing
-        while forcing and self.lists(self.member_id) and any(map(self.lists, forcing.removed)):
-            forcing = forcing.earlier
-        return forcing
+    def _is_alone_beside(self, other: Report) -> bool:
+        return self.voter_ids == [self.member_id] and other.member_id not in self.removed
 
     def is_from(self, member: Member) -> bool:
         """Return whether this report comes from `member`, or from the process that has taken its place."""
@@ -248,13 +184,15 @@ class Report:
             "hosts": self.hosts,
             "callers": self.callers,
             "dataDirs": sorted(self.data_dirs.items()),
-            "absent": sorted(self.absent),
-            "pair": self.pair and self.pair.to_json(),
             "hasWaived": self.has_waived,
             "hasLostLogEnd": self.has_lost_log_end,
             "isForcing": self.is_forcing,
             "hasForceFlag": self.has_force_flag,
-            "forcing": self.forcing and self.forcing.to_json(),
+            "forcing": self.epoch and self.epoch.to_json(),
+            "hasLeader": self.has_leader,
+            "committed": self.committed,
+            "termStarts": self.term_starts,
+            "sizedNames": None if self.sized_names is None else sorted(self.sized_names),
         }
 
     @classmethod
@@ -284,44 +222,18 @@ class Report:
                 hosts=tuple(map(str, fields.get("hosts", ()))),
                 callers=tuple(map(str, fields.get("callers", ()))),
                 data_dirs={int(member_id): str(one) for member_id, one in fields.get("dataDirs", ())},
-                absent=frozenset(map(int, fields.get("absent", ()))),
-                pair=Pair.from_json(fields.get("pair")),
                 has_waived=bool(fields.get("hasWaived")),
                 has_lost_log_end=bool(fields.get("hasLostLogEnd")),
                 is_forcing=bool(fields.get("isForcing")),
                 has_force_flag=bool(fields.get("hasForceFlag")),
-                forcing=Forcing.from_json(fields.get("forcing")),
+                epoch=Epoch.from_json(fields.get("forcing")),
+                has_leader=bool(fields.get("hasLeader", fields["state"] == State.RUNNING)),
+                committed=LogEnd(*map(int, fields.get("committed", ()))),
+                term_starts=tuple(LogEnd(*map(int, one)) for one in fields.get("termStarts", ())),
+                sized_names=None if fields.get("sizedNames") is None else frozenset(map(str, fields["sizedNames"])),
             )
         except (LookupError, TypeError, AttributeError, OverflowError) as error:
             raise ValueError(f"invalid report: {error!r}") from None
-
-
-def _missed_forcings(member: Report, forced: Report) -> list[Forcing]:
-    """Return the records of `forced` that `member` lacks, oldest first."""
-    held = member.forcing.history if member.forcing else []
-    return [one for one in forced.forcing.history if one not in held] if forced.forcing else []
-
-
-def _is_unforced_copy(member: Report, forced: Report, missed: Forcing) -> bool:
-    """Return whether `member`, which lacks the record `missed`, is another copy of the data that was forced then."""
-    # A learner that does not list itself yet has the record, but does not know who was added.
-    if member.member_id != missed.member_id or not forced.lists(forced.member_id):
-        return False
-    # The forced copy may have lost its record, but it knows the first member that it admitted.
-    known_ids = {forced.member_id, *forced.removed, *(one.id for one in forced.members)}
-    return not any(map(member.knows, known_ids - missed.removed - {member.member_id}))
-
-
-def _joined_old_cluster(member: Report, forced: Report) -> bool:
-    """Return whether `member` joined the old cluster after the state, lagging or copied, that was then forced."""
-    # A member that lists itself has applied its own addition, so it is not a learner that is still catching up.
-    if not _missed_forcings(member, forced) or not member.lists(member.member_id) or forced.knows(member.member_id):
-        return False
-    if member.size and forced.voter_ids == [forced.member_id]:
-        return True  # Only the sole voter could have admitted it, and an unattended member would have its record.
-    # It may have joined while `forced` was away, and lost its record. Along one log, no ID is ever forgotten.
-    knows_all = all(member.knows(one.id) for one in forced.members) and forced.removed <= member.removed
-    return not (knows_all and member.applied_index > forced.applied_index)
 
 
 @frozen
@@ -333,10 +245,20 @@ class Survey:
     #: The reports of members that were configured for another cluster. Their hosts count as silent.
     foreign: tuple[Report, ...] = ()
 
-    def peers_of(self, own: Report) -> list[Report]:
-        """Return the reports of the members with usable data of the same cluster.
+    def successors_of(self, member: Report) -> list[Report]:
+        """Return the reports of the members that have continued from the data of `member` without it."""
+        return [report for report in self.reports if report.succeeds(member)]
 
-        Those that it has left behind do not count: after --force-new-cluster their history is no longer the cluster's.
-        """
-        others = (report for report in self.reports if report.has_usable_data and report.member_id != own.member_id)
-        return [report for report in others if report.shares_history(own) and not own.has_left_behind(report)]
+    def current(self, own: Report) -> list[Report]:
+        """Return the reports of the members that have no visible successor. What the others say counts for nothing."""
+        return [report for report in self.reports if not own.succeeds(report) and not self.successors_of(report)]
+
+    def peers_of(self, own: Report) -> list[Report]:
+        """Return the reports of the other current members of the same cluster that have usable data."""
+        others = (one for one in self.current(own) if one.has_usable_data and one.member_id != own.member_id)
+        return [one for one in others if one.shares_history(own) and one.member_id not in own.removed]
+
+    def epoch_of(self, own: Report) -> Epoch | None:
+        """Return the epoch of `own`. One that joined manually or under an earlier release learns it from a peer."""
+        later = (one for one in self.peers_of(own) if first_missed(own.epoch, one.epoch) and one.has_admitted(own))
+        return next(later, own).epoch

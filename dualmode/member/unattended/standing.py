@@ -43,7 +43,7 @@ class Standing:
 
     def abandon(self, state: State, reason: str) -> None:
         """Stop using the data. It stays in place until a leader has given this member a new identity."""
-        self.own = replace(self.own or self.empty, state=state, is_leader=False, has_waived=False)
+        self.own = replace(self.own or self.empty, state=state, is_leader=False, has_leader=False, has_waived=False)
         self.waiting.reason = reason
         report = _log.error if state is State.DAMAGED else _log.warning
         report("this member's data cannot be used; it will be replaced automatically if possible", reason=reason)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 import secrets
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn
@@ -19,6 +19,7 @@ from dualmode.errors import (
     CorruptionError,
     DivergedError,
     DualmodeError,
+    ForkedLogError,
     IncompleteDataError,
     OtherHistoryError,
     PeerError,
@@ -27,12 +28,15 @@ from dualmode.errors import (
 )
 from dualmode.member.cluster.admission import Applicant, request_admission
 from dualmode.member.cluster.opening import Opened, open_data
-from dualmode.member.replica.open_member import Bootstrap
+from dualmode.member.replica.dropped_writes import save_dropped_writes
+from dualmode.member.replica.epoch_record import read_epoch
+from dualmode.member.replica.open_member import Bootstrap, JoinedCluster
 from dualmode.member.replica.start_checks import check_has_never_run
 from dualmode.member.server import MemberServer
 from dualmode.member.unattended import advice, forcing, repairs
 from dualmode.member.unattended.decision import (
     Abandon,
+    Circumstances,
     Decision,
     Found,
     Join,
@@ -42,16 +46,16 @@ from dualmode.member.unattended.decision import (
     has_quorum,
     is_beyond_size,
     is_waived,
-    with_waiver,
 )
-from dualmode.member.unattended.evidence import Evidence
 from dualmode.member.unattended.overrides import Override
+from dualmode.member.unattended.progress_record import ProgressRecord
 from dualmode.member.unattended.reporter import starting_report
-from dualmode.member.unattended.reports import Forcing, LogEnd, Report, State, Survey
+from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.member.unattended.standing import Standing
-from dualmode.member.unattended.supervisor import Supervisor
+from dualmode.member.unattended.supervisor import SupersededError, Supervisor
 from dualmode.member.unattended.surveyor import Surveyor
 from dualmode.peer.client import PeerClient
+from dualmode.raft.log_end import LogEnd
 from dualmode.runtime import log
 from dualmode.runtime.backoff import Backoff
 from dualmode.runtime.directories import make_private_directory
@@ -70,7 +74,6 @@ LATE_SURVEY_SECONDS: Final = 2.0
 _LATE_AFTER_SECONDS: Final = 20.0
 #: The first and the longest pause before a failed restore is tried again.
 _RESTORE_RETRY_SECONDS: Final = (2.0, 120.0)
-_NOTHING_TO_START: Final = "this member has no usable data to start with"
 
 _log = log.get("member")
 
@@ -86,6 +89,11 @@ def _locked(data_dir: Path) -> Iterator[None]:
         yield
 
 
+def _close_old(open_files: ExitStack) -> None:
+    with suppress(CorruptionError):
+        open_files.close()
+
+
 class UnattendedStarter:
     """The `Starter` of a member with --cluster-hosts."""
 
@@ -97,8 +105,9 @@ class UnattendedStarter:
         self._waiting = self._standing.waiting
         self.explanation = self._waiting.explanation
         self.addresses = self._standing.hosts
-        #: The evidence of the data that `prepare` has last returned.
-        self._evidence: Evidence | None = None
+        #: The conditions for the data that `prepare` has last returned, unless that is new or has just been forced.
+        self._start: Start | None = None
+        self._is_forked = False
         self._known_urls: list[str] = []
         self._restorer: Restorer | None = None
         if unattended.restore_from:
@@ -118,6 +127,12 @@ class UnattendedStarter:
             while True:
                 try:
                     await run_once()
+                except* SupersededError as errors:
+                    _log.error("the cluster has continued without this member's data", seen_at=reason_of(errors))
+                    self._standing.own, self._waiting.reason = None, "starting"
+                except* ForkedLogError:
+                    self._is_forked = True
+                    self._standing.abandon(State.DAMAGED, "the leader lacks entries that this member has committed")
                 except* (CorruptionError, DivergedError, OtherHistoryError) as errors:
                     self._standing.abandon(State.DAMAGED, reason_of(errors))
                 else:
@@ -140,31 +155,18 @@ class UnattendedStarter:
         with ExitStack() as on_failure:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(serving.run_interim_peers, self._standing.peer_mux())
-                data = await self._use_existing(surveyor, client) if self._standing.own is None else None
-                if data is None:
-                    data = await self._use_new(surveyor, client)
-                on_failure.callback(data.member.close)
+                data = await self._get_data(surveyor, client, on_failure)
                 nursery.cancel_scope.cancel()
             on_failure.pop_all()
         return data
 
     def supervise(self, member: MemberServer, data: Opened) -> Supervisor:
         """Return the supervisor of the run that begins with `data`."""
-        assert self._evidence is not None
-        return Supervisor(self._settings, member, data.data_dirs, self._standing, self._evidence)
-
-    def _describe(self, data: Opened) -> Report:
-        return starting_report(self._standing.empty, data.member, data.data_dirs, self._settings.core.max_learners)
+        return Supervisor(self._settings, member, data, self._standing, self._start)
 
     async def _pause(self) -> None:
         is_late = trio.current_time() - self._waiting_since >= _LATE_AFTER_SECONDS
         await trio.sleep(LATE_SURVEY_SECONDS if is_late else SURVEY_SECONDS)
-
-    async def _wait_forever(self, surveyor: Surveyor, reason: str) -> NoReturn:
-        while True:
-            self._waiting.note(reason)
-            await self._pause()
-            await self._survey(surveyor)
 
     async def _survey(self, surveyor: Surveyor) -> tuple[Report, Survey]:
         own = self._standing.own
@@ -179,50 +181,124 @@ class UnattendedStarter:
         with lock_if_exists(self._settings.member_dir):
             return await trio.to_thread.run_sync(forcing.inspect_data, self._settings, self._standing.empty)
 
-    async def _use_existing(self, surveyor: Surveyor, client: PeerClient) -> Opened | None:
-        """Open the existing data and wait for its witnesses. Return None if there is no usable data."""
+    async def _get_data(self, surveyor: Surveyor, client: PeerClient, open_files: ExitStack) -> Opened:
+        """Return the existing data once it may be used, or else new data. `open_files` closes whichever is open."""
+        standing, self._start = self._standing, None
+        data = await self._open_existing(surveyor, client, open_files) if standing.own is None else None
+        if data is not None and data.is_forced:
+            return data
+        previous, bootstrap, epoch = None, None, None
+        async with aclosing(self._decisions(surveyor)) as decisions:
+            while bootstrap is None:
+                decision, survey = await anext(decisions)
+                self._waiting.has_lost_writes = isinstance(decision, Wait) and decision.has_lost_writes
+                match decision:
+                    case Wait(reason, has_lost_writes):
+                        self._waiting.note(reason)
+                        if has_lost_writes:  # The operator can then export the data without stopping a pod.
+                            _close_old(open_files)
+                            data = None
+                    case Start():
+                        data = data or await self._open(client, open_files)
+                        await self._prepare_start(decision, data, survey)
+                        return data
+                    case Abandon(state, reason):
+                        standing.abandon(state, reason)
+                        _close_old(open_files)
+                    case Join(leader) if joined := await self._apply_to(client, leader):
+                        _close_old(open_files)
+                        bootstrap, epoch = await self._make_way(joined, leader), leader.epoch
+                    case Found() if decision == previous:
+                        bootstrap = await self._found(surveyor, decision)
+                previous = decision
+        standing.own, self._is_forked = None, False
+        data = await self._open(client, open_files, bootstrap)
+        await data.tracker.set_epoch(epoch or data.data_dirs.epoch)
+        return data
+
+    async def _decisions(self, surveyor: Surveyor) -> AsyncGenerator[tuple[Decision, Survey], None]:
+        """Yield a decision after each survey, and one when the wait for witnesses times out."""
+        standing, data_dir = self._standing, self._settings.data_dir
+        deadline = trio.current_time() + self._unattended.witness_timeout_seconds
+        known, progress = Circumstances(is_forked=self._is_forked), None
+        if standing.own is not None and standing.own.has_usable_data:
+            progress = ProgressRecord(self._settings.member_dir, standing.own)
+            standing.own = progress.added_to(standing.own)
+        own, survey = await self._survey(surveyor)
+        while True:
+            own = standing.own or own
+            if progress is not None and own.has_usable_data:
+                progress.learn(own, survey)
+                if progress.successors != known.successors:
+                    known = replace(known, successors=progress.successors)
+                    await progress.save(own.epoch)
+            may_discard = Override.JOIN.take(data_dir) or known.may_discard
+            known = replace(known, has_timed_out=trio.current_time() >= deadline, may_discard=may_discard)
+            yield self._decide(own, survey, known), survey
+            with trio.move_on_at(math.inf if known.has_timed_out or not own.has_usable_data else deadline):
+                await self._pause()
+                own, survey = await self._survey(surveyor)
+
+    def _decide(self, own: Report, survey: Survey, known: Circumstances) -> Decision:
+        # A member that would still wait, as it does beside another cluster, must not end the wait of its peers.
+        waived = replace(own, has_waived=True)
+        if not isinstance(decide(waived, survey, known), Start):
+            Override.START.discard(self._settings.data_dir, "absent members are not what this member waits for")
+        elif Override.START.take(self._settings.data_dir) or is_waived(own, survey):
+            own = self._standing.own = waived
+        decision = decide(own, survey, known)
+        if isinstance(decision, Join | Found) and is_beyond_size(own, self._unattended.hosts):
+            return Wait(f"this member is surplus: its ordinal is not below --cluster-size {own.size}")
+        return decision
+
+    async def _open(self, client: PeerClient, open_files: ExitStack, bootstrap: Bootstrap | None = None) -> Opened:
+        data = await open_data(self._settings, client, bootstrap or Bootstrap("", {}, ""))
+        open_files.callback(data.member.close)
+        return data
+
+    async def _open_existing(self, surveyor: Surveyor, client: PeerClient, open_files: ExitStack) -> Opened | None:
+        """Open the existing data, forcing it if that is due. Return None if there is none, or it is unusable."""
         settings, standing = self._settings, self._standing
+        unreadable = replace(standing.empty, epoch=read_epoch(settings.member_dir, ""))
         if not list_segments(settings.wal_dir):
             standing.own = standing.empty
             try:
                 check_has_never_run(settings.member_dir, settings.wal_dir)
             except StorageError as error:
+                standing.own = unreadable
                 standing.abandon(State.DAMAGED, str(error))
             return None
         try:
             datadir.identify(datadir.read_listing(settings.data_dir, settings.wal_dir))
-            if forcing.is_flag_pending(settings) and (accepted := await self._confirm_forcing(surveyor)) is not None:
+            if (
+                forcing.is_flag_pending(settings)
+                and (accepted := await self._confirm_forcing(surveyor, client)) is not None
+            ):
                 with lock_if_exists(settings.member_dir):
-                    await trio.to_thread.run_sync(forcing.save_record, settings, standing.empty, accepted)
-            data = await open_data(settings, client, Bootstrap("", {}, ""))
+                    await trio.to_thread.run_sync(forcing.begin_epoch, settings, standing.empty, accepted)
+            data = await self._open(client, open_files)
         except (CorruptionError, IncompleteDataError) as error:
-            standing.own = None
-            with suppress(DualmodeError):
+            try:
                 standing.own = await self._inspect()
+            except DualmodeError:
+                standing.own = unreadable
             standing.abandon(State.DAMAGED, str(error))
             return None
-        try:
-            defect = await self._clear(surveyor, data)
-        except BaseException:
-            data.member.close()
-            raise
-        if defect is None:
-            self._waiting.reason = "the cluster has no leader, or this member is catching up"
-            return data
-        standing.abandon(defect.state, defect.reason)
-        with suppress(CorruptionError):
-            data.member.close()
-        return None
+        own = starting_report(standing.empty, data.member, data.data_dirs, settings.core.max_learners)
+        await data.tracker.set_epoch(forcing.begun_epoch(own))
+        standing.own = replace(own, epoch=data.data_dirs.epoch)
+        return data
 
-    async def _confirm_forcing(self, surveyor: Surveyor) -> LogEnd | None:
+    async def _confirm_forcing(self, surveyor: Surveyor, client: PeerClient) -> LogEnd | None:
         """Wait while --force-new-cluster would do avoidable damage, and return the longest log that it replaces.
 
-        Returns None if the flag is refused, and records it as used. It would otherwise take effect as soon as the
-        better member is missing for a moment, and the other members would give up their newer data for this member's.
+        Returns None if the flag is refused.
         """
         settings, standing, inspected = self._settings, self._standing, await self._inspect()
-        inspected = Evidence(settings.member_dir, inspected).added_to(inspected)
+        inspected = ProgressRecord(settings.member_dir, inspected).added_to(inspected)
         standing.own = replace(inspected, is_forcing=True)
+        if await forcing.refuse_if_restored_together(settings, inspected, client):
+            return None
         own, survey = await self._survey(surveyor)
         while not has_quorum(survey) and (better := forcing.better_survivor(own, survey)) is None:
             if not any(report.is_forcing for report in forcing.survivors(own, survey)):
@@ -230,12 +306,11 @@ class UnattendedStarter:
             await self._pause()  # The other one yields, unless it missed this member and has gone ahead.
             own, survey = await self._survey(surveyor)
         standing.own = inspected
-        forcing.set_flag_used(settings, True)
-        if has_quorum(survey):
-            reason = "the other members had a quorum: start this member without --force-new-cluster"
-            await self._wait_forever(surveyor, reason)
-        assert better is not None
-        while not has_quorum(survey) and not is_waived(own, survey):
+        forcing.refuse_flag(
+            settings, "the others have a quorum" if has_quorum(survey) else "there is a better survivor"
+        )
+        while not (has_quorum(survey) or is_waived(own, survey)):
+            assert better is not None
             if Override.FORCE.take(settings.data_dir):
                 standing.own = replace(inspected, is_forcing=True)
                 return max(report.log_end for report in (own, better, *forcing.survivors(own, survey)))
@@ -244,97 +319,44 @@ class UnattendedStarter:
             own, survey = await self._survey(surveyor)
         return None
 
-    async def _clear(self, surveyor: Surveyor, data: Opened) -> Abandon | None:
-        """Wait until the open data may be used, or return why it must not be."""
-        standing, own = self._standing, self._describe(data)
-        evidence = self._evidence = Evidence(self._settings.member_dir, own)
-        evidence.forget_unfinished_forcing(own)
-        standing.own = evidence.added_to(own)
-        if data.is_forced:
-            return None
-        deadline = trio.current_time() + self._unattended.witness_timeout_seconds
-        while True:
-            own, survey = await self._survey(surveyor)
-            if not with_waiver(own, survey, is_told=True).has_waived:
-                Override.START.discard(self._settings.data_dir, "absent members are not what this member waits for")
-            is_told = Override.START.take(self._settings.data_dir) or trio.current_time() >= deadline
-            own = with_waiver(own, survey, is_told)
-            if own.has_waived:
-                _log.warning("no longer waiting for absent members to confirm this member's data")
-            decision = decide(own, survey)
-            if isinstance(decision, Abandon):
-                return decision
-            if isinstance(decision, Start):
-                evidence.floor, evidence.lacks_witnesses = decision.floor, own.has_waived
-                await evidence.set_pair(decision.pair)
-                standing.own = evidence.added_to(own)
-                return None
-            assert isinstance(decision, Wait)
-            self._waiting.note(decision.reason)
-            await self._pause()
+    async def _prepare_start(self, start: Start, data: Opened, survey: Survey) -> None:
+        assert self._standing.own is not None
+        self._start, self._waiting.reason = start, "the cluster has no leader, or this member is catching up"
+        await data.tracker.set_epoch(survey.epoch_of(self._standing.own))
+        term_starts = {one for report in survey.peers_of(self._standing.own) for one in report.term_starts}
+        await save_dropped_writes(self._settings.member_dir, data.member.raft_storage, term_starts)
 
-    async def _use_new(self, surveyor: Surveyor, client: PeerClient) -> Opened:
-        """Found or join a cluster, and return the new data."""
-        bootstrap, record = await self._find_place(surveyor, client)
-        data = await open_data(self._settings, client, bootstrap)
-        try:
-            Override.START.discard(self._settings.data_dir, _NOTHING_TO_START)  # It must not end a later wait.
-            self._evidence = Evidence(self._settings.member_dir, self._describe(data))
-            # Without the record, this member could not tell its cluster from one that was forced separately.
-            await self._evidence.adopt(record)
-        except BaseException:
-            data.member.close()
-            raise
-        return data
-
-    async def _find_place(self, surveyor: Surveyor, client: PeerClient) -> tuple[Bootstrap, Forcing | None]:
-        """Wait until this member has founded a cluster or has been admitted to one, which may have been forced."""
-        if is_beyond_size(self._standing.empty, self._unattended.hosts):
-            size = self._standing.empty.size
-            reason = f"this member is surplus: its ordinal is not below --cluster-size {size}"
-            await self._wait_forever(surveyor, reason)
-        previous: Decision | None = None
-        discards_newer = False
-        while True:
-            Override.START.discard(self._settings.data_dir, _NOTHING_TO_START)
-            discards_newer = Override.JOIN.take(self._settings.data_dir) or discards_newer
-            decision, bootstrap = decide(*await self._survey(surveyor), discards_newer), None
-            if isinstance(decision, Join):
-                bootstrap = await self._join(client, decision.leader)
-            elif isinstance(decision, Found) and decision == previous:
-                bootstrap = await self._found(surveyor, decision)
-            elif isinstance(decision, Wait):
-                self._waiting.note(decision.reason)
-            if bootstrap is not None:
-                self._standing.own = None
-                return bootstrap, decision.leader.forcing if isinstance(decision, Join) else None
-            previous = decision
-            await self._pause()
-
-    async def _join(self, client: PeerClient, leader: Report) -> Bootstrap | None:
-        own, settings, now = self._standing.own, self._settings, time.time()
+    async def _apply_to(self, client: PeerClient, leader: Report) -> JoinedCluster | None:
+        """Ask `leader` for a new identity. Return None if this member has to wait."""
+        own, now = self._standing.own, time.time()
         assert own is not None
         recent = repairs.recent_repairs(self._standing.repaired_at, now)
         if own.state is State.DAMAGED and repairs.delay_seconds(recent, now):
             self._waiting.note(f"delaying repair number {len(recent) + 1} within 24 hours: check this member's disk")
             return None
-        applicant, problems = Applicant(own.name, own.peer_urls, leader.cluster_id, own.size, own.token), []
+        if reason := repairs.lack_of_space(self._settings.member_dir, self._settings.wal_dir):
+            self._waiting.note(reason)
+            return None
+        applicant, problems = Applicant(own.name, own.peer_urls, leader.cluster_id, own.size, own.token, own.hosts), []
         for url in leader.peer_urls:
             try:
-                joined = await request_admission(client, url, applicant)
-                break
+                return await request_admission(client, url, applicant)
             except PeerError as error:
                 problems.append(str(error))
-        else:
-            self._waiting.note(f"the leader {leader.name} has not admitted this member: {'; '.join(problems)}")
-            return None
-        self._standing.own = None
+        self._waiting.note(f"the leader {leader.name} has not admitted this member: {'; '.join(problems)}")
+        return None
+
+    async def _make_way(self, joined: JoinedCluster, leader: Report) -> Bootstrap:
+        """Move the old data aside, now that `leader` has admitted this member."""
+        settings, standing, now = self._settings, self._standing, time.time()
+        own, standing.own = standing.own, None
+        assert own is not None
         if own.state is not State.EMPTY:
             old = await trio.to_thread.run_sync(repairs.move_aside, settings.member_dir, settings.wal_dir)
             _log.warning("moved the old data aside; delete it when it is no longer needed", path=str(old))
         if own.state is State.DAMAGED:
-            self._standing.repaired_at = [*recent, now]
-            repairs.write_repairs(settings.data_dir, self._standing.repaired_at)
+            standing.repaired_at = [*repairs.recent_repairs(standing.repaired_at, now), now]
+            repairs.write_repairs(settings.data_dir, standing.repaired_at)
         _log.info("joining the cluster as a learner", member_id=f"{joined.member_id:x}", leader=leader.name)
         self._waiting.reason = "catching up with the cluster"
         return Bootstrap(own.name, {}, "", joined)

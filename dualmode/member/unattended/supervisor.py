@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import time
 from dataclasses import replace
 from typing import Final
 
@@ -11,24 +12,33 @@ import trio
 from dualmode.api import etcdserverpb
 from dualmode.config.settings import MemberSettings
 from dualmode.errors import OtherHistoryError, RpcError
+from dualmode.member.cluster.opening import Opened
 from dualmode.member.peering import Peering
 from dualmode.member.server import MemberServer
 from dualmode.member.state.alarms import CORRUPT
 from dualmode.member.unattended import advice
-from dualmode.member.unattended.decision import Start, decide, find_defect, find_rival, is_outvoted, is_waived
-from dualmode.member.unattended.evidence import Evidence
+from dualmode.member.unattended.decision import (
+    Circumstances,
+    Start,
+    decide,
+    find_defect,
+    find_rival,
+    is_outvoted,
+    is_waived,
+)
 from dualmode.member.unattended.overrides import Override
-from dualmode.member.unattended.pairing import Absence, next_pair, pair_without
+from dualmode.member.unattended.progress_record import ProgressRecord
 from dualmode.member.unattended.reporter import running_report
-from dualmode.member.unattended.reports import Phase, Report, State, Survey
+from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.member.unattended.standing import Standing
 from dualmode.member.unattended.surveyor import Surveyor
 from dualmode.member.unattended.upkeep import Move, next_change
-from dualmode.peer.data_dir_identity import KnownDataDirs
+from dualmode.member.unattended.vote_floor import is_election
 from dualmode.raft import Message
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
 from dualmode.status.metrics import Bindings
+from dualmode.urls import parse_url
 
 #: The pause between two surveys while a member or the leader is missing, and at other times.
 UNSETTLED_SECONDS: Final = 1.0
@@ -36,60 +46,84 @@ SETTLED_SECONDS: Final = 2.0
 #: The minimum interval between two writes of the other members' progress.
 SAVE_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.1
-#: For how long after a step of a pair the surveys follow each other quickly, since the partner's step is due.
-_PAIRING_SECONDS: Final = 2.0
 #: After how many election timeouts without a leader the member explains what is missing.
 _EXPLAIN_AFTER_ELECTIONS: Final = 3
 
 _log = log.get("autopilot")
 
 
+class SupersededError(Exception):
+    """Other members have continued without this member's log, so it must stop serving."""
+
+
 class Supervisor:
     """The `Supervision` of one run of an unattended member."""
 
     def __init__(
-        self,
-        settings: MemberSettings,
-        member: MemberServer,
-        data_dirs: KnownDataDirs,
-        standing: Standing,
-        evidence: Evidence,
+        self, settings: MemberSettings, member: MemberServer, data: Opened, standing: Standing, start: Start | None
     ) -> None:
+        """`start` is None if the data is new or has just been forced, so that the member can have forgotten nothing."""
         self._settings = settings
         self._member = member
-        self._data_dirs = data_dirs
+        self._data = data
         self._standing = standing
-        self._evidence = evidence
+        self._progress = ProgressRecord(settings.member_dir, running_report(standing.empty, member, data.data_dirs))
+        self._progress.successors = frozenset()
         self._surveyor = Surveyor(standing.hosts, member.peer_client)
         self._has_waived = standing.own is not None and standing.own.has_waived
         self._leader_seen_at = trio.current_time()
-        self._saved_at = self._paired_at = -math.inf
-        #: Since when members have been disconnected, and since when they have not responded to surveys either.
-        self._disconnected_since: dict[int, float] = {}
+        self._saved_at = -math.inf
         self._absent_since: dict[int, float] = {}
+        #: The members for which the operator gave this one's size, and those of them that are at its hosts.
+        self._intended_names: set[str] = set()
+        self._sized_names: frozenset[str] = frozenset()
+        #: None once the member has caught up, and so has everything that it may have forgotten.
+        self._floor = start.floor if start else None
+        #: A term that no absent member can have used, or 0 if the witnesses know all used ones.
+        self._unused_term = 0
+        if start:
+            self._follow(start)
 
     def admits(self, message: Message) -> bool:
         """Return whether the member may receive `message`."""
-        member, evidence = self._member, self._evidence
-        is_allowed = evidence.admits_unlisted(message.sender) or member.membership.get(message.sender) is not None
-        return is_allowed and evidence.admits(message, member.replica.node)
+        if self._floor is None:
+            return True
+        if is_election(message):
+            self._skip_used_terms()
+        return self._floor.admits(message, self._member.replica.node)
+
+    def _follow(self, start: Start) -> None:
+        self._floor = self._floor and self._floor.lowered_to(start.floor)
+        if start.lacks_witnesses and not self._unused_term:
+            _log.warning("no longer waiting for absent members to confirm this member's data")
+            self._unused_term = int(time.time())
+        if start.needs_election:
+            self._skip_used_terms()
+
+    def _skip_used_terms(self) -> None:
+        """Keep an election from repeating a forgotten term, whose entries Raft could not tell from the new ones.
+
+        This would depose a leader, so it waits until there is an election anyway.
+        """
+        if self._member.replica.node.term < self._unused_term:
+            self._member.replica.peer_messages.skip_to_term(self._unused_term)
 
     def report(self) -> Report:
         """Return this member's current report."""
-        report = self._evidence.added_to(running_report(self._standing.empty, self._member, self._data_dirs))
-        has_waived = self._has_waived and not self._member.replica.has_leader
-        callers = self._standing.hosts.callers
-        return replace(report, callers=callers, absent=frozenset(self._absent_since), has_waived=has_waived)
+        report = self._progress.added_to(running_report(self._standing.empty, self._member, self._data.data_dirs))
+        has_waived, callers = self._has_waived and not report.has_leader, self._standing.hosts.callers
+        return replace(report, callers=callers, has_waived=has_waived, sized_names=self._sized_names)
 
     def bindings(self) -> Bindings:
         """Return the metrics of waiting and repairs."""
         return self._standing.bindings()
 
     async def until_ready(self) -> None:
-        """Wait for a second voter, unless the size is 1. A lost disk could otherwise leave only empty members."""
+        """Wait until a new cluster has a second voter. A lost disk could otherwise leave only empty members."""
         replica, expiry, standing = self._member.replica, self._member.lease_expiry, self._standing
-        is_alone_on_purpose = standing.empty.size == 1 or self._settings.cluster.force_new_cluster
-        if len(replica.conf_state.voters) < 2 and not is_alone_on_purpose:
+        self._floor, epoch = None, self._data.data_dirs.epoch
+        was_forced = self._settings.cluster.force_new_cluster or (epoch is not None and not epoch.is_restore)
+        if len(replica.conf_state.voters) < min(2, standing.empty.size) and not was_forced:
             term = replica.node.term
             expiry.on_leadership(False)  # Clients cannot renew their leases yet.
             while len(replica.conf_state.voters) < 2:
@@ -100,7 +134,7 @@ class Supervisor:
         standing.end_wait()
 
     async def run(self, peering: Peering) -> None:
-        """Survey the members until cancelled. Raises `OtherHistoryError` if this member's data must be replaced."""
+        """Survey the members until cancelled. Raises `OtherHistoryError` or `SupersededError` to end the run."""
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(peering.become_voter)
@@ -112,15 +146,18 @@ class Supervisor:
     async def _survey_repeatedly(self, peering: Peering) -> None:
         is_settled = False
         while True:
+            await self._until_applied()
+            await self._note_sized_names()
             urls = [url for peer in peering.transport.peers.values() for url in peer.peer_urls]
             survey = await self._surveyor.survey(self.report(), urls, with_hosts=not is_settled)
             await self._until_applied()
+            await self._data.tracker.set_epoch(survey.epoch_of(self.report()))
             self._note_absences(survey)
             own = self._standing.own = self.report()
+            self._progress.learn(own, survey)
             await self._check_own_data(peering, own, survey)
             self._learn(peering, own, survey)
             self._explain(own, survey)
-            await self._keep_pair(peering, survey)
             has_changed = False
             if own.is_leader:
                 async with self._member.cluster.deciding:
@@ -130,8 +167,7 @@ class Supervisor:
             is_settled = self._member.replica.has_leader and all(one.id in responding for one in own.members)
             if trio.current_time() - self._saved_at >= SAVE_SECONDS:
                 await self._save()
-            is_busy = has_changed or trio.current_time() - self._paired_at < _PAIRING_SECONDS
-            await trio.sleep(_POLL_SECONDS if is_busy else SETTLED_SECONDS if is_settled else UNSETTLED_SECONDS)
+            await trio.sleep(_POLL_SECONDS if has_changed else SETTLED_SECONDS if is_settled else UNSETTLED_SECONDS)
 
     async def _until_applied(self) -> None:
         """Wait for the entries committed so far. A store that is still replaying them looks like an older copy."""
@@ -141,31 +177,40 @@ class Supervisor:
 
     async def _save(self) -> None:
         own = self._standing.own = self.report()
-        self._evidence.learn(own, Survey())
-        if await self._evidence.save():
+        self._progress.learn(own, Survey())
+        if await self._progress.save(own.epoch):
             self._saved_at = trio.current_time()
+
+    async def _note_sized_names(self) -> None:
+        members, size, sized = self._member.membership.members(), self._standing.empty.size, set()
+        if len(members) <= size or len(self._intended_names) < size:
+            self._intended_names = {member.name for member in members}
+        with trio.move_on_after(self._member.peer_client.dialer.call_seconds):
+            for member in members if len(members) > size else ():
+                for url in member.peer_urls if member.name in self._intended_names else ():
+                    if member.name == self._settings.name or await self._standing.hosts.is_configured(parse_url(url)):
+                        sized.add(member.name)
+        self._sized_names = frozenset(sized)
 
     def _note_absences(self, survey: Survey) -> None:
         """Track which members and whether the leader are missing, and whether the operator has given up on them."""
         roster, now = self._member.cluster.roster, trio.current_time()
-        disconnected = [member for member in roster.members if member.id not in roster.connected]
-        absent = [member for member in disconnected if not any(report.is_from(member) for report in survey.reports)]
-        self._disconnected_since = {one.id: self._disconnected_since.get(one.id, now) for one in disconnected}
+        absent = [member for member in roster.members if member.id not in roster.connected]
         self._absent_since = {one.id: self._absent_since.get(one.id, now) for one in absent}
         data_dir = self._settings.data_dir
         if self._member.replica.has_leader:
             Override.START.discard(data_dir, "the cluster has a leader")
             self._leader_seen_at, self._has_waived = now, False
-        elif Override.START.take(data_dir) or now - self._leader_seen_at >= self._standing.witness_timeout_seconds:
-            self._has_waived = True
         else:
-            self._has_waived = is_waived(self.report(), survey)
+            self._has_waived = Override.START.take(data_dir) or is_waived(self.report(), survey)
 
     async def _check_own_data(self, peering: Peering, own: Report, survey: Survey) -> None:
+        if successors := survey.successors_of(own):
+            raise SupersededError(successors[0].name)
         if defect := find_defect(own, survey):
             if defect.state is State.DAMAGED:
                 raise OtherHistoryError(defect.reason)
-            if own.has_left_behind(own):
+            if own.member_id in own.removed:
                 peering.note_removal()
             else:  # Another member knows, so a former leader has nothing to wait for.
                 peering.on_removed()
@@ -177,8 +222,7 @@ class Supervisor:
         return [alarm.memberID for alarm in self._member.replica.applier.alarms.raised(CORRUPT)]
 
     def _learn(self, peering: Peering, own: Report, survey: Survey) -> None:
-        transport, evidence = peering.transport, self._evidence
-        evidence.learn(own, survey)
+        transport = peering.transport
         for report in survey.peers_of(own):
             # If most members have moved, the member list can only be updated once they have found each other.
             known = transport.peers.get(report.member_id)
@@ -188,8 +232,9 @@ class Supervisor:
             # The corruption check reads an etcd member's metrics at its client URLs.
             if any(report.state is State.UNKNOWN and report.is_from(member) for report in survey.reports):
                 self._standing.hosts.trust(member.client_urls)
-        if isinstance(decision := decide(own, survey), Start):
-            evidence.floor = evidence.floor.lowered_to(decision.floor)
+        has_timed_out = trio.current_time() - self._leader_seen_at >= self._standing.witness_timeout_seconds
+        if self._floor and isinstance(decision := decide(own, survey, Circumstances(has_timed_out)), Start):
+            self._follow(decision)
 
     def _explain(self, own: Report, survey: Survey) -> None:
         waiting = self._standing.waiting
@@ -199,34 +244,16 @@ class Supervisor:
             if rival := find_rival(own, survey):
                 waiting.warn("two clusters share --cluster-hosts", advice.in_other_cluster(own, rival))
             return
-        withdrawn = own.pair if own.pair and own.pair.phase is Phase.WITHDRAWN else None
-        pair = withdrawn or pair_without(own, survey.peers_of(own))
-        reason = advice.until_pair_ends(pair, own.members) if pair else advice.without_leader(own, survey)
+        reason = advice.without_leader(own, survey)
         if waiting.reason:
             waiting.note(reason)
         else:
             waiting.warn("waiting for a leader", reason)
 
-    async def _keep_pair(self, peering: Peering, survey: Survey) -> None:
-        own, replica, now = self.report(), self._member.replica, trio.current_time()
-        # An offer names the end of this member's log, so no message from the absent member may still be queued.
-        may_offer = replica.has_leader and not replica.peer_messages.has_arrived
-        refusing = {member_id for member_id, peer in peering.transport.peers.items() if peer.is_refusing}
-        absences = {one: Absence(now - since, one in refusing) for one, since in self._absent_since.items()}
-        pair = next_pair(own, survey, absences, may_offer, self._evidence.floor)
-        if pair == own.pair:
-            return
-        await self._evidence.set_pair(pair)
-        self._paired_at = trio.current_time()
-        if pair is not None and pair.phase is Phase.CONFIRMED:
-            _log.info("the partner may now restart without the absent member", absent=f"{pair.absent_id:x}")
-        elif pair is None:
-            _log.info("no longer ignoring the member that was absent")
-
     async def _keep_up(self, peering: Peering, own: Report, survey: Survey) -> bool:
         """Make the next change as the leader, and return whether there was one."""
         cluster, now = self._member.cluster, trio.current_time()
-        change = next_change(own, survey, {one: now - since for one, since in self._disconnected_since.items()})
+        change = next_change(own, survey, {one: now - since for one, since in self._absent_since.items()})
         try:
             for member_id in own.removed.intersection(self._corrupt_ids()):
                 await self._disarm(member_id)

@@ -8,7 +8,8 @@ import trio
 
 from dualmode.errors import PeerError
 from dualmode.member.unattended.hosts import Hosts
-from dualmode.member.unattended.reports import REPORT_PATH, Report, State, Survey
+from dualmode.member.unattended.reporter import fetch_report
+from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.peer.client import PeerClient
 from dualmode.urls import Url
 
@@ -65,13 +66,8 @@ class Surveyor:
         return Survey(tuple(reports.values()), tuple(sorted(silent)), tuple(foreign.values()))
 
     async def _report_from(self, url: str, host: Url | None) -> Report:
-        fields = await self._client.get_optional(url, REPORT_PATH, host.host if host else "", self._hosts.introduction)
-        if fields is None:
-            return Report("", (url, str(host or url)), State.UNKNOWN)
-        try:
-            return Report.from_json(fields)
-        except ValueError as error:
-            raise PeerError(f"{url}: {error}") from None
+        report = await fetch_report(self._client, url, host.host if host else "", self._hosts.introduction)
+        return report or Report("", (url, str(host or url)), State.UNKNOWN)
 
 
 def _is_foreign(report: Report, own: Report) -> bool:

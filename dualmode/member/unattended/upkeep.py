@@ -3,6 +3,9 @@
 Members disagree about the size during a rolling restart, and a cluster that is growing looks like one that is
 shrinking. A running member is therefore surplus only by its own size. An absent one is surplus by the smallest size of
 any member, since Kubernetes stops it without telling it the new size. If it returns after all, it joins again.
+
+A size refers only to the members for which the operator gave it: those that were listed when the process started, at
+its hosts. A newcomer therefore never makes another member surplus, whatever its name.
 """
 
 from __future__ import annotations
@@ -68,7 +71,6 @@ def _vacate(members: Collection[Member], reports: Collection[Report], absent: Co
 def _removal(
     own: Report, survey: Survey, running: Collection[Report], absent_seconds: Mapping[int, float]
 ) -> Removal | None:
-    smallest_size = min(report.size for report in running)
     roster = Roster(own.members, {member.id for member in own.members} - absent_seconds.keys())
     named = [member for member in own.members if member.name]
     names = [member.name for member in named]
@@ -77,11 +79,21 @@ def _removal(
         absent = absent_seconds.get(member.id, 0.0)
         if member.is_learner and absent >= LEARNER_ABSENT_SECONDS:
             return Removal(member.id)
-        size = next((report.size for report in (own, *survey.reports) if report.is_from(member)), None)
-        if size is None and absent >= SURPLUS_ABSENT_SECONDS:
-            size = smallest_size
-        # A connected member makes way only for working voters, never for one that may be gone for good.
-        rank = rank_of(member.name, names if member.id in absent_seconds else working)
-        if size and rank >= size and roster.may_remove_surplus(member):
+        its_own = [report for report in (own, *survey.reports) if report.is_from(member)]
+        if member.id not in absent_seconds:
+            # A connected member makes way only for working voters, never for one that may be gone for good.
+            is_surplus = any(_excludes(one, member, working) for one in running if one.member_id == member.id)
+        elif its_own or absent >= SURPLUS_ABSENT_SECONDS:
+            has_agreed = all(_excludes(one, member, names) for one in its_own)
+            is_surplus = has_agreed and any(_excludes(one, member, names) for one in running)
+        else:
+            continue
+        if is_surplus and roster.may_remove_surplus(member):
             return Removal(member.id)
     return None
+
+
+def _excludes(report: Report, member: Member, names: Collection[str]) -> bool:
+    """Return whether the size in `report` is used up by those of `names` that come before `member`."""
+    counted = names if report.sized_names is None else report.sized_names.intersection(names)
+    return 0 < report.size <= rank_of(member.name, counted)

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
-from dualmode.member.unattended.reports import LogEnd
 from dualmode.peer.member import Member
 from dualmode.raft import Entry, EntryType, Message, MessageType, RawNode
+from dualmode.raft.log_end import LogEnd
 from dualmode.runtime.frozen import frozen
 
 
@@ -44,8 +43,10 @@ class VoteFloor:
         return VoteFloor(self.term, min(self.log_end, later.log_end))
 
 
-#: The floor of a member that has no past to forget.
-NO_FLOOR: Final = VoteFloor(0, LogEnd())
+def is_election(message: Message) -> bool:
+    """Return whether `message` could make its recipient vote or win."""
+    is_response = message.type in (MessageType.PRE_VOTE_RESPONSE, MessageType.VOTE_RESPONSE)
+    return not message.reject if is_response else message.type in (MessageType.PRE_VOTE, MessageType.VOTE)
 
 
 def is_only_learner(member_id: int, members: Iterable[Member], unapplied: Iterable[Entry]) -> bool:

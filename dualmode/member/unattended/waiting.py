@@ -10,7 +10,8 @@ import trio
 from dualmode.edge.mux import MuxBuilder, text_route
 from dualmode.http.routing import Mux
 from dualmode.member.unattended.advice import describe_logs
-from dualmode.member.unattended.reports import LogEnd, Report, Survey
+from dualmode.member.unattended.reports import Report, Survey
+from dualmode.raft.log_end import LogEnd
 from dualmode.runtime import log
 from dualmode.status.metrics import Bindings, process_page
 from dualmode.status.observation import Explanation
@@ -30,6 +31,8 @@ class Waiting:
 
     def __init__(self) -> None:
         self.reason = "starting"
+        #: Whether the reason is that only this member may have some acknowledged writes.
+        self.has_lost_writes = False
         #: The states and log positions that the last survey found.
         self._logs = ""
         self._log_ends: dict[tuple[str, ...], LogEnd] = {}
@@ -66,6 +69,7 @@ class Waiting:
         """Return the metrics of the wait and of the log positions."""
         return {
             "dualmode_member_waiting": lambda: int(bool(self.reason)),
+            "dualmode_member_has_lost_writes": lambda: int(self.has_lost_writes),
             "dualmode_observed_log_index": lambda: {name: end.last_index for name, end in self._log_ends.items()},
             "dualmode_observed_log_term": lambda: {name: end.term for name, end in self._log_ends.items()},
         }

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import itertools
 import json
+import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import httpx
 
 from dualmode import Client
+from dualmode.client.status import CallError
 from dualmode.embed.member import wait_until
+from dualmode.member.replica.epoch_record import read_epoch
+from dualmode.peer.epoch import Epoch
 from tests.interop.clusters.cluster import Cluster
 from tests.interop.processes import is_http_ok
 from tests.interop.servers import Certificates
@@ -84,12 +90,37 @@ class Site:
         return self._progress(number)["reached"].get(f"{member_id:x}", 0)
 
     def wait_for_pair(self, *numbers: int) -> None:
-        """Wait until these members vouch for each other."""
+        """Wait until these members of release 0.3.0 vouch for each other."""
         until(lambda: all("confirmed" in (self._progress(number)["pair"] or ()) for number in numbers))
 
-    def knows_of_forcing(self, number: int) -> bool:
-        """Return whether a member has saved the record that its cluster was forced."""
-        return self._progress(number)["forcing"] is not None
+    def epoch(self, number: int) -> Epoch | None:
+        """Return the epoch that a member has saved."""
+        return read_epoch(self.data_dir(number) / "member", "")
+
+    @contextmanager
+    def under_writes(self) -> Iterator[None]:
+        """Write through the first three members during the block. Each must then have every acknowledged write."""
+        is_done, keys = threading.Event(), set()
+
+        def write() -> None:
+            for count in itertools.count():
+                if is_done.wait(POLL_SECONDS):
+                    return
+                with suppress(CallError), self.client(count % 3, user="root", password="secret", timeout=1) as etcd:
+                    etcd.put(key := b"written/%d" % count, "")
+                    keys.add(key)
+
+        with ThreadPoolExecutor(1) as pool:
+            writer = pool.submit(write)
+            try:
+                yield
+                until(lambda: bool(keys))
+            finally:
+                is_done.set()
+        writer.result()
+        for number in range(3):
+            with self.root(number) as etcd:
+                assert keys <= {found.key for found in etcd.get_prefix("written/")}
 
     def _progress(self, number: int) -> dict:
         return json.loads((self.data_dir(number) / "member" / "progress.json").read_text())
@@ -108,9 +139,9 @@ class Site:
         assert self.get(number, "/livez").status_code == 200
         assert "\ndualmode_member_waiting 1" in self.get(number, "/metrics").text
 
-    def client(self, number: int, **options: str) -> Client:
+    def client(self, number: int, timeout: float = 30, **options: str) -> Client:
         files = {"ca_file": self.tls.authority, "cert_file": self.tls.nameless, "key_file": self.tls.nameless_key}
-        return Client(self.members[number].url, timeout=30, **files, **options)
+        return Client(self.members[number].url, timeout=timeout, **files, **options)
 
     def root(self, number: int) -> Client:
         return self.client(number, user="root", password="secret")

@@ -46,6 +46,7 @@ def test_a_member_without_data_is_admitted_and_matched_to_its_former_identity(
         (make_applicant("m2", "twin"), THREE_VOTERS, {1, 2, 3}, "still running"),
         (make_applicant("m2", "m2"), THREE_VOTERS, {1}, "only 1 of 3 voters"),
         (make_applicant("m10", "m10"), THREE_VOTERS, {1, 2, 3}, "surplus"),
+        (make_applicant("first", "first"), THREE_VOTERS, {1, 2, 3}, "surplus"),
         (make_applicant("m2", "m1"), THREE_VOTERS, {1, 2}, "m1 has this member's peer URL"),
         (make_applicant("m2", "m2", size=5), WITH_LEARNER, {1, 2, 4}, "one at a time"),
     ],
@@ -74,17 +75,20 @@ async def test_untrusted_and_malformed_admission_requests_are_refused_before_the
 
 
 @pytest.mark.parametrize(
-    ("host", "token", "is_refused"),
+    ("host", "token", "hosts", "own_token", "own_hosts", "is_refused"),
     [
-        ("new", "prod", False),
-        ("new", "dev", True),
-        ("new", None, True),
-        ("configured", None, False),
-        ("m2", None, False),
+        ("new", "prod", [], "prod", [], False),
+        ("new", "dev", [], "prod", [], True),
+        ("new", None, [], "prod", [], True),
+        ("configured", None, [], "prod", [], False),
+        ("m2", None, [], "prod", [], False),
+        ("new", "etcd-cluster", ["new", "m1"], "etcd-cluster", ["m0", "m1"], True),
+        ("new", "etcd-cluster", ["new", "m0"], "etcd-cluster", ["m0"], True),
+        ("new", "etcd-cluster", ["new", "m0", "m1"], "etcd-cluster", ["m0", "m1"], False),
     ],
 )
 async def test_only_a_member_that_was_configured_for_the_cluster_is_considered(
-    host: str, token: str | None, is_refused: bool
+    host, token, hosts, own_token, own_hosts, is_refused
 ) -> None:
     """An applicant that is considered fails at the next check, because it names another cluster ID."""
 
@@ -93,6 +97,13 @@ async def test_only_a_member_that_was_configured_for_the_cluster_is_considered(
 
     replica: Any = SimpleNamespace(applier=SimpleNamespace(headers=SimpleNamespace(cluster_id=8)))
     cluster: Any = SimpleNamespace(members=THREE_VOTERS, deciding=trio.Lock())
-    request = {"name": "a", "peerURLs": [f"http://{host}:2380"], "clusterID": 9, "size": 3, "token": token}
-    admissions = Admissions(replica, cluster, True, "prod", is_configured)
+    request = {
+        "name": "a",
+        "peerURLs": [f"http://{host}:2380"],
+        "clusterID": 9,
+        "size": 3,
+        "token": token,
+        "hosts": hosts,
+    }
+    admissions = Admissions(replica, cluster, True, own_token, is_configured, own_hosts)
     assert (await admissions.handle(None, json.dumps(request).encode()))[0] == (403 if is_refused else 409)

@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from dualmode.member.unattended.reports import LogEnd, Report, State
+from dualmode.member.unattended.reports import Report, State
 from dualmode.peer.member import Member
+from dualmode.raft.log_end import LogEnd
 
 
 def members(count: int) -> tuple[Member, ...]:

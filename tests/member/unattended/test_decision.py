@@ -9,6 +9,7 @@ import pytest
 
 from dualmode.member.unattended.decision import (
     Abandon,
+    Circumstances,
     Found,
     Join,
     Start,
@@ -17,10 +18,11 @@ from dualmode.member.unattended.decision import (
     has_quorum,
     is_beyond_size,
     is_outvoted,
-    with_waiver,
 )
-from dualmode.member.unattended.reports import Forcing, LogEnd, Pair, Phase, Report, State, Survey
+from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.member.unattended.vote_floor import VoteFloor
+from dualmode.peer.epoch import Epoch, restored_epoch
+from dualmode.raft.log_end import LogEnd
 from dualmode.urls import Url
 from tests.member.unattended.reports import empty_report, members, restarting_report, running_report
 
@@ -124,7 +126,7 @@ def test_a_restarting_member_starts_once_enough_peers_have_reported(
 
     The helpers take a member number and a voter count. `VoteFloor` is the peers' latest term and log position.
     """
-    assert decide(own_report, Survey(others)) == Start(VoteFloor(2, LogEnd(2, 50)))
+    assert decide(own_report, Survey(others)).floor == VoteFloor(2, LogEnd(2, 50))
 
 
 def test_the_vote_floor_has_the_latest_term_and_log_that_any_peer_reports() -> None:
@@ -132,7 +134,7 @@ def test_the_vote_floor_has_the_latest_term_and_log_that_any_peer_reports() -> N
     survey = Survey(
         (running_report(1, term=5, log_end=LogEnd(2, 90)), running_report(2, term=3, log_end=LogEnd(3, 60)))
     )
-    assert decide(restarting_report(0), survey) == Start(VoteFloor(5, LogEnd(3, 60)))
+    assert decide(restarting_report(0), survey).floor == VoteFloor(5, LogEnd(3, 60))
 
 
 @pytest.mark.parametrize(("voters", "last_index"), [(2, 60), (3, 50)])
@@ -146,15 +148,15 @@ def test_a_learners_log_raises_the_minimum_log_for_a_vote_only_if_it_may_be_the_
     listed = (*members(voters), replace(members(voters + 1)[-1], is_learner=True))
     others = [restarting_report(number, members=listed) for number in range(1, voters)]
     learner = restarting_report(voters, members=listed, log_end=LogEnd(2, 60))
-    assert decide(restarting_report(0, members=listed), Survey((*others, learner))) == Start(
-        VoteFloor(2, LogEnd(2, last_index))
+    assert decide(restarting_report(0, members=listed), Survey((*others, learner))).floor == VoteFloor(
+        2, LogEnd(2, last_index)
     )
 
 
 def test_the_vote_floor_ignores_entries_that_only_a_learner_kept_in_a_power_failure() -> None:
     """The vote floor is the term and log position below which a restarted member takes no part in elections."""
     survey = Survey((restarting_report(1), restarting_report(2, term=3, log_end=LogEnd(2, 51), is_only_learner=True)))
-    assert decide(restarting_report(0), survey) == Start(VoteFloor(3, LogEnd(2, 50)))
+    assert decide(restarting_report(0), survey).floor == VoteFloor(3, LogEnd(2, 50))
 
 
 def test_a_member_starts_without_enough_peer_reports_once_the_wait_is_waived() -> None:
@@ -177,14 +179,20 @@ def test_a_majority_does_not_revive_its_cluster_beside_another_one(survey: Surve
     decision = decide(restarting_report(0, has_waived=True), survey)
     assert isinstance(decision, Wait)
     assert "belongs to another one" in decision.reason
-    assert not with_waiver(restarting_report(0), survey, is_told=True).has_waived
 
 
-def test_a_member_passes_on_a_waiver_only_if_that_ends_its_own_wait() -> None:
-    own, peer = restarting_report(0), restarting_report(1)
-    assert with_waiver(own, Survey((peer,)), is_told=True).has_waived
-    assert not with_waiver(own, Survey((peer,)), is_told=False).has_waived
-    assert not with_waiver(own, Survey((peer, running_report(0, run="twin"))), is_told=True).has_waived
+@pytest.mark.parametrize(
+    ("others", "lacks_witnesses", "needs_election"),
+    [
+        ((restarting_report(1),), True, True),
+        ((running_report(1, has_leader=True),), True, False),
+        ((), True, False),
+        ((restarting_report(1), restarting_report(2)), False, True),
+    ],
+)
+def test_an_intact_member_starts_after_the_timeout_whoever_has_responded(others, lacks_witnesses, needs_election):
+    decision = decide(restarting_report(0), Survey(others), Circumstances(has_timed_out=True))
+    assert decision == Start(VoteFloor(2, LogEnd(2, 50)), lacks_witnesses, needs_election)
 
 
 def test_a_member_rejoins_its_running_cluster_although_it_sees_another_one() -> None:
@@ -203,7 +211,7 @@ def test_a_member_rejoins_its_running_cluster_although_it_sees_another_one() -> 
 def test_claims_about_another_data_directory_leave_a_healthy_member_alone(claims: dict) -> None:
     """m2 is left over from a lost cluster, whose IDs the restored one shares."""
     survey = Survey((restarting_report(1), restarting_report(2, **claims)))
-    assert decide(restarting_report(0), survey) == Start(VoteFloor(2, LogEnd(2, 50)))
+    assert decide(restarting_report(0), survey).floor == VoteFloor(2, LogEnd(2, 50))
 
 
 @pytest.mark.parametrize(
@@ -291,8 +299,15 @@ def test_peers_have_a_quorum_if_one_leads_or_a_majority_of_voters_is_running(
 def test_a_report_round_trips_through_json() -> None:
     report = running_report(0, is_leader=True, removed=frozenset({2**63 + 1}), reached={2: 7}, token="t", backups="b")
     flags = {"has_waived": True, "has_lost_log_end": True, "is_forcing": True, "has_force_flag": True}
-    report = replace(report, hosts=("h:1",), callers=("http://c:1",), absent=frozenset({3}), **flags)
-    report = replace(report, pair=Pair(Phase.OFFERED, 2, 3, 4, 5), forcing=Forcing(frozenset({6}), LogEnd(7, 8)))
+    report = replace(
+        report, hosts=("h:1",), callers=("http://c:1",), sized_names=frozenset({"m0"}), has_leader=True, **flags
+    )
+    report = replace(
+        report,
+        epoch=Epoch("a", LogEnd(7, 8), restored_epoch(1, 2, 3), 5, frozenset({6})),
+        committed=LogEnd(2, 9),
+        term_starts=(LogEnd(2, 4),),
+    )
     assert Report.from_json(json.loads(json.dumps(report.to_json()))) == report
 
 

@@ -9,9 +9,9 @@ from dualmode.member.replica.open_member import Bootstrap, JoinedCluster, open_m
 from dualmode.member.state.cluster.conf_changes import promote_change
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.unattended.reporter import starting_report
-from dualmode.member.unattended.reports import LogEnd
 from dualmode.peer.data_dir_identity import KnownDataDirs
 from dualmode.raft import Entry, EntryType
+from dualmode.raft.log_end import LogEnd
 from tests.member.unattended.reports import empty_report, members
 
 

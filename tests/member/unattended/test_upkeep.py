@@ -53,11 +53,19 @@ def test_an_absent_learner_is_removed_after_a_delay(absent_seconds: float, expec
 def test_a_healthy_surplus_member_is_removed_only_if_the_others_are_healthy_voters(
     is_learner: bool, absent: dict[int, float], expected: Removal | None
 ) -> None:
-    """m0 has joined m1, m2 and m3, for example because m1 has failed permanently."""
+    """Four members have all been restarted with the size 3."""
     first, *rest = members(4)
     listed = (replace(first, is_learner=is_learner), *rest)
     *others, own = (running_report(number, members=listed) for number in range(4) if number + 1 not in absent)
     assert next_change(own, Survey(tuple(others)), absent) == expected
+
+
+@pytest.mark.parametrize("absent", [{}, {4: 99.0}])
+def test_a_newcomer_makes_no_member_surplus(absent):
+    """m0, whose size is 4, has joined m1, m2 and m3, which still have the size 3."""
+    sized = {"size": 3, "sized_names": frozenset({"m1", "m2", "m3"})}
+    own, *others = (running_report(number, 4, **sized) for number in (1, 2, 3) if number + 1 not in absent)
+    assert next_change(own, Survey((*others, running_report(0, 4))), absent) is None
 
 
 def test_members_that_swapped_addresses_are_updated_without_sharing_one() -> None:

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from dualmode.member.unattended.reports import LogEnd
 from dualmode.member.unattended.vote_floor import VoteFloor
 from dualmode.raft import Message, MessageType
+from dualmode.raft.log_end import LogEnd
 
 
 @pytest.mark.parametrize(

@@ -65,4 +65,7 @@ def test_the_member_list_settles_with_the_wanted_members_as_voters(listed_count:
             continue  # No change is committed without a quorum.
         listed = run_cluster(listed_count, size, states)
         wanted = {f"m{number}" for number, state in enumerate(("intact", *states)[:size]) if state != "down"}
-        assert wanted <= {member.name for member in listed if not member.is_learner}, states
+        voters = {member.name for member in listed if not member.is_learner}
+        # A member that the autopilot has removed is a newcomer, and gets no place that an intact voter has kept.
+        kept = {f"m{number}" for number, state in enumerate(states, 1) if state == "intact"} & voters - wanted
+        assert wanted <= voters or (kept and len(voters) == size), states

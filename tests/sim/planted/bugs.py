@@ -16,7 +16,6 @@ from tests.sim.planted.planting import Bug
 _REPLICA: Final = "member/replica/replica.py"
 _LOG_WRITER: Final = "member/replica/log_writer.py"
 _DECISION: Final = "member/unattended/decision.py"
-_PAIRING: Final = "member/unattended/pairing.py"
 _LEASE_SERVICE: Final = "member/lease/service.py"
 
 _RARE: Final = "more than 1,000 seeds did not expose it"
@@ -484,7 +483,7 @@ FORMER_BUGS: Final = (
         mode="program",
         also=(
             ("member/unattended/surveyor.py", "if _is_foreign(report, own):", "if False:"),
-            ("member/cluster/admission.py", "if applicant.token == self._token or", "if True or"),
+            ("member/cluster/admission.py", "if has_token or", "if True or"),
         ),
     ),
     Bug(
@@ -497,8 +496,8 @@ FORMER_BUGS: Final = (
     Bug(
         "two-intact-members-stay-down",
         _DECISION,
-        "if any(vouches_for(witness, own, members) for witness in witnesses):",
-        "if False:",
+        "if missing and not has_waited:",
+        "if missing:",
         mode="program",
     ),
     Bug(
@@ -514,21 +513,20 @@ FORMER_BUGS: Final = (
         "if report.log_end > own.log_end or ",
         "if ",
         mode="program",
-        also=((_DECISION, "and own.log_end > accepted", "and False"),),
+        also=((_DECISION, "if own.log_end > fork:", "if False:"),),
     ),
     Bug(
         "only-the-forced-member-protects-a-longer-log",
-        "member/unattended/evidence.py",
-        "if self._forcing is None:",
-        "if False:",
+        "member/unattended/reports.py",
+        "missed.fork if missed and not",
+        "missed.fork if missed and missed.member_id == self.member_id and not",
         mode="program",
-        missed="no seed loses the record of a forcing before a member with a longer log returns",
     ),
     Bug(
         "second-forcing-forgets-the-first",
         "member/unattended/forcing.py",
-        "log_end, own.forcing, secrets",
-        "log_end, None, secrets",
+        "accepted), own.epoch,",
+        "accepted), None,",
         mode="program",
     ),
     Bug(
@@ -539,19 +537,18 @@ FORMER_BUGS: Final = (
         mode="program",
     ),
     Bug(
-        "pair-does-not-ignore-the-absent-member",
-        "member/unattended/evidence.py",
-        "message.sender != self._ignored_id and ",
-        "",
+        "forked-member-catches-up-forever",
+        "member/replica/term_starts.py",
+        "return any(0 < entry.term",
+        "return False and any(0 < entry.term",
         mode="program",
     ),
     Bug(
-        "pair-is-offered-below-the-vote-floor",
-        _PAIRING,
-        " and has_caught_up else",
-        " else",
+        "forced-survivor-cannot-restart",
+        "member/unattended/supervisor.py",
+        " or (epoch is not None and not epoch.is_restore)",
+        "",
         mode="program",
-        missed=_RARE,
     ),
 )
 

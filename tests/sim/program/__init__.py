@@ -14,11 +14,9 @@
     namespace.py     the test's own mapping of a namespace's keys
     certificates.py  the common names of the proxy's clients
     thresholds.py    small values for the size thresholds of the proxy and the client
-    pairs.py         the invariant of two members that vouch for each other
     witnesses.py     the invariants of a member that returns with its data
     connections.py   the check that an idle proxy closes its additional connections
     liveness.py      the checks that the cluster recovers
-    waits.py         the check that a quorum needs no operator
     healthy.py       the healthy phase, in which nothing may fail
     run.py           the phases of a run
     reach.py         the share of dualmode's functions that the runs enter

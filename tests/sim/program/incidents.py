@@ -1,7 +1,7 @@
 """Outages and operators' mistakes, each of which strikes a whole cluster after its applications have finished.
 
 Some lose acknowledged writes, as they would in etcd, so each checks its own keys instead of the history. The operator
-steps in only where etcd would need that too, or to get past an expected failure.
+steps in only where etcd would need that too.
 """
 
 from __future__ import annotations
@@ -12,19 +12,18 @@ from typing import Final
 import httpx
 import trio
 
-from tests.sim.expected_failures import ExpectedFailure
 from tests.sim.program.faults import Faults
-from tests.sim.program.liveness import QUORUM_SECONDS, check_quorum_serves, keep_trying, why_not_served
+from tests.sim.program.liveness import QUORUM_SECONDS, check_quorum_serves, keep_trying
 from tests.sim.program.procedures import FORCE, Operator, log_end
 from tests.sim.program.system.disks import Volume
 from tests.sim.program.system.network import Host
-from tests.sim.program.waits import check_serves_unaided, waits_for_witnesses
 from tests.sim.program.world import Machine, World, until
 from tests.sim.trace import Violation
 
 #: How long the operator watches a state that must not change.
 _OBSERVATION_SECONDS: Final = 15.0
-_SLOW_LATENCY_SECONDS: Final = 0.04
+#: The wait for witnesses, and some elections. A supervisor's delay and a connection attempt each add up to 2 s.
+_BLACKOUT_SECONDS: Final = 15.0
 _BACKUP_JOBS: Final = 3
 _BACKUP_ROUNDS: Final = 3
 
@@ -39,20 +38,16 @@ class Incidents:
         self._rng = world.plan.fork("incident")
         self._members = self._rng.sample(world.members, world.size)
         self._quorum_size = world.size // 2 + 1
-        self._is_cluster_lost = False
 
-    async def run(self) -> bool:
-        """Run the incident, and wait until the cluster is whole. Return False if an expected failure destroyed it."""
+    async def run(self) -> None:
+        """Run the incident, and wait until the cluster is whole."""
         world = self._world
         world.trace.note("incident", world.plan.incident)
         with world.disturbed():
             await getattr(self, f"_{world.plan.incident}")()
-            if self._is_cluster_lost:
-                return False
             self._faults.repair_all()
             _start(world.members)
             await self._operator.wait_until_whole()
-        return True
 
     async def _write(self, machine: Machine, key: str, times: int = 1) -> None:
         async with self._world.client(machine.url, timeout=1) as client:
@@ -64,15 +59,10 @@ class Incidents:
             found = await keep_trying(f"{machine.name} serves no read", QUORUM_SECONDS, lambda: client.get(key))
         return found is not None
 
-    async def _member_names(self, machine: Machine) -> set[str]:
-        async with self._world.client(machine.url, timeout=1) as client:
-            members = await keep_trying(f"{machine.name} lists no members", QUORUM_SECONDS, client.members)
-        return {one.name for one in members}
-
     async def _force(self, survivor: Machine) -> None:
         """Force a new cluster on a stopped member, and remove the flag for its next start."""
         self._operator.allow_new_ids([one for one in self._members if one is not survivor])
-        self._world.pairs.excuse_all()
+        self._world.excuse_all()
         survivor.flags.append(FORCE)
         _start([survivor])
         await check_quorum_serves(self._world, [survivor])
@@ -86,7 +76,7 @@ class Incidents:
         await self._write(self._members[-1], "last")
         _cut_power(self._members)
         _start(quorum)
-        await check_serves_unaided(self._world, quorum)
+        await check_quorum_serves(self._world, quorum, _BLACKOUT_SECONDS)
         if not await self._has(quorum[0], "last"):
             raise Violation("a power cut has lost an acknowledged write")
 
@@ -102,36 +92,59 @@ class Incidents:
             await machine.retire()
         self._faults.repair_all()
         quorum = self._members[: self._quorum_size]
-        await check_serves_unaided(world, quorum, if_ignored=ExpectedFailure.READY_MEMBER_COUNTS_AS_ABSENT)
+        await check_quorum_serves(world, quorum)
 
     async def _fork_log(self) -> None:
         """Roll a volume back while the other holders of its last writes are down, and continue without those writes.
 
-        A holder that returns must be repaired or say what is wrong.
+        A holder that returns must keep its data and say so, whether it first meets its peers' reports, appends or
+        snapshots, and whether or not the lost writes were made in a term that the others have forgotten.
         """
         world, quorum, holders = self._world, self._members[: self._quorum_size], self._members[self._quorum_size :]
         rolled_back, *lagging = quorum
-        self._operator.allow_new_ids([rolled_back, *holders])
-        world.pairs.excuse_all()
-        _cut_power(lagging)
+        self._operator.allow_new_ids(holders)
+        world.excuse_all()
         await self._write(rolled_back, "kept")
-        copy = rolled_back.volume.files.after_kill().after_power_cut()
+        _cut_power(lagging)
+        await trio.sleep(self._rng.choice((0.1, 5)))
+        copy = rolled_back.volume.files.after_kill()
+        if self._rng.random() < 0.5:
+            _cut_power([rolled_back])
+            _start([rolled_back])
         await self._write(holders[0], "lost", times=15)
-        _cut_power(self._members)
+        absence = self._rng.choice(("down", "down", "cut off"))
+        for holder in holders if absence == "cut off" else ():
+            self._faults.isolate(holder)
+        _cut_power(self._members if absence == "down" else quorum)
         rolled_back.volume.mount(copy)
         _start(quorum)
-        await check_serves_unaided(world, quorum)
-        await self._write(rolled_back, "new", times=20)
-        # The holder may reject one append per round trip, which would take minutes to simulate on a fast network.
-        world.network.latency_seconds = _SLOW_LATENCY_SECONDS
-        _start([holder := holders[0]])
-        if await until(lambda: holder.is_ready, _OBSERVATION_SECONDS):
-            if await self._has(holder, "lost") or not await self._has(holder, "new"):
-                raise Violation(f"{holder.name} serves another history than its cluster")
-        elif "catching up" in await _readiness_of(holder):
-            world.trace.note(ExpectedFailure.FORKED_MEMBER_CATCHES_UP_FOREVER, holder.name)
-        _destroy(holders)
-        world.network.latency_seconds = world.plan.latency_seconds
+        await check_quorum_serves(world, quorum)
+        await self._write(rolled_back, "new", times=self._rng.choice((1, 20, 80)))
+        self._faults.repair_all()
+        for _ in range(2):
+            _start(holders)
+            await trio.sleep(_OBSERVATION_SECONDS)
+            for holder in holders:
+                await self._check_keeps_lost_writes(holder)
+            if not await self._has(rolled_back, "new") or await self._has(rolled_back, "lost"):
+                raise Violation("a member with another log has changed the cluster's data")
+            _cut_power(holders)
+        _cut_power(quorum)
+        if log_end(holders[0])[0] >= log_end(rolled_back)[0]:
+            raise Violation(f"{holders[0].name} has taken over the cluster's log")
+        _start(quorum)
+        await self._join_anyway(holders)
+
+    async def _check_keeps_lost_writes(self, machine: Machine) -> None:
+        reason, metrics = [await _get(machine, path) for path in ("/readyz", "/metrics")]
+        if "snapshot export" not in reason or "\ndualmode_member_has_lost_writes 1" not in metrics:
+            raise Violation(f"{machine.name} has writes that its cluster lacks, but says: {reason}")
+
+    async def _join_anyway(self, machines: Sequence[Machine]) -> None:
+        _start(machines)
+        for machine in machines:
+            await until(lambda machine=machine: "join-anyway" in machine.wait_reason, _OBSERVATION_SECONDS)
+            machine.create_file("join-anyway")
 
     # --- Forcing ------------------------------------------------------------------------------------------------
 
@@ -143,10 +156,56 @@ class Incidents:
         await self._force(survivor)
         await survivor.retire()
         _start([survivor])
-        if (problem := await why_not_served(self._world, [survivor])) is not None:
-            if not waits_for_witnesses(survivor):
-                raise Violation(problem)
-            self._world.trace.note(ExpectedFailure.FORCED_SURVIVOR_CANNOT_RESTART, survivor.name)
+        await check_quorum_serves(self._world, [survivor])
+
+    async def _force_beside_quorum(self) -> None:
+        """Force a member that is only cut off. The others must stop when they see it, and resume once it is emptied."""
+        wrong, *others = self._members
+        _cut_power([wrong])
+        self._faults.isolate(wrong)
+        await self._write(others[0], "last", times=3)
+        await self._force(wrong)
+        self._operator.allow_new_ids([wrong])
+        self._faults.repair_all()
+        await trio.sleep(_OBSERVATION_SECONDS)
+        for machine in others:
+            await self._check_keeps_lost_writes(machine)
+        _cut_power(self._members if self._rng.random() < 0.5 else [wrong])
+        _start(others)
+        await trio.sleep(_OBSERVATION_SECONDS)
+        for machine in others:
+            if f"no response from {wrong.name}, where" not in await _get(machine, "/readyz"):
+                raise Violation(f"{machine.name} revives the old cluster as soon as the forced one is down")
+        wrong.erase()
+        _start([wrong])
+        if not await self._has(others[0], "last"):
+            raise Violation("the old cluster has resumed without its last write")
+
+    async def _reattach_original(self) -> None:
+        """Force an older copy of a volume. Its original, which has the same IDs, returns while the others are away."""
+        forced, *others = self._members
+        copy = forced.volume.files.after_kill()
+        await self._write(forced, "newer", times=3)
+        _cut_power(self._members)
+        _destroy(others)
+        original, kept = forced.volume.files, log_end(forced)
+        forced.volume.mount(copy)
+        await self._force(forced)
+        _start(others)
+        await self._operator.wait_until_whole()
+        _cut_power([forced])
+        await self._write(others[0], "later", times=self._rng.choice((1, 80)))
+        forced.volume.mount(original)
+        self._faults.isolate(forced)
+        _start([forced])
+        await trio.sleep(self._rng.choice((0, _OBSERVATION_SECONDS, _OBSERVATION_SECONDS)))
+        self._faults.repair_all()
+        await trio.sleep(_OBSERVATION_SECONDS)
+        await self._check_keeps_lost_writes(forced)
+        if log_end(forced) != kept:
+            raise Violation(f"the log of {forced.name} has changed")
+        self._operator.allow_new_ids([forced])
+        await self._join_anyway([forced])
 
     async def _force_wrong_member(self) -> None:
         """Force a member that lags, once or twice. One that returns with later writes must keep them until told."""
@@ -184,37 +243,25 @@ class Incidents:
             own = (f"--name={machine.name}", f"--initial-advertise-peer-urls={machine.peer_url}")
             flags = (f"--data-dir={machine.data_dir}", *own, *world.membership_flags(world.members))
             await self._command("backup", "restore", world.backups, *flags)
-        _start(others)
+        _start(others if self._rng.random() < 0.7 else self._members)
         await self._write(others[0], "restored")
         _start([forced])
-        if not await until(lambda: forced.is_ready, _OBSERVATION_SECONDS):  # It may refuse the flag.
-            _cut_power([forced])
-            forced.flags.remove(FORCE)
-        elif await self._member_names(forced) == {forced.name}:
-            world.trace.note(ExpectedFailure.LEFTOVER_FORCE_FLAG_FIRES, forced.name)
-            self._is_cluster_lost = True
-        elif not await self._has(forced, "restored"):
+        if not await self._has(forced, "restored"):
             raise Violation(f"{forced.name} serves without a write of the restored cluster")
 
     # --- Other clusters and jobs --------------------------------------------------------------------------------
 
     async def _list_wrong_host(self) -> None:
         """Set up a second cluster, whose list of hosts names a member of this one by mistake."""
-        world, names = self._world, {one.name for one in self._members}
+        world = self._world
         prefix, has_own_token = self._rng.choice(("dev", "dev", "dev", "test")), self._rng.random() < 0.2
-        strangers = [world.add_member(f"{prefix}{number + 1}") for number in range(world.size)]
+        strangers = [world.add_member(f"{prefix}{number + 1}") for number in range(self._rng.choice((3, 5)))]
         for machine in strangers:
             machine.flags = world.membership_flags([*strangers[:-1], self._members[0]])
             machine.flags += ["--initial-cluster-token=other"] * has_own_token
         _start(strangers)
         if await until(lambda: any(one.is_ready for one in strangers), _OBSERVATION_SECONDS):
-            admitted = next(one for one in strangers if one.is_ready)
-            if has_own_token or admitted.name > min(names):
-                raise Violation(f"{admitted.name} serves, although no member of the cluster lists its host")
-            if await until(lambda: any(one.wait_reason for one in self._members), _OBSERVATION_SECONDS):
-                world.trace.note(ExpectedFailure.WRONG_HOST_EVICTS_MEMBERS, admitted.name)
-                self._is_cluster_lost = True
-                return
+            raise Violation("a stranger serves, although no member of the cluster lists its host")
         await self._operator.wait_until_whole()
         _cut_power(strangers)
 
@@ -231,14 +278,11 @@ class Incidents:
             async with trio.open_nursery() as nursery:
                 for host in hosts:
                     nursery.start_soon(take, host)
-                    await trio.sleep(0.2)
+                    await trio.sleep(self._rng.choice((0, 0.2, 1)))
                     await self._write(self._members[0], "busy", times=3)
         statuses.append(await world.run_command("backup", "restore", world.backups, f"--data-dir={world.scratch}/new"))
         if any(statuses):
-            errors = world.standard_error.getvalue()
-            if "unclear which is the newest backup" not in errors:
-                raise Violation(f"the backups and their restore exit with {statuses}: {errors}")
-            world.trace.note(ExpectedFailure.SIMULTANEOUS_BACKUPS_DISAGREE)
+            raise Violation(f"the backups and their restore exit with {statuses}: {world.standard_error.getvalue()}")
 
     async def _command(self, *arguments: str) -> None:
         if await self._world.run_command(*arguments):
@@ -262,10 +306,10 @@ def _destroy(machines: Sequence[Machine]) -> None:
         machine.erase()
 
 
-async def _readiness_of(machine: Machine) -> str:
-    """Return a member's /readyz page. Raises Violation if it does not respond."""
+async def _get(machine: Machine, path: str) -> str:
+    """Return a page of a member's metrics listener. Raises Violation if it does not respond."""
     async with httpx.AsyncClient(verify=False, trust_env=False) as http:
         try:
-            return (await http.get(f"http://{machine.name}:2381/readyz")).text
+            return (await http.get(f"http://{machine.name}:2381{path}")).text
         except httpx.TransportError as error:
             raise Violation(f"{machine.name} neither serves nor says why: {error!r}") from None

@@ -38,14 +38,8 @@ async def keep_trying(what: str, limit_seconds: float, attempt: Callable[[], Awa
     raise Violation(f"no recovery: {what} within {limit_seconds:g} s: {last!r}")
 
 
-async def check_quorum_serves(world: World, quorum: Sequence[Machine]) -> None:
+async def check_quorum_serves(world: World, quorum: Sequence[Machine], limit_seconds: float = QUORUM_SECONDS) -> None:
     """Raise Violation unless a write, a keep-alive and a watch succeed in time at one of these members."""
-    if (problem := await why_not_served(world, quorum)) is not None:
-        raise Violation(problem)
-
-
-async def why_not_served(world: World, quorum: Sequence[Machine]) -> str | None:
-    """Return None as soon as one of these members serves, or a description of their errors when the time is up."""
     failures: dict[str, str] = {}
     names = " ".join(one.name for one in quorum)
     world.trace.note("liveness", names)
@@ -66,12 +60,12 @@ async def why_not_served(world: World, quorum: Sequence[Machine]) -> str | None:
                 failures[machine.name] = machine.wait_reason or repr(error)
             await trio.sleep(0.5)
 
-    with trio.move_on_after(QUORUM_SECONDS):
+    with trio.move_on_after(limit_seconds):
         async with trio.open_nursery() as nursery:
             for machine in quorum:
                 nursery.start_soon(try_at, machine)
-        return None
-    return f"no recovery: the quorum {names} does not serve within {QUORUM_SECONDS:g} s: {failures}"
+        return
+    raise Violation(f"no recovery: the quorum {names} does not serve within {limit_seconds:g} s: {failures}")
 
 
 async def read_whole_cluster(world: World) -> tuple[dict[str, int], list[Any]]:

@@ -31,7 +31,6 @@ from tests.sim.program.liveness import (
     read_whole_cluster,
 )
 from tests.sim.program.system.kernel import KERNEL
-from tests.sim.program.waits import check_serves_unaided
 from tests.sim.program.world import MOST_MEMBERS, PASSWORD, Machine, World, until
 from tests.sim.trace import Violation
 
@@ -46,8 +45,8 @@ _FIRST_DIGIT: Final = re.compile(rb'(?<=": )\d|(?<=":)\d')
 _OBSERVATION_SECONDS: Final = 10.0
 #: Usually long enough for two members to elect a leader.
 _ELECTION_SECONDS: Final = 3.0
-#: Long enough for two members to pair up without one that is cut off.
-_ISOLATION_SECONDS: Final = 40.0
+_OUTAGES_SECONDS: Final = (0.5, 5.0, 25.0)
+_NEEDS_WITNESSES: Final = "--cluster-witness-timeout=0"
 
 
 class Operator:
@@ -139,7 +138,7 @@ class Operator:
                 machine.is_wanted = False
                 machine.crash(is_power_cut=False)
             self._ids.clear()
-            world.pairs.excuse_all()
+            world.excuse_all()
             await (self._start_from_backup(history) if self._backed_up else self._start_afresh())
             if world.proxy is not None and self._plan.proxy_command[0] == "proxy":
                 world.proxy.terminate()  # Only `grpc-proxy start` switches to another cluster without a restart.
@@ -150,7 +149,9 @@ class Operator:
         with self._world.disturbed():
             await getattr(self, f"_{procedure}")()
             await self.wait_until_whole()
-        self._world.pairs.excused.clear()
+        self._world.excused.clear()
+        for machine in self._world.members:
+            machine.flags = [flag for flag in machine.flags if flag != _NEEDS_WITNESSES]
 
     async def wait_until_whole(self) -> list[Any]:
         """Return each member's list of all keys. Raises Violation if a member was replaced without a cause."""
@@ -174,10 +175,6 @@ class Operator:
         if not self.is_calm:
             self._faults.begin()
 
-    async def _wait_for_pair(self, absent: Machine, limit_seconds: float) -> None:
-        others = [one.name for one in self._world.members if one is not absent]
-        await until(lambda: self._world.pairs.are_paired(others), limit_seconds)
-
     def _start(self, machines: list[Machine], *flags: str) -> None:
         for machine in machines:
             machine.flags, machine.is_wanted = [*self._world.membership_flags(machines), *flags], True
@@ -186,7 +183,7 @@ class Operator:
         """Return a member that may get a new ID."""
         victim = self._rng.choice(self._world.members)
         self.allow_new_ids([victim])
-        self._world.pairs.excused.add(victim.name)
+        self._world.excused.add(victim.name)
         return victim
 
     # --- Membership ---------------------------------------------------------------------------------------------
@@ -239,21 +236,21 @@ class Operator:
             await self._restart(machine)
 
     async def _restart_degraded(self) -> None:
-        """Restart a member while another has long been down. The rest must serve without an operator."""
+        """Restart a member while another is down. The rest must serve without an operator."""
         if self._world.size < 3:
             return
         await self._suspend_faults()
         absent, *others = self._rng.sample(self._world.members, self._world.size)
         absent.is_wanted = False
         absent.crash(is_power_cut=self._rng.random() < 0.5)
-        await self._wait_for_pair(absent, _OBSERVATION_SECONDS)
+        await trio.sleep(self._rng.choice(_OUTAGES_SECONDS))
         await self._restart(others[0])
         await check_quorum_serves(self._world, others)
         absent.is_wanted = True
         self._resume_faults()
 
     async def _alternate_outages(self) -> None:
-        """Lose one member for long enough that the others pair up, and then another just as the first returns."""
+        """Lose one member, and then another just as the first returns."""
         if self._world.size < 3:
             return
         await self._suspend_faults()
@@ -263,12 +260,12 @@ class Operator:
         else:
             first.is_wanted = False
             first.crash(is_power_cut=False)
-        await self._wait_for_pair(first, _ISOLATION_SECONDS if first.is_wanted else _OBSERVATION_SECONDS)
+        await trio.sleep(self._rng.choice(_OUTAGES_SECONDS))
         self._faults.repair_all()
         first.is_wanted = True
         second.is_wanted = False
         second.crash(is_power_cut=False)
-        await check_serves_unaided(self._world, [one for one in self._world.members if one is not second])
+        await check_quorum_serves(self._world, [one for one in self._world.members if one is not second])
         second.is_wanted = True
         self._resume_faults()
 
@@ -282,7 +279,7 @@ class Operator:
         world = self._world
         before, world.size = world.size, 3 if world.size != 3 else MOST_MEMBERS
         added, surplus = world.all_members[before : world.size], world.all_members[world.size : before]
-        world.pairs.excused.update(one.name for one in surplus)  # They are stopped for good, so they are no witnesses.
+        world.excused.update(one.name for one in surplus)  # They are stopped for good, so they are no witnesses.
         if not self._plan.is_unattended:
             for machine in added:
                 await self._add(machine)
@@ -348,6 +345,10 @@ class Operator:
                 machine.crash(is_power_cut=True)
         victim.crash(is_power_cut=True)
         victim.volume.mount(copy)
+        if (
+            self._plan.faults or self._plan.aimed_faults
+        ):  # A fault could keep a witness away for longer than the default.
+            victim.flags.append(_NEEDS_WITNESSES)
 
     async def _forget_last_writes(self) -> None:
         """Roll a volume back by writes that only one other member has, and keep that member out of Raft for a while.
@@ -373,9 +374,10 @@ class Operator:
             await keep_trying("two members do not serve", QUORUM_SECONDS, write)
         victim.crash(is_power_cut=False)
         victim.volume.mount(self._rng.choice(copies))
+        victim.flags.append(_NEEDS_WITNESSES)
         self._faults.repair_all()
         self._faults.separate(holder, lagging)
-        await self._keep_down(holder, _ELECTION_SECONDS)
+        await self._keep_down(holder, 3 * _ELECTION_SECONDS)
         await trio.sleep(2 * _ELECTION_SECONDS)
         await self._keep_down(holder, 2 * _ELECTION_SECONDS)
         self._faults.repair_all()
@@ -428,7 +430,7 @@ class Operator:
             self._faults.isolate(self._rng.choice(world.members))
         await self._cut_all_power()
         self._faults.repair_all()
-        world.pairs.excuse_all()
+        world.excuse_all()
         *others, survivor = sorted(world.members, key=log_end)
         second = others[0] if self._plan.is_unattended and world.size == 3 and self._rng.random() < 0.7 else None
         for machine in others:
@@ -499,7 +501,7 @@ class Operator:
         was_cut, world.on_paused_entry = world.on_paused_entry is not cut, lambda _: None
         if was_cut:
             await until(lambda: member.process is None)
-            world.pairs.excuse_all()  # Entries that were committed but not yet applied are lost.
+            world.excuse_all()  # Entries that were committed but not yet applied are lost.
             directory = member.volume.files.directory(parent)
             directory.names["wal"] = directory.disk["wal"] = older_log
             member.flags.append(FORCE)

@@ -16,12 +16,12 @@ from tests.sim.program.faults import Faults
 from tests.sim.program.healthy import check_healthy
 from tests.sim.program.history import SETTLING_SECONDS, History
 from tests.sim.program.incidents import Incidents
+from tests.sim.program.liveness import check_quorum_serves
 from tests.sim.program.plan import make_plan
 from tests.sim.program.procedures import Operator
 from tests.sim.program.system.install import seed_system
 from tests.sim.program.system.kernel import KERNEL
 from tests.sim.program.thresholds import shrunk_for
-from tests.sim.program.waits import check_serves_unaided
 from tests.sim.program.whole_api import observed, use_whole_api
 from tests.sim.program.witnesses import Witnesses
 from tests.sim.program.world import World, spawn, until
@@ -42,7 +42,6 @@ def simulate(seed: int, changes: dict[str, Any], echo: Callable[[str], None] | N
         with (
             shrunk_for(plan),
             world.pausing_entries(),
-            world.pairs.observed(),
             Witnesses(world).observed(),
             redirect_stderr(world.standard_error),
         ):
@@ -70,8 +69,8 @@ async def _run(world: World) -> None:
             await operator.form_cluster(faults)
             if await operator.replace_cluster(await _use(world, operator, faults)):
                 await _use(world, operator, None)
-            if world.plan.incident and not await Incidents(world, operator, faults).run():
-                return
+            if world.plan.incident:
+                await Incidents(world, operator, faults).run()
             await check_healthy(world)
         await connections.check_idle()
 
@@ -114,5 +113,5 @@ async def _disturb(world: World, operator: Operator, faults: Faults) -> None:
         if (world.plan.faults or world.plan.aimed_faults) and (quorum := operator.choose_quorum()):
             with world.disturbed():
                 faults.repair(quorum)
-                await check_serves_unaided(world, quorum)
+                await check_quorum_serves(world, quorum)
         faults.repair_all()

@@ -1,4 +1,4 @@
-"""A cluster gets through outages and operators' mistakes as etcd does, apart from the expected failures."""
+"""A cluster gets through outages and operators' mistakes as etcd does."""
 
 from __future__ import annotations
 
@@ -27,6 +27,4 @@ _IDLE = SHORT | {
 def test_a_cluster_recovers_from_an_incident(incident: str) -> None:
     outcome = run_seed(_SEED, **_IDLE | {"incident": incident, "is_unattended": incident not in MANUAL_INCIDENTS})
     assert outcome.violation is None, describe_failure(outcome, "program")
-    if outcome.expected_failures:
-        pytest.xfail("; ".join(outcome.expected_failures))
     assert outcome.counts["healthy phase"] == 1

@@ -25,7 +25,6 @@ from dualmode.main import main as dualmode_main
 from dualmode.member.state.paused_entry import PausedEntry
 from tests.sim.files import FileSystem
 from tests.sim.logs import is_disk_error, logged_error
-from tests.sim.program.pairs import Pairs
 from tests.sim.program.plan import Plan
 from tests.sim.program.system.disks import Volume
 from tests.sim.program.system.kernel import KERNEL, Process
@@ -190,7 +189,8 @@ class World:
         #: The number of members that the operator wants.
         self.size = plan.size
         self.all_members = [self.add_member(f"m{number + 1}") for number in range(MOST_MEMBERS)]
-        self.pairs = Pairs(trace, (one.name for one in self.all_members))
+        #: The machines that are no witnesses, because of what the operator has done.
+        self.excused: set[str] = set()
         self.proxy = Machine(self, "proxy", self._proxy_command) if plan.proxy_command else None
         #: The processes of the applications.
         self.applications: list[Process] = []
@@ -284,6 +284,10 @@ class World:
 
         with patch.object(PausedEntry, "step", observe_step), with_apply_budget(self.plan.apply_budget_keys):
             yield
+
+    def excuse_all(self) -> None:
+        """Record that the operator overrules the members, so that committed entries may be lost."""
+        self.excused.update(one.name for one in self.all_members)
 
     def disturb(self, seconds: float = 0.0) -> None:
         """Record that requests may fail now, and for that long."""

@@ -1,0 +1,98 @@
+"""Unattended clusters of earlier releases are upgraded one member at a time, under writes."""
+
+import shutil
+import subprocess
+
+import pytest
+
+from tests.comparison.programs import CHECKOUT, oracle
+from tests.interop.clusters.site import open_site, until
+from tests.interop.processes import environment
+from tests.interop.servers import make_certificates
+from tools.released_tests import missing_commits
+
+RELEASES = ["08eb9d1", "6fdc78d4"]
+pytestmark = [
+    pytest.mark.interop,
+    pytest.mark.slow,
+    pytest.mark.skipif(bool(missing_commits(RELEASES)), reason="needs the git history"),
+]
+
+
+@pytest.fixture
+def previous(release, tmp_path):
+    return oracle(release, tmp_path)
+
+
+@pytest.fixture
+def site(previous, tmp_path):
+    with open_site(tmp_path, make_certificates(tmp_path / "certs")) as opened:
+        for member in opened.members:
+            member.program = (*previous.command, "member")
+        yield opened
+
+
+def launch(site, number, program):
+    site.members[number].program = "dualmode" if program is CHECKOUT else (*program.command, "member")
+    site.launch(number)
+
+
+def switch(site, program, *numbers):
+    for number in numbers:
+        site.stop(number)
+        launch(site, number, program)
+        site.put(number, "switched")
+        assert ("dualmode_member_has_lost_writes" in site.get(number, "/metrics").text) == (program is CHECKOUT)
+
+
+def back_up(site, program):
+    """Take a backup with `program`, and check that it finds the location in order."""
+    location = site.directory / "backups"
+    access = [f"--endpoints={site.members[1].url}", *site.tls.without_user().client_flags(), "--user=root:secret"]
+    for words in (["take", location, "--keep=1w", *access], ["check", location]):
+        subprocess.run([*program.command, "backup", *words], check=True, env=environment(), timeout=90)
+
+
+@pytest.mark.parametrize("is_forced", [False, True], ids=["founded", "forced"])
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_cluster_and_its_backups_are_upgraded_and_downgraded(site, previous, is_forced):
+    ids = site.bootstrap()
+    if is_forced:
+        site.kill(0, 1, 2)
+        for number in (0, 2):
+            shutil.rmtree(site.data_dir(number))
+        site.launch(1, flags=("--force-new-cluster",))
+        site.launch(0, 2)
+        ids = site.wait_for_voters(0, 1, 2)
+    with site.under_writes():
+        back_up(site, previous)
+        for program in (CHECKOUT, previous):
+            switch(site, program, 0, 1, 2)
+            assert site.wait_for_voters(0, 1, 2) == ids
+            back_up(site, program)
+    assert not list(site.directory.glob("m?/member.old"))
+
+
+@pytest.mark.parametrize("release", ["6fdc78d4"])
+def test_two_members_that_have_paired_up_without_the_third_are_upgraded(site):
+    ids = site.bootstrap()
+    site.kill(2)
+    site.wait_for_pair(0, 1)
+    with site.under_writes():
+        switch(site, CHECKOUT, 0, 1)
+        launch(site, 2, CHECKOUT)
+        assert site.wait_for_voters(0, 1, 2) == ids
+
+
+@pytest.mark.parametrize("release", ["6fdc78d4"])
+def test_a_forcing_from_before_the_upgrade_protects_a_longer_log_under_either_release(site, previous):
+    site.bootstrap()
+    site.stop(1)
+    site.put(0, "last")
+    site.kill(0, 2)
+    site.launch(1, flags=("--force-new-cluster",))
+    until(lambda: site.is_ready(1))
+    switch(site, CHECKOUT, 1)
+    for number, program in ((0, previous), (2, CHECKOUT)):
+        launch(site, number, program)
+        site.wait_for_reason(number, "join-anyway")
