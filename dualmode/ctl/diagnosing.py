@@ -26,7 +26,7 @@ from dualmode.errors import Code, reason_of
 from dualmode.http.httpx_clients import new_client
 from dualmode.runtime.frozen import frozen
 from dualmode.status.diagnosis import diagnose
-from dualmode.status.findings import DIAGNOSIS_PATH, WAITING, Diagnosis
+from dualmode.status.findings import DIAGNOSIS_PATH, WAITING, Diagnosis, ListedMember
 from dualmode.status.observation import Observation, Peer
 from dualmode.urls import parse_address
 
@@ -50,28 +50,31 @@ _Outcome = Diagnosis | _ApiFacts | str
 
 
 async def diagnose_members(session: ConcurrentSession) -> dict[str, Diagnosis | str]:
-    """Return a diagnosis or an error for each endpoint, and for each client URL of the members that they list.
+    """Return a diagnosis or an error for each endpoint, and for each further member that they list.
 
     Raises CallError if the password is wrong, and StartError if a TLS file is unusable.
     """
-    outcomes: dict[str, _Outcome] = {}
+    outcomes: dict[str, _Outcome] = dict.fromkeys(map(session.url_of, session.endpoints), "")
 
-    async def query(url: str) -> None:
-        outcomes[url] = await _query(session, url)
+    async def query(urls: Sequence[str]) -> None:
+        """Keep the outcome of the first of one member's URLs that responds, or else of the last."""
+        for url in urls:
+            outcome = outcomes.get(url) or await _query(session, url)
+            if not isinstance(outcome, str) or url == urls[-1]:
+                outcomes[url] = outcome
+                return
 
-    async def query_all(urls: Sequence[str]) -> None:
-        async with trio.open_nursery() as nursery:
-            for url in dict.fromkeys(urls):
-                if url not in outcomes:
-                    outcomes[url] = ""  # keeps the order
-                    nursery.start_soon(query, url)
-
-    given = [session.url_of(endpoint) for endpoint in session.endpoints]
-    await query_all(given)
-    listed = [url for outcome in outcomes.values() for url in _client_urls(outcome)]
+    async with trio.open_nursery() as nursery:
+        for url in outcomes:
+            nursery.start_soon(query, [url])
+    # A member that has responded may advertise a URL that is valid only within its own network.
+    reached = set(map(_member_id, outcomes.values()))
+    others = {one.client_urls for outcome in outcomes.values() for one in _listed(outcome) if one.id not in reached}
     # A password that was meant for TLS must not follow the member list to a plaintext port.
-    needs_tls = bool(session.options.user or session.options.auth_jwt_token) and all(map(_is_tls, given))
-    await query_all([url for url in listed if _is_tls(url) or not needs_tls])
+    needs_tls = bool(session.options.user or session.options.auth_jwt_token) and all(map(_is_tls, outcomes))
+    async with trio.open_nursery() as nursery:
+        for urls in others:
+            nursery.start_soon(query, [url for url in urls if _is_tls(url) or not needs_tls])
     return {url: _from_api(one, outcomes) if isinstance(one, _ApiFacts) else one for url, one in outcomes.items()}
 
 
@@ -101,10 +104,10 @@ def _is_tls(url: str) -> bool:
     return url.startswith(("https:", "unixs:"))
 
 
-def _client_urls(outcome: _Outcome) -> Sequence[str]:
+def _listed(outcome: _Outcome) -> Sequence[ListedMember]:
     if isinstance(outcome, _ApiFacts):
-        return [url for member in outcome.members for url in member.clientURLs]
-    return () if isinstance(outcome, str) else outcome.client_urls
+        return [ListedMember(f"{member.ID:x}", tuple(member.clientURLs)) for member in outcome.members]
+    return () if isinstance(outcome, str) else outcome.members
 
 
 async def _query(session: ConcurrentSession, url: str) -> _Outcome:

@@ -43,6 +43,14 @@ class Finding:
 
 
 @frozen
+class ListedMember:
+    """Where to query a member, whose ID is in hexadecimal."""
+
+    id: str
+    client_urls: tuple[str, ...]
+
+
+@frozen
 class Diagnosis:
     """What one member reports about itself and its cluster. Fields that the caller may not know are empty."""
 
@@ -58,8 +66,7 @@ class Diagnosis:
     #: The term and the index of the last log entry, which together show the survivor with the most writes.
     log_term: int = 0
     log_index: int = 0
-    #: The client URLs of all members.
-    client_urls: tuple[str, ...] = ()
+    members: tuple[ListedMember, ...] = ()
     has_details: bool = True
 
     def without_details(self) -> Diagnosis:
@@ -79,5 +86,6 @@ class Diagnosis:
     def from_json(cls, body: Any) -> Diagnosis:
         """Parse the JSON form, ignoring the fields of later releases. Raises KeyError or TypeError if it is invalid."""
         findings = tuple(Finding(*(str(one[field.name]) for field in fields(Finding))) for one in body["findings"])
+        members = tuple(ListedMember(one["id"], tuple(one["client_urls"])) for one in body["members"])
         parsed = cls(*(body[field.name] for field in fields(cls)))
-        return replace(parsed, findings=findings, client_urls=tuple(parsed.client_urls))
+        return replace(parsed, findings=findings, members=members)

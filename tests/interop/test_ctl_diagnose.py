@@ -17,7 +17,7 @@ from dualmode.ctl.program import main
 from tests.interop.clusters import slow_disk
 from tests.interop.clusters.cluster import Cluster
 from tests.interop.processes import free_port
-from tests.interop.servers import make_certificates
+from tests.interop.servers import make_certificates, start_dualmode, start_proxy
 
 pytestmark = pytest.mark.interop
 
@@ -279,6 +279,17 @@ def test_etcd_is_diagnosed_from_its_api_without_a_write(tmp_path, capsys):
         operator.finds("member-down", "m3", "remove it and add it again", status=1)
         cluster.kill("m2")
         operator.finds("no-leader", "2 of 3", status=2)
+
+
+def test_a_member_behind_a_proxy_or_a_forwarded_port_is_healthy(tmp_path, capsys):
+    advertised = f"http://127.0.0.1:{free_port()}"
+    with (
+        start_dualmode(tmp_path, flags=(f"--advertise-client-urls={advertised}",)) as member,
+        start_proxy(tmp_path, member.url, flags=("--proxy=readonly",)) as proxy,
+    ):
+        for url in (member.url, proxy.url):
+            assert main(["diagnose", f"--endpoints={url}", "--command-timeout=30s"], lambda: None, "ctl") == 0
+        assert advertised not in httpx.get(f"{proxy.url}/status/diagnosis", trust_env=False, timeout=30).text
 
 
 def test_the_status_is_2_if_no_endpoint_responds(capsys):

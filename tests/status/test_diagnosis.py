@@ -5,7 +5,7 @@ import json
 import pytest
 
 from dualmode.status.diagnosis import combine, diagnose
-from dualmode.status.findings import Diagnosis
+from dualmode.status.findings import Diagnosis, ListedMember
 from dualmode.status.observation import Explanation, Observation, Peer
 
 UP, DOWN, ALSO_DOWN = Peer("m2"), Peer("m3", error="10.0.0.3 refused"), Peer("m2", error="10.0.0.2 refused")
@@ -85,7 +85,7 @@ def test_members_of_different_clusters_are_reported():
 
 def test_a_caller_without_credentials_learns_no_name_address_or_file():
     found = findings(peers=(UP, DOWN), certificates=(("a.pem", 1),), alarms=(("CORRUPT", "m2"),))
-    diagnosis = Diagnosis("dualmode", "leader", found, "m1", client_urls=("http://10.0.0.1",))
+    diagnosis = Diagnosis("dualmode", "leader", found, "m1", members=(ListedMember("a", ("http://10.0.0.1",)),))
     public = json.dumps(diagnosis.without_details().to_json())
     assert not [text for text in ("m1", "m2", "m3", "10.0.0", "a.pem") if text in public]
     assert Diagnosis.from_json(json.loads(json.dumps(diagnosis.to_json())) | {"of a later release": 1}) == diagnosis

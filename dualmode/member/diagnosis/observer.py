@@ -20,7 +20,7 @@ from dualmode.member.server import MemberServer
 from dualmode.peer.member import Member
 from dualmode.rpc.calls import ClientCall
 from dualmode.status.diagnosis import SLOW_SYNC_SECONDS, diagnose
-from dualmode.status.findings import WAITING, Diagnosis
+from dualmode.status.findings import WAITING, Diagnosis, ListedMember
 from dualmode.status.observation import Explanation, Observation, Peer
 from dualmode.version import __version__
 
@@ -117,7 +117,7 @@ class Observer:
             cluster_id=f"{member.opened.cluster_id:x}",
             log_term=log.term(log.last_index()),
             log_index=log.last_index(),
-            client_urls=tuple(url for one in member.membership.members() for url in one.client_urls),
+            members=tuple(ListedMember(f"{one.id:x}", one.client_urls) for one in member.membership.members()),
         )
 
 

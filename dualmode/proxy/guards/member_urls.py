@@ -35,7 +35,12 @@ GRPC_RESPONSES: Final[dict[bytes, Any]] = {
     for name in ("Add", "Remove", "Update", "List", "Promote")
 }
 #: etcd members before 3.6 may serve the v2 API, whose clients sync too.
-_JSON_PATHS: Final = (*(prefix + b"cluster/" for prefix in GATEWAY_PREFIXES), b"/status/members", b"/v2/members")
+_JSON_PATHS: Final = (
+    *(prefix + b"cluster/" for prefix in GATEWAY_PREFIXES),
+    b"/status/members",
+    b"/status/diagnosis",
+    b"/v2/members",
+)
 _TEXT_PATH: Final = b"/v2/machines"
 _JSON_FIELDS: Final = ("clientURLs", "client_urls")
 _AUTHORITY: Final = re.compile(r"([\w.-]+|\[[\w:.%]+\])(?::(\d{1,5}))?", re.ASCII)
