@@ -107,7 +107,7 @@ def open_families(directory: Path, read_only: bool) -> Families:
 
 def options_for(read_only: bool, cache: Cache | None = None) -> Options:
     """Return the options of the main family. The families of one database share one `cache`."""
-    options = _options_of_data(read_only, cache)
+    options = _options_of_data(read_only, cache, pins_new_files=True)
     options.set_target_file_size_multiplier(2)
     # Lease churn and queues leave runs of tombstones that slow down scans, so such files are compacted early.
     options.add_compact_on_deletion_collector_factory(STORE_DELETION_WINDOW_ROWS, STORE_DELETION_WINDOW_ROWS // 2, 0.0)
@@ -120,12 +120,13 @@ def _options_of_records(read_only: bool, cache: Cache) -> Options:
     Compacted records are scattered over all its files, so removing even a few rewrites the whole store. Their
     tombstones therefore wait in the levels above the last, which are large enough to collect many.
     """
-    options = _options_of_data(read_only, cache)
+    # Its files move down the levels without being reopened, so their indexes would stay pinned: 3 MB per gigabyte.
+    options = _options_of_data(read_only, cache, pins_new_files=False)
     options.set_max_bytes_for_level_multiplier(_RECORD_LEVEL_RATIO)
     return options
 
 
-def _options_of_data(read_only: bool, cache: Cache | None) -> Options:
+def _options_of_data(read_only: bool, cache: Cache | None, pins_new_files: bool) -> Options:
     """Return the options of both data families, tuned for low memory use, then for point reads and short scans."""
     blocks = BlockBasedOptions()
     blocks.set_block_cache(cache or Cache(STORE_CACHE_BYTES))
@@ -140,7 +141,7 @@ def _options_of_data(read_only: bool, cache: Cache | None) -> Options:
     blocks.set_metadata_block_size(STORE_BLOCK_BYTES)
     blocks.set_cache_index_and_filter_blocks(True)
     blocks.set_pin_top_level_index_and_filter(True)
-    blocks.set_pin_l0_filter_and_index_blocks_in_cache(True)
+    blocks.set_pin_l0_filter_and_index_blocks_in_cache(pins_new_files)
     options = Options(raw_mode=True)
     options.create_if_missing(not read_only)
     options.set_block_based_table_factory(blocks)

@@ -3,7 +3,8 @@
 A log snapshot is the position after an apply batch (`ApplyScheduler.mark`), recorded once a later flush has finished.
 On a full disk it waits for space, and the log grows in the meantime.
 
-Between log snapshots, entries that every member has are dropped from memory, except for the newest ones.
+Between log snapshots, entries that every member has are dropped from memory, except for the newest ones. A flush can
+wait for a rewrite of the whole store, so memory is also released while a log snapshot is pending.
 """
 
 from __future__ import annotations
@@ -27,6 +28,8 @@ from dualmode.storage.mvcc.store import Store
 
 #: The most entry data kept in memory behind a log snapshot for followers that lag.
 _CATCH_UP_BYTES: Final = 64_000_000
+#: While a log snapshot is pending, memory is released this many times per `snapshot_bytes` of log.
+_PENDING_TRIMS: Final = 4
 
 _log = log.get("member")
 
@@ -94,6 +97,8 @@ class LogCompactor:
         self._replicated_index = replicated_index
         self._trim_interval_entries = max(snapshot_catch_up_entries // 10, 1)
         self._trimmed_at_index = newest.index
+        #: The size of the log when memory was last released for the pending snapshot, or when that was scheduled.
+        self._trimmed_at_bytes = 0
         self._due: LogSnapshot | None = None
         self._written_bytes = log_writer.written_bytes
         self._wake = WakeUp()
@@ -106,8 +111,11 @@ class LogCompactor:
     def note_applied(self, index: int) -> None:
         """Schedule a log snapshot if one is due now that the store has applied `index`."""
         if self._due is not None:
-            return
-        if self._needs_snapshot(index - self.newest.index):
+            written_bytes = self._log_writer.written_bytes
+            if written_bytes - self._trimmed_at_bytes > self._snapshot_bytes // _PENDING_TRIMS:
+                self._trimmed_at_index, self._trimmed_at_bytes, applied = index, written_bytes, self._mark()
+                self._compact_memory(applied, self._compaction_index(applied))
+        elif self._needs_snapshot(index - self.newest.index):
             self.shorten()
         elif index - self._trimmed_at_index >= self._trim_interval_entries:
             self._trimmed_at_index = index
@@ -130,7 +138,7 @@ class LogCompactor:
         """Schedule a log snapshot immediately, for example to free space on a nearly full disk."""
         if self._due is None and self._store.applied_index > self.newest.index:
             self._due = self._mark()
-            self._written_bytes = self._log_writer.written_bytes
+            self._written_bytes = self._trimmed_at_bytes = self._log_writer.written_bytes
             self._wake.set()
 
     def _needs_snapshot(self, entries: int) -> bool:
@@ -177,7 +185,8 @@ class LogCompactor:
                 await trio.sleep(self._disk_full_retry_seconds)
         await self._until_writable()
         # Otherwise a newer snapshot from the leader has replaced the store, or is about to.
-        if snapshot.index >= self._storage.snapshot().metadata.index:
+        own_index = max(snapshot.index, self._trimmed_at_index)
+        if snapshot.index > self.newest.index and own_index >= self._storage.snapshot().metadata.index:
             self._finish(snapshot)
 
     async def _flush_and_mark(self, snapshot: LogSnapshot) -> None:

@@ -43,6 +43,20 @@ async def test_large_entries_trigger_compaction_by_size(tmp_path: Path) -> None:
         assert member.opened.store.count(b"\0", b"\0") == 50
 
 
+async def test_the_log_in_memory_is_bounded_while_the_store_is_being_rewritten(tmp_path: Path) -> None:
+    """A defragmentation holds `store_guard`, and so delays the log snapshot, for a time that grows with the store."""
+    async with running_member(tmp_path, snapshot_bytes=50_000) as member:
+        async with member.store_guard:
+            for number in range(30):
+                await submit(member, pb.PutRequest(key=b"%d" % number, value=bytes(10_000)))
+            assert entries_in_memory(member) < 5
+            assert member.log_compactor.newest.index == 0
+        await member.log_compactor.wait_until_taken()
+        assert member.log_compactor.newest.index > 0
+    async with running_member(tmp_path) as member:
+        assert member.store.count(b"\0", b"\0") == 30
+
+
 async def test_small_entries_trigger_compaction_by_count(tmp_path: Path) -> None:
     """`put` writes 50 values of 1 byte. `newest` is the snapshot up to which the Raft log was compacted."""
     async with running_member(tmp_path, snapshot_count=20) as member:
