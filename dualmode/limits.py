@@ -73,6 +73,8 @@ WAL_SEGMENTS_KEPT: Final = 5
 LOG_SNAPSHOT_BYTES: Final = 64_000_000
 #: The size of one read from a snapshot file.
 SNAPSHOT_READ_BYTES: Final = 1 * MIB
+#: A snapshot file goes to the disk in parts of this size. The WAL's syncs would otherwise wait behind gigabytes.
+SNAPSHOT_SYNC_BYTES: Final = 16 * 1024 * 1024
 
 # --- Leases and watches --------------------------------------------------------------------------------------
 

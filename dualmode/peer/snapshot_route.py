@@ -15,6 +15,7 @@ from typing import Final
 
 import trio
 
+from dualmode import limits
 from dualmode.errors import DualmodeError, PeerError
 from dualmode.http.interface import STREAMED, Fields, Pairs, RequestHead
 from dualmode.http.routing import BodylessRoute, Link, Sink
@@ -172,8 +173,13 @@ class _IncomingSnapshot:
         descriptor = await trio.to_thread.run_sync(os.open, temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
             chunk = chunk or await self._next()
+            start = end = 0
             while chunk:
                 await trio.to_thread.run_sync(_write_all, descriptor, chunk)
+                end += len(chunk)
+                if end - start >= limits.SNAPSHOT_SYNC_BYTES:  # Waiting for a sync could make the sender time out.
+                    await trio.to_thread.run_sync(platform.start_write_back, descriptor, start, end - start)
+                    start = end
                 chunk = await self._next()
             began = trio.current_time()
             await trio.to_thread.run_sync(platform.sync_file, descriptor)

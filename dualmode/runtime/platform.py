@@ -130,6 +130,13 @@ def sync_data(descriptor: int) -> None:
         sync_file(descriptor)
 
 
+def start_write_back(descriptor: int, offset: int, size_bytes: int) -> None:
+    """Start writing a part of a file to the disk, if the system allows that. It makes nothing durable."""
+    if hasattr(os, "posix_fadvise"):
+        with suppress(OSError):  # Linux starts writing the dirty pages, and drops only those that are already clean.
+            os.posix_fadvise(descriptor, offset, size_bytes, os.POSIX_FADV_DONTNEED)
+
+
 class ProcessorWaits:
     """The scheduler's statistics of the thread that first calls `seconds`."""
 

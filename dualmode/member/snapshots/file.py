@@ -116,7 +116,17 @@ def _write(
     view: View, conf_state: bytes, file: IO[bytes], pause: Callable[[], None], readable_by: tuple[int, int] | None
 ) -> int:
     """Write the snapshot and return its size. Runs in a thread, which `pause` interrupts on cancellation."""
-    dump(view, conf_state, Writer(file), pause, readable_by)
+    synced_bytes, writer = 0, Writer(file)
+
+    def sync_and_pause() -> None:
+        nonlocal synced_bytes
+        written_bytes = writer.page_count * writer.page_size
+        if written_bytes - synced_bytes >= limits.SNAPSHOT_SYNC_BYTES:
+            synced_bytes = written_bytes
+            platform.sync_data(file.fileno())
+        pause()
+
+    dump(view, conf_state, writer, sync_and_pause, readable_by)
     size = file.seek(0, 2)
     file.seek(0)
     return size

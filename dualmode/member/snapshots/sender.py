@@ -31,9 +31,10 @@ _log = log.get("snapshot")
 class FileSource:
     """A `peer.interface.SnapshotSource` that reads a file in chunks."""
 
-    def __init__(self, file: IO[bytes], stack: ExitStack, run_blocking: RunBlocking) -> None:
+    def __init__(self, file: IO[bytes], release: Callable[[], None], run_blocking: RunBlocking) -> None:
+        """`release` is called when the file is no longer needed."""
         self._file = file
-        self._stack = stack
+        self._release = release
         self._run_blocking = run_blocking
 
     async def chunks(self) -> AsyncIterator[bytes]:
@@ -42,7 +43,7 @@ class FileSource:
             yield chunk
 
     def close(self) -> None:
-        self._stack.close()
+        self._release()
 
 
 class SnapshotSender:
@@ -63,13 +64,34 @@ class SnapshotSender:
         self._files = files
         self._run_blocking = run_blocking
         self._send = send
+        #: The owners of the files that are no longer needed.
+        self._released: list[ExitStack] = []
+        self._has_stopped = False
 
     async def run(self) -> None:
         """Send the wanted snapshots one at a time, until cancelled."""
-        while True:
-            await self._wake.wait()
-            while self._wanted.messages:
-                await self._make_next()
+        try:
+            while True:
+                await self._wake.wait()
+                while self._released or self._wanted.messages:
+                    await (self._close_next() if self._released else self._make_next())
+        finally:
+            self._has_stopped = True
+            while self._released:
+                self._released.pop().close()
+
+    def _release(self, stack: ExitStack) -> None:
+        if self._has_stopped:
+            stack.close()
+        else:
+            self._released.append(stack)
+            self._wake.set()
+
+    async def _close_next(self) -> None:
+        """Close a released file in a thread, because deleting it takes about half a second per gigabyte."""
+        with suppress(OSError):  # The rest of its buffer may not fit on the disk.
+            await self._run_blocking(self._released[0].close)
+        del self._released[0]
 
     async def _make_next(self) -> None:
         peer = next(iter(self._wanted.messages))
@@ -81,7 +103,7 @@ class SnapshotSender:
             else:
                 self._replica.peer_messages.report_snapshot(peer, False)
         except StorageError as error:
-            stack.close()
+            self._release(stack)
             _log.error(
                 "cannot create a snapshot for a lagging peer; retrying",
                 to=f"{peer:x}",
@@ -107,7 +129,8 @@ class SnapshotSender:
         file, size = await self._files.make(stack, describe, None)
         index = snapshot.metadata.index
         _log.info("sending database snapshot", to=f"{peer:x}", snapshot_index=index, bytes=size)
-        self._send(replace(message, snapshot=snapshot), FileSource(file, stack, self._run_blocking))
+        source = FileSource(file, lambda: self._release(stack), self._run_blocking)
+        self._send(replace(message, snapshot=snapshot), source)
         if self._replica.is_leader and self._replica.store.applied_index == index:
             # An etcd 3.7 that joins by snapshot can hang until the next entry arrives, and an idle cluster sends none.
             with suppress(RpcError):

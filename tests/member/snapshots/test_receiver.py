@@ -23,6 +23,7 @@ from dualmode.raft import ConfState, Message, MessageType, Ready, Snapshot, Snap
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
+from tests.member.cluster.group import until
 from tests.member.harness import running_member, submit
 
 PEER = 0xF00
@@ -55,6 +56,28 @@ async def make_snapshot(member: MemberServer, file: Path) -> Message:
     file.write_bytes(b"".join([chunk async for chunk in source.chunks()]))  # noqa: ASYNC240
     source.close()
     return message
+
+
+async def test_the_file_of_a_sent_snapshot_is_deleted_outside_the_event_loop(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
+        wanted, wake, sources, may_run = WantedSnapshots(trio.current_time), WakeUp(), [], trio.Event()
+
+        async def run_blocking(function):
+            await may_run.wait()
+            function()
+
+        sender = SnapshotSender(
+            member.replica, wanted, wake, member.snapshot_files, run_blocking, lambda _, source: sources.append(source)
+        )
+        nursery.start_soon(sender.run)
+        wanted.want(Message(MessageType.SNAPSHOT, to=PEER, sender=1, snapshot=Snapshot()))
+        wake.set()
+        await until(lambda: sources)
+        sources[0].close()
+        assert not sources[0]._file.closed
+        may_run.set()
+        await until(lambda: sources[0]._file.closed)
+        nursery.cancel_scope.cancel()
 
 
 def with_index(message: Message, index: int) -> Message:
