@@ -88,7 +88,7 @@ class Peering:
             self._replica,
             member.cluster,
             member.lease,
-            member.maintenance.hash_by_revision,
+            member.maintenance.hasher,
             highest_cluster_version=member.settings.highest_cluster_version,
             quota_bytes=member.settings.quota_bytes or 0,
             watches=lambda: client_watches(member.watch_hub, member.access.name_of),

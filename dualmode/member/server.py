@@ -459,6 +459,7 @@ class MemberServer:
                 nursery.start_soon(self._check_for_leader)
                 nursery.start_soon(self._departed_clients.run)
                 nursery.start_soon(self.compactor.run)
+                nursery.start_soon(self.maintenance.hasher.complete_digest)
                 if self.prefix_quotas is not None:
                     nursery.start_soon(self.prefix_quotas.run)
                 if self.auto_compactor is not None:

@@ -20,7 +20,7 @@ from dualmode.peer.http_clients import PeerHttpClients, request_url
 from dualmode.peer.identity_headers import CLUSTER, parse_id
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
-from dualmode.peer.member_state import STATE_PATH, WATCHES_PATH, ClientWatches, MemberState
+from dualmode.peer.member_state import DIGEST_PATH, STATE_PATH, WATCHES_PATH, ClientWatches, MemberState
 from dualmode.runtime.frozen import frozen
 from dualmode.runtime.lazy_imports import lazily
 
@@ -206,6 +206,20 @@ class PeerClient:
             )
         except (TypeError, KeyError, AttributeError, ValueError):
             raise PeerError(f"{url}/members/hashkv: {_describe(response)}") from None
+
+    async def digest(
+        self, url: str, revision: int, cluster_id: int, caller: Mapping[str, str], extra_seconds: float
+    ) -> int | None:
+        """Return the digest of a peer's keys at `revision`, or None if it provides none, as etcd and 0.3.0 do.
+
+        Raises `PeerError` if the peer does not respond, lacks that revision or belongs to another cluster.
+        """
+        body, headers = json.dumps({"revision": revision}).encode(), {**caller, "X-Etcd-Cluster-ID": f"{cluster_id:x}"}
+        response = await self._call("GET", url, DIGEST_PATH, body, headers, extra_seconds)
+        if response.status_code in (400, 412):
+            raise PeerError(f"{url}{DIGEST_PATH}: {_describe(response)}")
+        found = _json(response) if response.status_code == 200 else None
+        return found if isinstance(found, int) else None
 
     async def state(self, url: str) -> MemberState | None:
         """Return a member's state, or None if it lacks the endpoint, as etcd does."""

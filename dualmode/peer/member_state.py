@@ -9,6 +9,7 @@ from dualmode.runtime.frozen import frozen
 
 #: The paths of the endpoints on the peer listener.
 STATE_PATH: Final = "/dualmode/state"
+DIGEST_PATH: Final = "/dualmode/digest"
 WATCHES_PATH: Final = "/dualmode/watches"
 
 _NUMBERS: Final = ("applied_index", "size_bytes", "in_use_bytes", "quota_bytes")

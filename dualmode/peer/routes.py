@@ -22,7 +22,7 @@ from dualmode.peer.data_dir_identity import MISMATCH
 from dualmode.peer.identity_headers import addressee_of, parse_id, response_fields, sender_of
 from dualmode.peer.interface import PEER_BODY_BYTES, PeerService
 from dualmode.peer.member import Member, encode_members
-from dualmode.peer.member_state import STATE_PATH, WATCHES_PATH
+from dualmode.peer.member_state import DIGEST_PATH, STATE_PATH, WATCHES_PATH
 from dualmode.peer.outbound_stream import APPEND, MESSAGE, OutboundStream
 from dualmode.peer.responses import (
     JSON,
@@ -66,6 +66,7 @@ def peer_mux(transport: PeerTransport, service: PeerService, more: Mapping[str, 
     builder.path(renewal_batches.PATH, RenewalRoute(service, endpoints.keep_alive_batch))
     builder.path(b"/leases/internal", Endpoint(endpoints.time_to_live, b"POST"))
     builder.path(STATE_PATH.encode(), Endpoint(endpoints.state))
+    builder.path(DIGEST_PATH.encode(), Endpoint(endpoints.digest))
     builder.path(WATCHES_PATH.encode(), Endpoint(endpoints.watches))
     return builder.build()
 
@@ -311,8 +312,8 @@ class PeerEndpoints:
         response = leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=inner)
         return 200, bytes(response.SerializeToString()), "application/protobuf"
 
-    async def hash_kv(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
-        """Report the KV hash up to the requested revision."""
+    def _requested_revision(self, head: RequestHead, body: bytes) -> int:
+        """Return the revision at which a member of this cluster wants to compare data. Raises `_EndpointError`."""
         theirs = head.get(b"x-etcd-cluster-id")
         if theirs is not None and theirs != b"%x" % self._transport.identity.cluster_id:
             raise _EndpointError(412, "cluster ID mismatch")
@@ -324,8 +325,19 @@ class PeerEndpoints:
                 raise TypeError
         except (ValueError, AttributeError, TypeError, RecursionError):
             raise _EndpointError(400, "error unmarshalling request") from None
+        return revision
+
+    async def digest(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
+        """Report the digest of the keys at the requested revision, or null if it is not available."""
         try:
-            found = await self._service.hash_kv(revision)
+            return 200, _json(await self._service.digest(self._requested_revision(head, body))), JSON
+        except RpcError as refused:
+            raise _EndpointError(400, refused.message) from None
+
+    async def hash_kv(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
+        """Report the KV hash up to the requested revision."""
+        try:
+            found = await self._service.hash_kv(self._requested_revision(head, body))
         except RpcError as refused:
             raise _EndpointError(400, refused.message.removeprefix("etcdserver: ")) from None
         fields = {

@@ -120,6 +120,10 @@ class FakePeerService:
         self._check()
         return KvHash(9, 0xFFFFFFFF, -1, revision)
 
+    async def digest(self, revision: int) -> int | None:
+        self._check()
+        return (1 << 55) + revision
+
     def state(self) -> MemberState:
         return MemberState("3.6.0", 2**63 - 1, 3, 2, 0)
 

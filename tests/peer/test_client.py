@@ -37,6 +37,7 @@ async def test_successful_responses_are_decoded(node: PeerNode) -> None:
     response = await client.time_to_live(url, 5, True)
     assert (response.ID, response.TTL, response.grantedTTL, list(response.keys)) == (5, 9, 60, [b"k"])
     assert await client.hash_kv(url, 3, CLUSTER) == KvHash(9, 0xFFFFFFFF, -1, 3)
+    assert await client.digest(url, 3, CLUSTER, {}, 0) == (1 << 55) + 3
     assert await client.state(url) == node.service.state()
     assert await client.watches(url) == node.service.watches()
     assert await client.promote(url, 7) == [Member(7, ("http://b:1",))]
@@ -68,6 +69,18 @@ async def test_a_hash_request_to_another_cluster_is_rejected(node: PeerNode) -> 
     with pytest.raises(RpcError) as caught:
         await PeerClient(None).hash_kv(node.url, 7, CLUSTER + 1)
     assert caught.value == errors.CLUSTER_ID_MISMATCH
+
+
+async def test_a_digest_request_fails_for_a_missing_revision_but_not_for_a_missing_endpoint(
+    node: PeerNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with pytest.raises(PeerError, match="cluster ID mismatch"):
+        await PeerClient(None).digest(node.url, 7, CLUSTER + 1, {}, 0)
+    node.service.refusal = errors.COMPACTED()
+    with pytest.raises(PeerError, match="compacted"):
+        await PeerClient(None).digest(node.url, 7, CLUSTER, {}, 0)
+    monkeypatch.setattr("dualmode.peer.client.DIGEST_PATH", "/unknown")
+    assert await PeerClient(None).digest(node.url, 7, CLUSTER, {}, 0) is None
 
 
 async def errors_of_every_call(url: str) -> list[str]:

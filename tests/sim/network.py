@@ -382,6 +382,11 @@ class SimulatedPeerClient:
         )
         return response
 
+    async def digest(self, url: str, revision: int, cluster_id: int, caller: object, extra_seconds: float) -> Any:
+        """See PeerClient."""
+        forwarded_errors = (errors.COMPACTED, errors.FUTURE_REVISION)
+        return await self._request(url, lambda peer_service: peer_service.digest(revision), forwarded_errors)
+
     async def state(self, url: str) -> MemberState:
         """See PeerClient."""
         state: MemberState = await self._request(url, lambda peer_service: _immediately(peer_service.state()))

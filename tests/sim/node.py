@@ -120,7 +120,7 @@ class MemberProcess:
             member.replica,
             member.cluster,
             member.lease,
-            member.maintenance.hash_by_revision,
+            member.maintenance.hasher,
             highest_cluster_version=member.settings.highest_cluster_version,
         )
         self._set_clock_rate()

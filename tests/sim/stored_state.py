@@ -7,14 +7,18 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
+from contextlib import closing
 from dataclasses import replace
 from itertools import pairwise
 from typing import Any, Final
+
+import google_crc32c
 
 from dualmode.member.server import MemberServer
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.storage.mvcc import rows
+from dualmode.storage.mvcc.digest import UndoRun
 from dualmode.storage.mvcc.interval import interval
 from dualmode.storage.mvcc.store import Store
 from tests.differential.accounts import KEYS
@@ -66,6 +70,7 @@ def check_store(name: str, store: Store, oracle: Oracle) -> None:
     pairs = {
         "revisions": ((store.revision, store.compacted), (state.revision, state.compacted)),
         "keys": (store.select(b"\0", b"\0", 0), _records(state.keys, b"\0", b"\0")),
+        "digest": (store.digest.value, _digest_of(state.keys)),
         "stored leases": ({one.lease_id: one.ttl_seconds for one in store.leases.all()}, state.leases),
         "attached keys": (list(map(store.leases.keys_of, state.leases)), list(map(state.keys_of, state.leases))),
         "stored authentication": (accounts.is_enabled, state.accounts.is_enabled),
@@ -98,6 +103,7 @@ def check_history(name: str, store: Store, oracle: Oracle, rng: random.Random) -
         bounds = rng.choice((b"\0", *keys)), rng.choice((b"\0", b"\0", b"", b"n/20"))
         expected_records = _records(keys, *bounds)
         pairs = {
+            f"digest at revision {revision}": (_digest_at(store, revision), _digest_of(keys)),
             f"keys {bounds} at revision {revision}": (store.select(*bounds, revision), expected_records),
             f"count of {bounds} at revision {revision}": (store.count(*bounds, revision), len(expected_records)),
         }
@@ -116,6 +122,18 @@ def check_compacted(name: str, store: Store, oracle: Oracle) -> None:
 def listed(members: Iterable[Any]) -> dict[int, Listed]:
     """Return `peer.member.Member`s in the model's form."""
     return {one.id: Listed(tuple(one.peer_urls), one.is_learner) for one in members}
+
+
+def _digest_of(keys: Keys) -> int:
+    return sum(map(google_crc32c.value, _records(keys, b"\0", b"\0")))
+
+
+def _digest_at(store: Store, revision: int) -> int:
+    with closing(store.view_at(revision)) as view:
+        run = UndoRun(view, store.revision, store.digest.value, revision, 1 << 60)
+        while not run.step(100):
+            pass
+    return run.digest.value
 
 
 def _compare(name: str, store: Store, pairs: dict[str, tuple[Any, Any]]) -> None:

@@ -71,11 +71,13 @@ THRESHOLDS: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "member.lease.listing": {"STEP_ITEMS": _KEYS, "STEP_SEEKS": _KEYS},
     "member.lease.lessor": {"LEASE_DEAD_ENTRIES": (0, 2)},
     # The log.
+    "member.replica.log_compaction": {"_PENDING_TRIMS": (1 << 30,)},
     "member.replica.log_writer": {"MERGED_WRITE_BYTES": _BYTES, "BACKLOG_BYTES": _CACHE_BYTES},
     "member.replica.pending_requests": {"LARGE_WRITE_BYTES": _BYTES},
     "member.replica.proposals:IncomingProposals.__init__": {"per_batch": (1, 3), "bytes_per_batch": _BYTES},
     "member.replica.raft_node": {"APPEND_BYTES": _BYTES, "APPEND_WINDOW_BYTES": (6000, 30_000)},
     # The store, its compaction, hashes and snapshots.
+    "member.cluster.corruption": {"ALWAYS_HASHED_BYTES": (0,)},
     "member.maintenance.compaction": {"_FIRST_ROWS": (1, 3, 7)},
     "member.maintenance.hashes:Hasher.__init__": {"max_rows": _ROWS},
     "storage.backend": {"STORE_PAGE_ROWS": _ROWS, "_CHUNK_ROWS": _ROWS},

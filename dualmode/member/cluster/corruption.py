@@ -39,6 +39,10 @@ _CATCH_UP_ATTEMPTS: Final = 10
 _CATCH_UP_POLL_SECONDS: Final = 0.2
 #: A large store takes longer to hash than a peer request may take, so peers get this multiple of the local time.
 _PEER_HASH_TIME_FACTOR: Final = 5
+#: A store up to this size is always hashed at the start, which also finds damaged blocks before the member serves.
+ALWAYS_HASHED_BYTES: Final = 32 * 1024 * 1024
+#: The additional time that a peer gets to undo the changes that a starting member has missed.
+_PEER_DIGEST_SECONDS: Final = 5.0
 
 _log = log.get("member")
 _ACTIVATE: Final = 1
@@ -139,6 +143,8 @@ class CorruptionChecks:
         if not peers:
             return
         needed = quorum_of(len(peers) + 1) - 1
+        if await self._is_settled_by_digests(peers, needed):
+            return
         own = await self._own_hash(0)
         hashes, _ = await self._peer_hashes(peers[:needed], own.revision, own.compact_revision)
         if sum((kv.hash, kv.compact_revision) == (own.hash, own.compact_revision) for kv in hashes.values()) < needed:
@@ -152,6 +158,37 @@ class CorruptionChecks:
                 "this member, add it again, and start it with an empty data dir"
             )
         _log.info("compared data with peers", revision=own.revision, peers=len(hashes))
+
+    async def _is_settled_by_digests(self, peers: list[Member], needed: int) -> bool:
+        """Return whether hashing is unnecessary: `needed` peers have the same keys, or all that have this revision do.
+
+        Digests never refuse a start. If one differs or a peer has none, HashKV decides.
+        """
+        store = self._replica.store
+        if store.total_size <= ALWAYS_HASHED_BYTES or not store.digest.is_complete:
+            return False
+        if CORRUPT in self._replica.applier.alarms.types:  # HashKV has found a difference that digests may not show.
+            return False
+        own, revision = store.digest.value, store.revision
+
+        async def digest_of(member: Member) -> int | None:
+            caller = self._caller_fields(member.id)
+            return await _from_any(
+                member.peer_urls,
+                lambda url: self._client.digest(url, revision, self._cluster_id, caller, _PEER_DIGEST_SECONDS),
+            )
+
+        found: list[int | None] = []
+        for some in (peers[:needed], peers[needed:]):
+            if found.count(own) < needed:
+                digests, _ = await _query_peers(some, digest_of)
+                found += digests.values()
+        if found.count(own) >= min(needed, len(found)):
+            _log.info("compared data with peers", revision=revision, peers=found.count(own))
+            return True
+        if set(found) - {own, None}:
+            _log.warning("a peer has another digest of the keys; comparing the full hashes", revision=revision)
+        return False
 
     async def check(self) -> bool:
         """Compare the keys and the auth revision of all members, and return whether every member's keys were compared.

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 
 from dualmode.member.cluster.etcd_members import DUALMODE_FIELD
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.cluster.version_monitor import reported_release
 from dualmode.member.lease.service import LeaseService
+from dualmode.member.maintenance.hashes import Hasher
 from dualmode.member.replica.replica import Replica
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
-from dualmode.storage.mvcc.hashing import StoreHash
 from dualmode.version import ETCD_VERSION, __version__
 
 
@@ -24,7 +24,7 @@ class MemberPeerService:
         replica: Replica,
         cluster: ClusterService,
         lease: LeaseService,
-        hash_by_revision: Callable[[int], Awaitable[StoreHash]],
+        hasher: Hasher,
         *,
         highest_cluster_version: str,
         quota_bytes: int = 0,
@@ -35,7 +35,7 @@ class MemberPeerService:
         self._replica = replica
         self._cluster = cluster
         self._lease = lease
-        self._hash_by_revision = hash_by_revision
+        self._hasher = hasher
         self._quota_bytes = quota_bytes
         #: Returns the watches of this member's clients.
         self.watches = watches
@@ -78,5 +78,9 @@ class MemberPeerService:
 
     async def hash_kv(self, revision: int) -> KvHash:
         """Return HashKV at `revision`. Raises COMPACTED or FUTURE_REVISION."""
-        checksum, compact_revision, current = await self._hash_by_revision(revision)
+        checksum, compact_revision, current = await self._hasher.by_revision(revision)
         return KvHash(current, checksum, compact_revision, revision if revision > 0 else current)
+
+    async def digest(self, revision: int) -> int | None:
+        """Return the digest of the keys at `revision`, or None if it is not available. Raises what `hash_kv` does."""
+        return await self._hasher.digest_at(revision)

@@ -9,10 +9,12 @@ from typing import Final, Protocol
 import trio
 from google_crc32c import extend as extend_crc
 
+from dualmode import errors
 from dualmode.api.key_range import prefix_end
 from dualmode.rpc.calls import Turn
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.storage.mvcc import rows
+from dualmode.storage.mvcc.digest import KeysRun, UndoRun
 from dualmode.storage.mvcc.hashing import HASH_STEP_BYTES, HashRun, StoreHash
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.view import View
@@ -26,6 +28,9 @@ MAX_CONCURRENT_HASHES: Final = 2
 
 #: Compaction hashes that are kept, as in etcd.
 KEPT_COMPACTION_HASHES: Final = 10
+
+#: The most changes that are undone for the digest at an earlier revision: a few seconds of work.
+MAX_UNDONE_CHANGES: Final = 100_000
 
 _META: Final = b"meta"
 #: Rows of `meta` that can differ between members with the same data.
@@ -107,6 +112,8 @@ class Hasher:
         self._max_rows = max_rows
         self._turn = turn
         self._slots = trio.Semaphore(MAX_CONCURRENT_HASHES)
+        #: A starting peer waits for a digest, so that does not queue behind hashes of the whole store.
+        self._digest_slots = trio.Semaphore(MAX_CONCURRENT_HASHES)
         #: By compacted revision, oldest first.
         self._compaction_hashes: dict[int, StoreHash] = {}
         #: The durations of `everything` and `by_revision`, in etcd's buckets.
@@ -138,6 +145,34 @@ class Hasher:
         self._compaction_hashes[revision] = run.result()
         if len(self._compaction_hashes) > KEPT_COMPACTION_HASHES:
             del self._compaction_hashes[next(iter(self._compaction_hashes))]
+
+    async def digest_at(self, revision: int) -> int | None:
+        """Return the digest of the keys at `revision`, or None if it is unknown or too many changes have followed.
+
+        Raises COMPACTED or FUTURE_REVISION.
+        """
+        store = self._store
+        async with self._digest_slots:
+            if revision <= 0:  # `view_at` would take it for the current revision.
+                raise errors.COMPACTED
+            with closing(store.view_at(revision)) as view:
+                if not store.digest.is_complete or store.revision - revision > MAX_UNDONE_CHANGES:
+                    return None
+                run = UndoRun(view, store.revision, store.digest.value, revision, MAX_UNDONE_CHANGES)
+                await self._complete(run)
+        return run.digest.value if run.digest.is_complete else None
+
+    async def complete_digest(self) -> None:
+        """Compute the digest of a store that an earlier release has written. The next apply batch saves it."""
+        digest = self._store.digest
+        if digest.is_complete:
+            return
+        value_at_view = digest.value
+        with closing(self._store.backend.view()) as view:
+            run = KeysRun(view)
+            await self._complete(run)
+        digest.add(run.digest.value - value_at_view)
+        digest.is_complete = True
 
     async def everything(self) -> tuple[int, int]:
         """Return the hash of all buckets, and the revision at which it was taken."""

@@ -17,6 +17,7 @@ from dualmode.storage.bbolt.record_tables import RunTables, write_runs
 from dualmode.storage.bbolt.summary import revision_of
 from dualmode.storage.leases import decode_lease
 from dualmode.storage.mvcc import keyvalue, large_records, rows
+from dualmode.storage.mvcc.digest import Digest
 
 #: The size of one write batch during a restore.
 RESTORE_BATCH_BYTES: Final = 4 * 1024 * 1024
@@ -88,11 +89,10 @@ def load(
     state = rows.State()
     loaded = Loaded(state, meta)
     writer = _BatchWriter(backend)
-    newest, has_leases = 0, False
+    newest = 0
     for run in write_runs(file, backend.directory) if records is None else records:
         backend.ingest(run.records, run.others)
         newest = run.newest
-        has_leases = has_leases or run.has_leases
         state.record_count += run.record_count
         state.record_bytes += run.record_bytes
     loaded.records = state.record_count
@@ -105,10 +105,8 @@ def load(
         for key, value in file.items(name):
             writer.put(prefix + key, value)
     writer.flush()
-    leases = _lease_ids(file.items(b"lease"))
-    if has_leases:
-        loaded.lost_leases = _attach(backend, writer, leases)
     state.revision = max(1, newest, compacted)
+    loaded.lost_leases = _derive_from_keys(backend, writer, _lease_ids(file.items(b"lease")), state.revision)
     _set_compaction(state, meta, compacted)
     return loaded
 
@@ -135,15 +133,19 @@ def _lease_ids(items: Iterable[tuple[bytes, bytes]]) -> set[int]:
     return {decode_lease(value).lease_id for _, value in items}
 
 
-def _attach(backend: Backend, writer: _BatchWriter, leases: set[int]) -> set[int]:
-    """Attach the keys to their leases, and return the leases that keys refer to but that do not exist."""
+def _derive_from_keys(backend: Backend, writer: _BatchWriter, leases: set[int], revision: int) -> set[int]:
+    """Write the keys' lease attachments and digest. Return the leases that keys refer to but that do not exist."""
     lost: set[int] = set()
+    digest = Digest()
     for row, head in backend.scan(rows.HEAD, rows.HEAD_END):
-        lease = keyvalue.lease_of(large_records.record_of(backend, head))
+        kv = large_records.record_of(backend, head)
+        digest.replace(None, kv)
+        lease = keyvalue.lease_of(kv)
         if lease in leases:
             writer.put(rows.attachment_prefix(lease) + row[1:], b"")
         elif lease:
             lost.add(lease)
+    writer.put(rows.DIGEST, digest.encode(revision))
     writer.flush()
     return lost
 

@@ -54,7 +54,6 @@ class RecordRows:
         self.record_bytes = 0
         #: The main revision of the last record.
         self.newest = 0
-        self.has_leases = False
 
     def take(self, location: LeafLocation) -> Iterator[Row]:
         """Add a leaf of the bucket `key` and return its revision rows.
@@ -77,7 +76,7 @@ class RecordRows:
         main = revision = b""
         for number, (name, record) in enumerate(zip(names, records, strict=True), self.record_count):
             is_deletion = not has_puts_only and revision_of(name)[2]
-            key, recorded_revision, lease = keyvalue.key_revision_and_lease(record)
+            key, recorded_revision, _ = keyvalue.key_revision_and_lease(record)
             row = rows.history_row_of(key, name)
             history.append(row)
             if is_deletion:
@@ -94,8 +93,6 @@ class RecordRows:
             heads[key] = number
             if len(record) >= LARGE_RECORD_BYTES:
                 self._references[number] = large_records.head_of(record, *revision_of(name)[:2], key)
-            if lease:
-                self.has_leases = True
         self.record_count += len(names)
 
     def history(self) -> Iterator[Row]:
@@ -146,7 +143,6 @@ class RunTables:
     record_count: int
     record_bytes: int
     newest: int  # The main revision of the last record.
-    has_leases: bool
 
 
 def write_runs(file: BboltFile, directory: Path, max_records: int = RESTORE_RUN_RECORDS) -> Iterator[RunTables]:
@@ -187,5 +183,4 @@ def _write_run(data: Data, locations: list[LeafLocation], directory: Path, numbe
         records.record_count,
         records.record_bytes,
         records.newest,
-        records.has_leases,
     )

@@ -8,6 +8,7 @@
     A       lease attachment lease ID (8), user key                         empty
     B       bucket           bucket name, 0x00, key in the bucket           as in etcd's bucket of that name
     M       state            (nothing)                                      `State`, written by every pass
+    N       digest           (nothing)                                      revision (8), checksum of the live keys (8)
 
 Integers are big-endian. Revision rows, also called records, equal etcd's byte for byte, so hashes and snapshots need no
 translation.
@@ -51,6 +52,7 @@ HISTORY_END: Final = b"I"
 ATTACHMENT: Final = b"A"
 BUCKET: Final = b"B"
 STATE: Final = STATE_ROW
+DIGEST: Final = b"N"
 #: The bounds of all records.
 RECORDS: Final = (REVISION, REVISION_END)
 #: The bounds of the rows that grow with the number of keys and revisions.

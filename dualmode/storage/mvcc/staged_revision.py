@@ -24,6 +24,7 @@ from dualmode.storage.leases import lease_row
 from dualmode.storage.mvcc import history, keyvalue, large_records, rows
 from dualmode.storage.mvcc.budget import ApplyBudget, Meter
 from dualmode.storage.mvcc.changes import Change, Commit
+from dualmode.storage.mvcc.digest import Digest
 from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import FROM_KEY, interval
 
@@ -73,6 +74,8 @@ class StagedRevision:
         #: The number of changes, and the size of their records as `State.record_bytes` counts it.
         self.count = 0
         self.record_bytes = 0
+        #: What the changes add to the store's digest.
+        self.digest = Digest()
         #: A half-open interval that contains all changed keys.
         self.low = b""
         self.high = b""
@@ -198,6 +201,7 @@ class StagedRevision:
         self._heads[row] = head
         self.batch.put(row, head)
         self._changes.append(Change(key, kv, False, previous))
+        self.digest.replace(previous, kv)
         self._note_changes(key, key, 1, len(kv) + _RECORD_KEY_BYTES)
         return previous
 
@@ -233,6 +237,7 @@ class StagedRevision:
         """Add the deletion of `key` to the step's changes, and return the KeyValue that its head row stands for."""
         previous = self._record_of(head)
         self._changes.append(Change(key, keyvalue.encode_deleted(key, self._number), True, previous))
+        self.digest.replace(previous, None)
         return previous
 
     def _detach(self, lease: int, row: bytes, high: bytes, detached: dict[int, int]) -> None:

@@ -32,6 +32,7 @@ from dualmode.storage.mvcc import changes, history, keyvalue, large_records, pas
 from dualmode.storage.mvcc.budget import NO_BUDGET, ApplyBudget, Meter, OverBudgetError
 from dualmode.storage.mvcc.changes import Change, ChangeListener, Commit, LargeCommit
 from dualmode.storage.mvcc.compaction import DEFAULT_BOUNDS, Compaction, CompactionBounds
+from dualmode.storage.mvcc.digest import Digest, stored_digest
 from dualmode.storage.mvcc.hashing import HashRun, StoreHash
 from dualmode.storage.mvcc.head_cache import HeadCache, head_row_of, head_rows
 from dualmode.storage.mvcc.pending_writes import PendingRows, values_of
@@ -83,6 +84,8 @@ class Store:
         self.state = rows.State() if stored is None else rows.State.decode(stored)
         #: The newest revision, not counting an open transaction.
         self.revision = self.state.revision
+        #: The checksum of the live keys, including the writes of an open batch.
+        self.digest = stored_digest(backend.get(rows.DIGEST), self.state)
         self._heads = HeadCache(self._head_cache_bytes)
         #: The current batch: its batch, its commits so far, and the changes of its open transaction.
         self._batch: Batch | None = None
@@ -391,6 +394,8 @@ class Store:
         assert batch is not None, "no batch was begun"
         assert self._transaction is None, "a transaction is open"
         heads, put = self._heads, batch.rows.put
+        if self.digest.is_complete:
+            self._pending.written[rows.DIGEST] = self.digest.encode(self.revision)
         for row, value in self._pending.written.items():
             if value is None:
                 batch.delete(row)
@@ -485,6 +490,7 @@ class Store:
                 self.leases.detach(key, old_lease)
             if lease:
                 self.leases.attach(key, lease)
+        self.digest.replace(previous, kv)
         return Change(key, kv, False, previous)
 
     def _write(self, puts: list[Change], first_sub: int) -> None:
@@ -532,6 +538,7 @@ class Store:
             lease = keyvalue.lease_of(previous)
             if lease:
                 self.leases.detach(found, lease)
+            self.digest.replace(previous, None)
             state.record_count += 1
             state.record_bytes += len(record) + _RECORD_KEY_BYTES + 1
             written.append(Change(found, keyvalue.encode_deleted(found, self._next_varint), True, previous))
@@ -565,7 +572,12 @@ class Store:
         after.record_count += staged.count
         after.record_bytes += staged.record_bytes
         staged.batch.put(rows.STATE, after.encode())
+        digest = Digest(self.digest.value)
+        digest.add(staged.digest.value)
+        if self.digest.is_complete:
+            staged.batch.put(rows.DIGEST, digest.encode(after.revision))
         self.backend.write(staged.batch)
+        self.digest.value = digest.value
         self.backend.flushing.note_range_deletions(staged.batch.range_deletions)
         state.applied_index, state.applied_term, state.revision = applied_index, applied_term, after.revision
         state.record_count, state.record_bytes = after.record_count, after.record_bytes

@@ -54,11 +54,14 @@ class FakePeerClient:
 
     def _service(self, url: str) -> MemberPeerService:
         member = self._member(url)
-        hashes = member.maintenance.hash_by_revision
+        hashes = member.maintenance.hasher
         return MemberPeerService(member.replica, member.cluster, member.lease, hashes, highest_cluster_version="3.7")
 
     async def hash_kv(self, url: str, revision: int, cluster_id: int, caller: object, extra_seconds: float) -> KvHash:
         return self.tampered.get(self._member(url), lambda same: same)(await self._service(url).hash_kv(revision))
+
+    async def digest(self, url: str, revision: int, *_: object) -> int | None:
+        return None if self._member(url) in self.etcd_members else await self._service(url).digest(revision)
 
     async def state(self, url: str) -> MemberState | None:
         return (
@@ -182,6 +185,47 @@ async def test_a_starting_member_queries_a_second_peer_only_if_the_first_does_no
         with pytest.raises(StartError) if is_refused else nullcontext():
             await cluster.checks_of(cluster.follower).check_at_start()
         assert remaining == ([second] if first == "same" else [])
+
+
+async def test_a_large_store_is_hashed_at_the_start_only_if_digests_do_not_settle_it(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(corruption, "ALWAYS_HASHED_BYTES", 0)
+    follower, peers, hashed = cluster.follower, cluster.peers, []
+    first, second = others = set(cluster.group.members.values()) - {follower}
+    hash_by_revision = follower.maintenance.hash_by_revision
+    monkeypatch.setattr(follower.maintenance, "hash_by_revision", lambda at: hashed.append(at) or hash_by_revision(at))
+
+    async def is_hashed(etcd_members=(), unreachable=()) -> bool:
+        hashed.clear()
+        peers.etcd_members, peers.unreachable = set(etcd_members), set(unreachable)
+        await cluster.checks_of(follower).check_at_start()
+        return bool(hashed)
+
+    assert not await is_hashed()
+    assert not await is_hashed(etcd_members=[first])
+    assert not await is_hashed(etcd_members=[second])
+    assert not await is_hashed(unreachable=others)
+    assert await is_hashed(etcd_members=others)
+    assert await is_hashed(etcd_members=[first], unreachable=[second])
+    follower.store.digest.add(1)
+    assert await is_hashed(), "a wrong digest of the right keys refuses no start"
+    follower.store.digest.add(-1)
+    await submit(cluster.leader, pb.AlarmRequest(action="ACTIVATE", memberID=follower.replica.node.id, alarm="CORRUPT"))
+    await cluster.group.assert_converged()
+    assert await is_hashed()
+
+
+async def test_a_large_store_with_another_value_does_not_start(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The peers have since overwritten the key, so they compare the digest of an earlier revision."""
+    monkeypatch.setattr(corruption, "ALWAYS_HASHED_BYTES", 0)
+    for member in cluster.group.members.values():
+        for value in [b"wrong"] if member is cluster.follower else [b"right", b"later"]:
+            member.replica.applying.in_batch(lambda store, value=value: store.put(b"a", value))
+    with pytest.raises(errors.DivergedError):
+        await cluster.checks_of(cluster.follower).check_at_start()
 
 
 async def test_a_follower_that_fails_to_return_a_hash_is_logged_without_an_alarm(cluster: Cluster) -> None:
