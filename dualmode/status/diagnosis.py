@@ -27,6 +27,7 @@ _DAY_SECONDS: Final = 86_400
 #: The severity, the summary and the recovery page of each problem.
 PROBLEMS: Final = {
     "waiting": (CRITICAL, WAITING, "member-waiting"),
+    "lost-writes": (CRITICAL, "a member may have writes that the cluster lacks", "lost-writes"),
     "no-leader": (CRITICAL, "no leader: writes and linearizable reads are blocked", "no-leader"),
     "reads-fail": (CRITICAL, "linearizable reads fail", "slow"),
     "corrupt": (CRITICAL, "writes are refused because a member's data differs", "corruption"),
@@ -64,6 +65,7 @@ def diagnose(seen: Observation) -> tuple[Finding, ...]:
 def combine(diagnoses: Sequence[Diagnosis]) -> tuple[Finding, ...]:
     """Return the findings of several members without repetitions, and those that only a comparison shows."""
     leaders = [one for one in diagnoses if one.state == "leader"]
+    waiting = {one.name for one in diagnoses if one.state == WAITING and one.name}
     combined: dict[tuple[str, str], Finding] = {}
     for diagnosis in (*leaders, *diagnoses):
         for found in diagnosis.findings:
@@ -75,6 +77,8 @@ def combine(diagnoses: Sequence[Diagnosis]) -> tuple[Finding, ...]:
                 found = replace(
                     found, member=diagnosis.name, remedy=TLS_REMEDY if is_tls_error(found.evidence) else remedy
                 )
+            if found.problem == "member-down" and found.member in waiting:
+                continue  # That member runs, and its own finding has the right remedy.
             combined.setdefault((found.problem, found.member), found)
     identified = [one for one in diagnoses if one.cluster_id]
     if len({one.cluster_id for one in identified}) > 1:
@@ -131,7 +135,8 @@ def _waiting(seen: Observation, missing: Sequence[Peer]) -> Finding:
         advice = TLS_REMEDY
     advice = advice or "It is opening its data, joining or catching up. If this lasts, read its log and the leader's"
     evidence = _sentences(f"{seen.name} does not serve clients yet", *_errors(missing), logs)
-    return finding("waiting", seen.name, evidence, _sentences(advice))
+    problem = "lost-writes" if seen.unattended and seen.unattended.has_lost_writes else "waiting"
+    return finding(problem, seen.name, evidence, _sentences(advice))
 
 
 def _no_leader(seen: Observation, voters: int, missing: Sequence[Peer]) -> Finding:

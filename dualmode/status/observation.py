@@ -27,6 +27,8 @@ class Explanation:
     logs: str = ""
     #: Describes another cluster at its hosts, with the way out.
     rival: str = ""
+    #: Whether it waits because it may have the only copy of acknowledged writes.
+    has_lost_writes: bool = False
 
 
 @frozen

@@ -210,7 +210,7 @@ def test_certificates_and_a_member_that_waits(manual, tmp_path):
     ca = shutil.copy(make_certificates(tmp_path / "other").authority, tmp_path / "peer-ca.pem")
     manual.restart("m3", f"--peer-trusted-ca-file={ca}")
     manual.until(lambda report: report["members"][-1]["state"] == "waiting to start", via=["m3"])
-    assert "force" not in manual.finds("member-down", "m3", "certs show", status=2)
+    assert "force" not in manual.finds("no-leader", "m3", "certs show", status=2)
     with httpx.Client(verify=tls.for_user("root").client_context(), http2=True, trust_env=False, timeout=30) as http:
         ready = http.get(cluster.members["m3"].url + "/readyz")
     assert (ready.status_code, "certificate verify failed" in ready.text, "force" in ready.text) == (503, True, False)
@@ -253,6 +253,14 @@ def test_failed_members_of_an_unattended_cluster(tmp_path, capsys):
         operator.finds("member-down", "m3", "its usual command", status=1)
         operator.write()
         operator.restart("m3")
+        operator.is_healthy_again()
+
+        ca = shutil.copy(make_certificates(tmp_path / "other").authority, tmp_path / "peer-ca.pem")
+        operator.restart("m3", f"--peer-trusted-ca-file={ca}", "--cluster-witness-timeout=0")
+        operator.finds("waiting", "certificate verify failed", status=2)
+        probe = httpx.get(f"http://127.0.0.1:{members[2].metrics_port}/readyz", timeout=30, trust_env=False).text
+        assert ("certificate verify failed" in probe, "force" in probe) == (True, False)
+        shutil.copy(cluster.tls.authority, ca)
         operator.is_healthy_again()
 
         operator.lose("m1", "m3")

@@ -25,6 +25,7 @@ def findings(**facts):
         ({"peers": (UP, DOWN), "read_error": "timeout"}, ["reads-fail", "member-down"]),
         ({"peers": (ALSO_DOWN, DOWN, LEARNER), "read_error": "timeout"}, ["no-leader"]),
         ({"is_serving": False}, ["waiting"]),
+        ({"is_serving": False, "unattended": Explanation(has_lost_writes=True)}, ["lost-writes"]),
         ({"lacks_leader": True, "is_disk_hung": True}, ["disk-hung"]),
         ({"peers": (UP, DOWN), "is_disk_full": True}, ["disk-full", "member-down"]),
         ({"unattended": Explanation(rival="another cluster")}, ["two-clusters"]),
@@ -76,6 +77,11 @@ def test_a_partitioned_member_is_not_told_to_force_once_a_leader_has_responded()
     assert combine([alone, alone]) == alone.findings
     [found] = combine([alone, Diagnosis("", "leader")])
     assert "do not force" in found.remedy
+
+
+def test_a_waiting_member_is_not_also_reported_as_down():
+    waiting = Diagnosis("", "waiting to start", findings(is_serving=False), "m3")
+    assert combine([Diagnosis("", "leader", findings(peers=(UP, DOWN))), waiting]) == waiting.findings
 
 
 def test_members_of_different_clusters_are_reported():

@@ -10,6 +10,7 @@ from dualmode.member.unattended.overrides import Override
 from dualmode.member.unattended.reports import Report, State, Survey
 from dualmode.raft.log_end import LogEnd
 from dualmode.raft.quorum import quorum_of
+from dualmode.status.diagnosis import TLS_REMEDY, is_tls_error
 
 _EXPORT: Final = "To save them, run `dualmode snapshot export DATA-DIR FILE` on this member's machine."
 _JOIN: Final = f"To join without them, create the file {Override.JOIN} in this member's data directory"
@@ -31,6 +32,8 @@ def describe_logs(own: Report, survey: Survey) -> str:
 
 def without_witnesses(own: Report, survey: Survey, missing: Sequence[str]) -> str:
     """Explain that a restarted member needs a response from the `missing` members."""
+    if reason := _tls_failure(survey):
+        return reason
     remedy = (
         "If they cannot be started, the wait ends after --cluster-witness-timeout unless that is 0, or when you create "
         f"the file {Override.START} in the data directory of one waiting member"
@@ -44,12 +47,21 @@ def without_witnesses(own: Report, survey: Survey, missing: Sequence[str]) -> st
 
 
 def without_leader(own: Report, survey: Survey) -> str:
-    """Explain that there is no leader."""
+    """Explain that no leader is visible."""
+    if reason := _tls_failure(survey):
+        return reason
+    unknown = sorted(report.peer_urls[0] for report in survey.reports if report.state is State.UNKNOWN)
+    if unknown and own.state is not State.RUNNING:  # Only a member that runs Raft knows whether one of them leads.
+        return (
+            f"etcd or an earlier release runs at {', '.join(unknown)}, and cannot admit this member. Move the "
+            "leadership to a current dualmode member, or add this one with `member add` and start it without "
+            "--cluster-hosts; see docs/migrating.md"
+        )
     text = "the cluster has no leader"
     if survey.silent:
         text += f", and there is no response from {', '.join(survey.silent)}. Start the missing members"
-    if any(report.state is State.UNKNOWN for report in survey.reports):
-        return f"{text}. Members that run etcd or an earlier release cannot admit this one: move the leadership"
+    if unknown:
+        return f"{text}. See the logs of the members at {', '.join(unknown)}, which run etcd or an earlier release"
     if has_intact_quorum(own, survey):
         return f"{text}. A quorum has its data: if this lasts, see the logs of those members"
     return f"{text}. {_after_quorum_loss(own, survey)}"
@@ -109,6 +121,12 @@ def longer_log_visible(longest: Report) -> str:
         f"new cluster there. To discard its data instead, create the file {Override.FORCE} in this member's "
         "data directory"
     )
+
+
+def _tls_failure(survey: Survey) -> str:
+    """Explain the hosts that run but fail the TLS handshake, or return "" if there are none."""
+    errors = [error for error in survey.silent if is_tls_error(error)]
+    return f"cannot connect to {', '.join(errors)}. {TLS_REMEDY}" if errors else ""
 
 
 def _current(own: Report, survey: Survey) -> list[Report]:

@@ -13,8 +13,9 @@ from dualmode.member.unattended.advice import describe_logs
 from dualmode.member.unattended.reports import Report, Survey
 from dualmode.raft.log_end import LogEnd
 from dualmode.runtime import log
+from dualmode.status.diagnosis import diagnose
 from dualmode.status.metrics import Bindings, process_page
-from dualmode.status.observation import Explanation
+from dualmode.status.observation import Explanation, Observation
 from dualmode.status.responses import HttpResponse, http_error
 from dualmode.status.routes import AwaitedPageRoute, PageRoute
 
@@ -63,7 +64,9 @@ class Waiting:
     def explanation(self) -> Explanation:
         """Return the current reasons for the member's diagnosis."""
         advice = self.reason or self._warnings.get("waiting for a leader", "")
-        return Explanation(advice, self._logs, self._warnings.get("two clusters share --cluster-hosts", ""))
+        return Explanation(
+            advice, self._logs, self._warnings.get("two clusters share --cluster-hosts", ""), self.has_lost_writes
+        )
 
     def bindings(self) -> Bindings:
         """Return the metrics of the wait and of the log positions."""
@@ -83,4 +86,6 @@ class Waiting:
         return builder.fallback(PageRoute(self._not_ready)).build()
 
     def _not_ready(self) -> HttpResponse:
-        return http_error(503, f"waiting to start: {self.reason}" + (f"\nmembers: {self._logs}" if self._logs else ""))
+        [found] = diagnose(Observation("", self.explanation(), is_serving=False))
+        logs = f"\nmembers: {self._logs}" if self._logs else ""
+        return http_error(503, f"waiting to start: {self.reason}{logs}\nmanual: {found.page}")

@@ -1,0 +1,22 @@
+"""A waiting member suggests no destructive step while the evidence points to a harmless cause."""
+
+import pytest
+
+from dualmode.member.unattended.decision import decide
+from dualmode.member.unattended.reports import Report, State, Survey
+from tests.member.unattended.reports import empty_report, restarting_report
+
+REJECTED = "https://m1:2380: [SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed"
+
+
+@pytest.mark.parametrize("own", [restarting_report(0), empty_report(0, state=State.DAMAGED)], ids=["intact", "damaged"])
+def test_a_tls_error_is_named_instead_of_forcing_or_restoring(own):
+    reason = decide(own, Survey(silent=(REJECTED, "https://m2:2380: Connection refused"))).reason
+    assert REJECTED in reason
+    assert not [word for word in ("--force", "restore", "start-anyway") if word in reason]
+
+
+def test_etcd_members_are_not_reported_as_leaderless():
+    reason = decide(empty_report(0), Survey((Report("", ("http://m1:2380",), State.UNKNOWN),))).reason
+    assert "no leader" not in reason
+    assert "member add" in reason
