@@ -116,7 +116,9 @@ def test_a_restored_cluster_continues_the_backups_without_the_alarms(tmp_path):
 @pytest.mark.skipif(not shutil.which("timeout"), reason="needs timeout")
 @pytest.mark.parametrize("has_authentication", [False, True])
 def test_the_manuals_drill_serves_the_newest_backup_and_changes_no_file(has_authentication, tmp_path):
-    section = (ROOT / "docs" / "backup.md").read_text(encoding="utf-8").split("\n## ")[1]
+    section = (
+        (ROOT / "docs" / "backup.md").read_text(encoding="utf-8").partition("## A restore drill")[2].split("\n## ")[0]
+    )
     commands = moved("\n".join(re.findall(r"^    (.*)", section, re.MULTILINE)), own_address())
     with dualmode.Member() as member, member.client() as etcd:
         etcd.put("a", "1")
