@@ -16,6 +16,7 @@ import pytest
 import dualmode
 from dualmode.api import etcdserverpb
 from tests.interop.clusters.site import Site, open_site, until
+from tests.interop.namespaces import unshare_command
 from tests.interop.processes import environment, free_port
 from tests.interop.servers import DUALMODE, make_certificates
 
@@ -120,6 +121,20 @@ def test_lost_damaged_diverged_and_rolled_back_data_is_replaced(site: Site) -> N
     with site.root(0) as etcd:
         assert etcd.get("late").value == b"value"
         etcd.put("last", "value")
+
+
+def test_a_member_asks_for_a_new_identity_only_once_its_disk_has_space(site: Site) -> None:
+    unshare_command()
+    ids, member, disk = site.bootstrap(), site.members[2], site.data_dir(2)
+    site.kill(2)
+    script = f'mount -t tmpfs -o size=64m tmpfs {disk} && fallocate -l 63m {disk}/filler && exec "$@"'
+    member.program = ("unshare", "--map-root-user", "--mount", "sh", "-c", script, "sh", *DUALMODE, "member")
+    site.launch(2)
+    site.wait_for_reason(2, "too full to join")
+    with site.root(0) as etcd:
+        assert {one.name: one.id for one in etcd.members()} == ids
+    Path(f"/proc/{member.running.pid}/root{disk}/filler").unlink()
+    assert replaced(ids, site.wait_for_voters(0, 1, 2)) == ["m2"]
 
 
 def test_the_cluster_grows_shrinks_and_follows_new_addresses(site: Site) -> None:

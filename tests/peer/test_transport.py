@@ -70,6 +70,16 @@ async def test_two_members_exchange_messages(tmp_path: Path) -> None:
         assert b.transport.peers[A].counters.received_bytes > 500
 
 
+async def test_a_peer_that_cannot_be_dialled_is_present_while_it_posts_messages(tmp_path: Path) -> None:
+    async with running_peer(A, tmp_path) as a, running_peer(B, tmp_path) as b:
+        a.transport.add_peer(B, [f"unix://{tmp_path}/former-address"])
+        b.transport.add_peer(A, a.transport.identity.peer_urls)
+        assert a.transport.active_since(B) is None
+        b.transport.send([heartbeat(B, A)])
+        await until(lambda: a.transport.active_since(B) is not None)
+        await until(lambda: a.transport.active_since(B) is None)
+
+
 async def test_a_peer_that_exits_is_reported_down_once(tmp_path: Path) -> None:
     """Leaving the inner block stops B. Although A fails to redial it many times, Raft gets a single report."""
     async with running_peer(A, tmp_path) as a:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.datadir import OLD_MEMBER, REPAIRS
-from dualmode.member.replica.free_space import reserve_of, segment_bytes
+from dualmode.member.replica.free_space import segment_bytes
 from dualmode.runtime import platform
 from dualmode.runtime.directories import make_private_directory, sync_directory, write_durably
 from dualmode.storage.directory_lock import DirectoryLock
@@ -52,14 +52,14 @@ def write_repairs(data_dir: Path, repaired_at: Sequence[float]) -> None:
         raise classify("write", data_dir / REPAIRS, error) from error
 
 
-def lack_of_space(member_dir: Path, wal_dir: Path) -> str:
+def lack_of_space(member_dir: Path, wal_dir: Path, will_move_aside: bool) -> str:
     """Return why new data would not fit, or "". A member that is admitted but cannot start leaves a learner behind."""
-    old = member_dir.with_name(OLD_MEMBER)
+    if will_move_aside and member_dir.with_name(OLD_MEMBER).exists():
+        return ""  # Its space is about to be freed. If that is not enough, the next start waits.
     for directory in (member_dir.parent, next(path for path in (wal_dir, *wal_dir.parents) if path.exists())):
-        missing_bytes = segment_bytes(directory) + reserve_of(directory) - free_bytes(platform.disk_status(directory))
+        missing_bytes = 2 * segment_bytes(directory) - free_bytes(platform.disk_status(directory))
         if missing_bytes > 0:
-            remedy = f", for example by deleting {old}" if old.exists() else ""
-            return f"the disk of {directory} is too full to join: free {missing_bytes // 10**6 + 1} MB or more{remedy}"
+            return f"the disk of {directory} is too full to join: free {missing_bytes // 10**6 + 1} MB or more"
     return ""
 
 

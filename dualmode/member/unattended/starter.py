@@ -228,6 +228,7 @@ class UnattendedStarter:
         while True:
             own = standing.own or own
             if progress is not None and own.has_usable_data:
+                own = standing.own = replace(own, epoch=survey.epoch_of(own))
                 progress.learn(own, survey)
                 if progress.successors != known.successors:
                     known = replace(known, successors=progress.successors)
@@ -322,7 +323,7 @@ class UnattendedStarter:
     async def _prepare_start(self, start: Start, data: Opened, survey: Survey) -> None:
         assert self._standing.own is not None
         self._start, self._waiting.reason = start, "the cluster has no leader, or this member is catching up"
-        await data.tracker.set_epoch(survey.epoch_of(self._standing.own))
+        await data.tracker.set_epoch(self._standing.own.epoch)
         term_starts = {one for report in survey.peers_of(self._standing.own) for one in report.term_starts}
         await save_dropped_writes(self._settings.member_dir, data.member.raft_storage, term_starts)
 
@@ -334,7 +335,9 @@ class UnattendedStarter:
         if own.state is State.DAMAGED and repairs.delay_seconds(recent, now):
             self._waiting.note(f"delaying repair number {len(recent) + 1} within 24 hours: check this member's disk")
             return None
-        if reason := repairs.lack_of_space(self._settings.member_dir, self._settings.wal_dir):
+        if reason := repairs.lack_of_space(
+            self._settings.member_dir, self._settings.wal_dir, own.state is not State.EMPTY
+        ):
             self._waiting.note(reason)
             return None
         applicant, problems = Applicant(own.name, own.peer_urls, leader.cluster_id, own.size, own.token, own.hosts), []

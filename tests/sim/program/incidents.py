@@ -265,6 +265,20 @@ class Incidents:
         await self._operator.wait_until_whole()
         _cut_power(strangers)
 
+    async def _add_earlier_name(self) -> None:
+        """Add a member whose name comes first, and restart the last one by name before it has got the new size."""
+        world, last = self._world, self._world.members[-1]
+        newcomer = world.add_member("first")
+        newcomer.flags = world.membership_flags([newcomer, *world.members])
+        _start([newcomer])
+        await check_quorum_serves(world, [newcomer])
+        _cut_power([last])
+        await trio.sleep(self._rng.choice((0, _OBSERVATION_SECONDS)))
+        _start([last])
+        await trio.sleep(_OBSERVATION_SECONDS)
+        await newcomer.retire()
+        await self._operator.remove(newcomer)
+
     async def _back_up_simultaneously(self) -> None:
         """Let several machines with slow uploads back up the busy cluster to one location, on the same schedule."""
         world, statuses = self._world, []

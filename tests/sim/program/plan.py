@@ -38,7 +38,14 @@ _UNATTENDED_PROCEDURES: Final = (
 MANUAL_INCIDENTS: Final = ("restore_with_leftover_flag",)
 INCIDENTS: Final = (
     *("blackout", "drain_nodes", "fork_log", "restart_forced_survivor", "force_wrong_member"),
-    *(*MANUAL_INCIDENTS, "list_wrong_host", "back_up_simultaneously", "force_beside_quorum", "reattach_original"),
+    *(
+        *MANUAL_INCIDENTS,
+        "list_wrong_host",
+        "back_up_simultaneously",
+        "force_beside_quorum",
+        "reattach_original",
+        "add_earlier_name",
+    ),
 )
 
 

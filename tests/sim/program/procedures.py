@@ -197,7 +197,9 @@ class Operator:
 
         await keep_trying(f"cannot {what}", RECOVERY_SECONDS + self._plan.fault_seconds, once)
 
-    async def _remove(self, machine: Machine) -> None:
+    async def remove(self, machine: Machine) -> None:
+        """Remove a member from the cluster, and stop it."""
+
         async def remove(client: AsyncClient, members: list[Any]) -> None:
             for member in members:
                 if machine.peer_url in member.peer_urls:
@@ -284,7 +286,7 @@ class Operator:
             for machine in added:
                 await self._add(machine)
             for machine in surplus:
-                await self._remove(machine)
+                await self.remove(machine)
             return
         for machine in surplus:
             await machine.retire()
@@ -309,7 +311,7 @@ class Operator:
             victim.flags = [*world.membership_flags(world.members), _EXISTING, _REPLACE]
         else:
             victim.is_wanted = False
-            await self._remove(victim)
+            await self.remove(victim)
             await self._add(victim)
 
     async def _interrupt_replacement(self) -> None:

@@ -56,7 +56,7 @@ class Witnesses:
         def observe_ready(node: RawNode) -> Any:
             if self._is_checked():
                 self._check_leader(node)
-            if node.leader == node.id and _name() in self._machines and _name() in self._runs:
+            if node.leader == node.id and _name() in self._runs and not _name().startswith("copy"):
                 self._check_term_is_unused(node, self._runs[_name()])
             return ready(node)
 
